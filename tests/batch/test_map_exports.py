@@ -158,7 +158,7 @@ def test_rows_that_may_not_be_data(tmp_path: Path, capsys: Any, row: str, count:
 PIECES = [*' ,;\t\n\n"#[]{}:', "name", "dose", "1", "1.5", "NA", "nan", '"0"', '"data"', '"columns"']
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(st.sampled_from(PIECES), max_size=25), st.sampled_from(["t.txt", "t.csv", "t.json"]))
 def test_any_text_is_read_or_refused(tmp_path_factory: Any, pieces: list[str], name: str) -> None:
     folder, text = tmp_path_factory.mktemp("any"), "".join(pieces)

@@ -90,6 +90,7 @@ def test_voucher_digest_matches_wallets(domain: Domain, job: int, k: int, total:
     assert voucher_digest(domain, job, k, total) == expected
 
 
+@pytest.mark.long
 @given(domains, jobs, assignments, batches)
 def test_approval_digest_matches_wallets(domain: Domain, job: int, k: int, batch: Fields) -> None:
     types = [

@@ -111,6 +111,7 @@ def test_tags_name_the_head_what_is_justified_and_what_is_final(tmp_path: Path) 
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_certificates_show_real_work_and_are_run_again_by_everybody(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -193,6 +194,7 @@ def test_halves_do_not_finalise_apart_and_agree_again_when_joined(tmp_path: Path
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_blocks_that_come_in_any_order_and_twice_lead_to_the_same_head(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path), 3)
@@ -215,6 +217,7 @@ def test_blocks_that_come_in_any_order_and_twice_lead_to_the_same_head(tmp_path:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_block_that_comes_early_is_held_until_its_slot(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path), 4)

@@ -113,6 +113,7 @@ async def test_a_full_disk_is_named_and_loses_nothing(tmp_path: Path) -> None:
     assert check_chain(data_dir, mined) == len(mined)
 
 
+@pytest.mark.long
 async def test_two_nodes_cannot_share_a_folder(tmp_path: Path) -> None:
     async with mining(tmp_path / "chain", 1_000_000) as process:
         assert (await read_line(process))[0] == "ready"

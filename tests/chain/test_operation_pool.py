@@ -181,6 +181,7 @@ def test_of_one_miners_offences_those_are_kept_that_can_be_punished_first() -> N
     assert pool.select(DEVNET, FAKE, ROOT, STATE, 4)[1] == (MINERS[1],)
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(st.sets(st.integers(0, 7), min_size=1, max_size=3), st.integers(1, 3), st.integers(1, 6)),
@@ -205,6 +206,7 @@ def test_the_pool_keeps_evidence_against_every_accused_miner(
             assert pool._about == Counter(miner for miners in kept for miner in miners)
 
 
+@pytest.mark.long
 def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -250,6 +252,7 @@ def test_a_flood_of_one_miners_offences_is_neither_checked_nor_passed_on(
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_nodes_take_no_evidence_of_an_offence_that_is_far_off(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -307,6 +310,7 @@ async def alarm(node: Node, number: int, root: Hash32) -> ValidationOutcome:
     )
 
 
+@pytest.mark.long
 def test_an_undecided_alarm_does_not_mute_its_signer(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -332,6 +336,7 @@ def test_an_undecided_alarm_does_not_mute_its_signer(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_one_alarm_of_each_signer_is_looked_into_at_a_time(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))
@@ -351,6 +356,7 @@ def test_one_alarm_of_each_signer_is_looked_into_at_a_time(tmp_path: Path) -> No
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_alarms_of_one_signer_that_come_together_cost_one_check(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -375,6 +381,7 @@ def test_alarms_of_one_signer_that_come_together_cost_one_check(
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_an_alarm_about_a_block_of_an_epoch_that_this_chain_has_not_come_to_waits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -394,6 +401,7 @@ def test_an_alarm_about_a_block_of_an_epoch_that_this_chain_has_not_come_to_wait
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_displaced_alarm_does_not_mute_its_signer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

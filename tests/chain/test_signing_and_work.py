@@ -58,7 +58,7 @@ def test_a_journal_remembers_across_restarts(tmp_path: Path) -> None:
     assert journal(tmp_path).last_vote == vote(1, 2)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 6), st.integers(1, 6)), max_size=30))
 def test_no_journal_lets_anything_slashable_through(
     tmp_path_factory: pytest.TempPathFactory, steps: list[tuple[bool, int, int]]
@@ -111,6 +111,7 @@ def test_a_journal_that_cannot_be_written_signs_nothing(tmp_path: Path) -> None:
     assert book.record.proposed_slot == 0
 
 
+@pytest.mark.long
 def test_a_vote_and_a_block_that_are_noted_at_once_are_both_on_the_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -203,7 +204,7 @@ def test_an_input_that_is_gone_or_damaged_is_missed_by_name(tmp_path: Path) -> N
         work.certificate(made.entry.root, 0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_inputs_share_is_kept_once_and_what_weighs_nothing_not_at_all(tmp_path: Path) -> None:
     source = place(tmp_path, SPIN)
     inputs = [turns(10 + n) for n in range(20)]

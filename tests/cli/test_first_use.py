@@ -46,6 +46,7 @@ def test_a_local_executor_installs_the_runtime(capsys: pytest.CaptureFixture[str
     assert "installing the python runtime" in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("quick_build")
 @pytest.mark.parametrize(("error", "is_needed"), [(DownloadFailed, False), (NoSource, True)])
 def test_a_job_builds_the_runtime_that_miners_withhold(
@@ -61,12 +62,14 @@ def test_unreachable_miners_cause_no_build(capsys: pytest.CaptureFixture[str]) -
     assert "port 30400" in capsys.readouterr().err
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_registry")
 def test_a_local_executor_without_a_registry_gives_the_remedy() -> None:
     with pytest.raises(DownloadFailed, match="noria runtime install python --wheel"):
         LocalExecutor()
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_registry")
 def test_a_job_without_a_registry_warns_and_continues(capsys: pytest.CaptureFixture[str]) -> None:
     assert obtain_runtime(Mock(side_effect=DownloadFailed("refused")), is_needed=True) is None

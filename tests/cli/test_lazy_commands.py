@@ -6,6 +6,7 @@ from graphlib import TopologicalSorter
 from typing import Any
 
 import grimp
+import pytest
 import typer
 
 from noria.cli.main import app
@@ -29,6 +30,7 @@ def test_each_summary_is_the_first_paragraph_of_the_command_s_help() -> None:
     assert check(typer.main.get_command(app)) > 100
 
 
+@pytest.mark.long
 def test_the_main_help_imports_no_command() -> None:
     done = subprocess.run([sys.executable, "-c", HELP], capture_output=True, text=True, timeout=60)
     assert "Run a full node." in done.stdout
@@ -39,6 +41,7 @@ def test_a_mistyped_command_gets_a_suggestion() -> None:
     assert_one_line_error(noria("docter"), 2, "Did you mean 'doctor'?")
 
 
+@pytest.mark.long
 def test_no_files_import_each_other_even_inside_functions() -> None:
     graph = grimp.build_graph("noria", cache_dir=None)
     files = graph.find_descendants("noria.cli")

@@ -105,6 +105,7 @@ def test_no_help_shows_an_old_spelling_or_an_internal_type(
             assert not re.search(r"<[\w\[\]| ]+>|[<>]=|\{[A-Z]", text), path
 
 
+@pytest.mark.long
 def test_a_group_without_a_command_prints_only_its_help(capsys: pytest.CaptureFixture[str]) -> None:
     for path in (path for path, command in tree().items() if hasattr(command, "commands")):
         outcome = noria_here(capsys, *path.split())

@@ -76,6 +76,7 @@ def test_callbacks_are_called_with_the_future(executor: LocalExecutor) -> None:
     assert called == [future, future]
 
 
+@pytest.mark.long
 def test_arguments_are_not_held_once_the_call_is_queued(executor: LocalExecutor) -> None:
     value = tasks.Big(3)
     collected = threading.Event()
@@ -115,6 +116,7 @@ def test_an_item_that_cannot_be_sent_raises_where_its_result_would_be(executor: 
         next(results)
 
 
+@pytest.mark.long
 def test_map_times_out_and_stops_the_remaining_calls(own: LocalExecutor, map_clock: Mock) -> None:
     list(own.map(tasks.spin, range(4)))
     results = own.map(tasks.spin, [10, 10, 10**12, 10**12, 10**12], timeout=PATIENCE)
@@ -278,6 +280,7 @@ def test_nothing_is_taken_after_shutdown(own: LocalExecutor) -> None:
     own.shutdown()
 
 
+@pytest.mark.long
 def test_shutdown_waits_for_calls_and_for_unread_maps() -> None:
     with LocalExecutor(2, runtime=python_runtime()) as executor:
         futures = [executor.submit(tasks.spin, 1000) for _ in range(20)]
@@ -294,6 +297,7 @@ def test_shutdown_without_waiting_finishes_everything(own: LocalExecutor) -> Non
     assert list(results) == [tasks.spin(number) for number in range(50)]
 
 
+@pytest.mark.long
 def test_shutdown_may_cancel_queued_calls(own: LocalExecutor) -> None:
     futures = [own.submit(tasks.spin, SHORT) for _ in range(50)]
     results = own.map(tasks.spin, range(1000))
@@ -314,6 +318,7 @@ def test_a_call_cancelled_right_before_shutdown_blocks_nothing(own: LocalExecuto
     assert future.cancelled() if was_cancelled else future.result(0) == 0
 
 
+@pytest.mark.long
 def test_results_outlive_a_garbage_collected_executor() -> None:
     executor = LocalExecutor(2, runtime=python_runtime())
     results = executor.map(abs, range(-5, 5))

@@ -59,6 +59,7 @@ def test_the_interpreter_ends_after_the_last_call_and_prints_nothing_of_its_own(
     assert sorted(lines, key=int) == ["0", "2", "4", "6", "8"]
 
 
+@pytest.mark.long
 def test_ctrl_c_stops_the_calls_that_the_interpreter_waits_for(started: list[Program]) -> None:
     program = start(started, "ends_while_a_call_runs")
     workers = [int(word) for word in program.line().split()]
@@ -68,6 +69,7 @@ def test_ctrl_c_stops_the_calls_that_the_interpreter_waits_for(started: list[Pro
         assert_gone(worker)
 
 
+@pytest.mark.long
 def test_nothing_is_taken_when_the_interpreter_ends(started: list[Program]) -> None:
     code, lines, complaint = start(started, "late").finish()
     assert (code, lines, complaint) == (0, ["cannot schedule new futures after shutdown"], "")

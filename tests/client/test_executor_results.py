@@ -119,6 +119,7 @@ def test_recursion_and_memory_end_as_in_python(executor: LocalExecutor) -> None:
     assert executor.stats().machine_failures == 0
 
 
+@pytest.mark.long
 def test_a_long_result_is_refused_by_name(executor: LocalExecutor) -> None:
     with pytest.raises(UnencodableValue, match="split the work"):
         executor.submit(lambda: "a" * 70_000_000).result(PATIENCE)

@@ -78,6 +78,7 @@ def test_a_script_learns_which_packages_it_gets(capsys, tmp_path):
     assert "copy a pure Python package beside the script" in advice
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["r", "w"])
 @pytest.mark.filterwarnings("ignore:.*scratch space")
 def test_a_call_that_opens_a_file_learns_that_it_has_none(tmp_path, mode):
@@ -90,6 +91,7 @@ def test_a_call_that_opens_a_file_learns_that_it_has_none(tmp_path, mode):
     assert f"{path!r}, pass it as a Path argument or name it in files=" in note
 
 
+@pytest.mark.long
 def test_a_call_that_creates_too_many_files_learns_the_limit():
     python_runtime()
     with LocalExecutor(1, files=[]) as local:

@@ -123,6 +123,7 @@ def test_callbacks_wait_and_as_completed(shared: Executor) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.long
 def test_map_times_out_and_stops_the_remaining_calls(own: World, map_clock: Mock) -> None:
     with executor(fuel_limit=10**12) as made:
         assert list(made.map(tasks.spin, [10], chunksize=1)) == [13]
@@ -169,6 +170,7 @@ def test_calls_behind_a_backlog_run_or_are_cancelled(
     assert wait([gathered], PATIENCE).not_done == set()
 
 
+@pytest.mark.long
 def test_a_call_is_cancelled_before_any_miner_has_it(own: World) -> None:
     own.chain.block_seconds = 0.3
     with executor() as made:
@@ -213,6 +215,7 @@ def test_an_interrupt_stops_everything_and_ends_the_job(own: World) -> None:
     assert time.monotonic() - begin < 30
 
 
+@pytest.mark.long
 def test_an_interrupt_while_no_block_opens_the_job(own: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thread, "HURRY_SECONDS", 0.5)
     own.chain.takes_openings = False
@@ -280,6 +283,7 @@ def test_the_attributes_of_a_future(shared: Executor, tmp_path: Path) -> None:
         verify_receipt_file(path)
 
 
+@pytest.mark.long
 def test_the_job_is_noted_and_explains_itself(own: World, tmp_path: Path) -> None:
     with executor(title="a title") as made:
         made.submit(tasks.fail, 0).result(PATIENCE)

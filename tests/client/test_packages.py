@@ -154,7 +154,7 @@ def test_cytoolz_travels_as_toolz(science):
         assert made.submit(function, [3]).result() == ("9", False)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_object_of_a_package_answers_after_its_executor(site):
     (site / "till.py").write_text("class Till:\n    def cash(self): return 5")
     import till

@@ -144,6 +144,7 @@ def test_a_call_that_is_stopped_between_two_attempts_is_not_made_again(
     assert calls[0].cancelled()
 
 
+@pytest.mark.long
 def test_a_miner_that_has_lost_the_program_is_brought_it_again(opened: Opened) -> None:
     with opened(ECHO) as made, executor(ECHO, miners=2) as program:
         assert program.submit_input(b"one").result(PATIENCE) == b"one"
@@ -312,6 +313,7 @@ def test_an_estimate_has_the_royalty(opened: Opened) -> None:
         assert str(estimate).startswith("0x")
 
 
+@pytest.mark.long
 def test_two_replicas_replace_the_audits_of_an_unpinned_program(opened: Opened) -> None:
     with (
         opened(ECHO, behaviour=[Behaviour() for _ in range(4)]),

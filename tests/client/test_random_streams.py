@@ -74,6 +74,7 @@ def seeded(function, seed, chunksize=1, count=6):
         return list(local.map(function, [0] * count, chunksize=chunksize))
 
 
+@pytest.mark.long
 def test_a_seed_repeats_its_streams_in_any_grouping():
     assert seeded(plain, 1) == seeded(plain, 1, 4)
     assert are_distinct(seeded(plain, 1) + seeded(plain, 2))

@@ -213,6 +213,7 @@ def test_calls_fail_if_all_miners_lack_the_runtime(plain):
         made.submit(abs, -1).result()
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble")
 def test_other_miners_take_over(plain):
     plain.miners[0].behaviour.pinned = False

@@ -53,12 +53,14 @@ def test_the_jobs_fit_the_chain(stored):
     assert jobs == set(reading.state(stored)["jobs"]) == {"1", "2", "3"}
 
 
+@pytest.mark.long
 def test_a_node_opens_its_keys_journals_and_work(stored):
     assert len(reading.keys(stored)["accounts"]) == 4
     for read in (reading.signing_journal, reading.miner_journal, reading.blobs, reading.credited_work):
         assert read(stored)
 
 
+@pytest.mark.long
 async def test_the_data_set_opens_with_its_rules_and_its_answer(stored, access, tmp_path, monkeypatch):
     [path] = (stored / reading.USER / "datasets").glob("*/cardio")
     folder = PrivateFolder.open(shutil.copytree(path, tmp_path / "cardio"))
@@ -79,6 +81,7 @@ async def test_the_data_set_opens_with_its_rules_and_its_answer(stored, access, 
     assert json.loads(outcome.text) == ANSWER
 
 
+@pytest.mark.long
 async def test_the_services_backup_has_its_visits_and_fits_the_chain_and_the_host(stored, access):
     owner = open_wallet(stored / reading.USER / "wallet", create=False).address
     backup = Backup.load(stored / "counter.tar", owner)

@@ -64,6 +64,7 @@ def test_the_feed_is_there(stored):
         assert len(asyncio.run(read_feeds(reading.EngineAccess(engine)))) == 1
 
 
+@pytest.mark.long
 async def test_the_childs_folders_continue_on_the_main_chain(stored, tmp_path):
     network = load_network(shutil.copytree(stored / reading.NETWORK, tmp_path / "network"))
     alone = {"listen": ("/ip4/127.0.0.1/tcp/0",), "bootstrap": (), "install_models": False}

@@ -113,6 +113,7 @@ def test_a_map_goes_on_with_the_results_of_the_job(stored):
     assert results.read_bytes() == before
 
 
+@pytest.mark.long
 async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp_path):
     [child] = (stored / reading.USER / "children").glob("*/1")
     heads = set()
@@ -131,6 +132,7 @@ def private_folder(stored, tmp_path):
     return PrivateFolder.open(shutil.copytree(path, tmp_path / "cardio"))
 
 
+@pytest.mark.long
 async def test_the_data_set_opens_with_its_answer_for_owner_and_researcher(
     stored, private_folder, access, monkeypatch
 ):
@@ -183,6 +185,7 @@ async def test_the_data_set_answers_unread_and_unchecked_as_its_old_rules_say(pr
             assert hospital.database.stored(hospital.entry(new).outcome).checked == 0
 
 
+@pytest.mark.long
 async def test_the_backup_fits_the_application_on_the_chain(access, backup):
     app = await read_app(access, app_id("notes"))
     assert backup.certificate.is_confirmed

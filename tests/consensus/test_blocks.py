@@ -88,6 +88,7 @@ def test_any_bytes_are_a_block_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_block, encode_block)
 
 
+@pytest.mark.long
 @given(st.integers(0, 8), bytes_like([b"\xc0"]))
 def test_any_bytes_in_any_field_are_a_block_or_a_named_rejection(field: int, data: bytes) -> None:
     fields = rlp.decode(SAMPLES[1])
@@ -162,7 +163,7 @@ def test_uncles_and_withdrawals_are_refused(place: int) -> None:
         read_payload_header(rlp.encode(payload))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(bytes_like([PLAIN.payload]))
 def test_any_bytes_are_a_payload_or_a_named_rejection(data: bytes) -> None:
     try:

@@ -104,6 +104,7 @@ credits = st.lists(
 """Batches as fuels, and the share in percent of their weight that was credited."""
 
 
+@pytest.mark.long
 @given(credits, st.integers(1, 100), st.integers(0, 30))
 def test_the_draw_maps_each_number_to_exactly_one_receipt_proportionally(
     batches: list[tuple[list[int], int]], bonded: int, grant: int
@@ -328,6 +329,7 @@ def test_what_is_written_is_read(certificate: Certificate | None) -> None:
     assert decode_certificate(data) == certificate
 
 
+@pytest.mark.long
 @given(bytes_like([encode_certificate(each) for each in (None, CHUNKED, certificate_at(BATCH, 60))]))
 def test_any_bytes_are_a_certificate_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_certificate, encode_certificate)
@@ -336,7 +338,7 @@ def test_any_bytes_are_a_certificate_or_a_named_rejection(data: bytes) -> None:
 PROOFS = [certificate_at(BATCH, x).proof.encode() for x in (0, 60)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(mutated(PROOFS) | bytes_like([encode_certificate(None)]))
 def test_any_bytes_as_its_proof_are_one_or_a_named_rejection(proof: bytes) -> None:
     right = certificate_at(BATCH, 0)

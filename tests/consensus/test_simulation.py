@@ -130,6 +130,7 @@ def test_work_is_drawn_and_shown() -> None:
     assert simulation.refuted == set()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", [0.05, 0.3])
 def test_lost_messages_are_made_good(loss: float) -> None:
     simulation = run(Plan(7, 12, seed=5, weather=Weather(loss=loss, mean_delay=200)))
@@ -192,6 +193,7 @@ def test_each_forged_message_gets_a_named_rejection() -> None:
     assert expected <= set(simulation.rejections)
 
 
+@pytest.mark.long
 def test_a_wrong_input_does_not_prevent_importing_the_valid_block() -> None:
     liars = range(3)
     byzantine = dict.fromkeys(liars, WrongInput())
@@ -214,6 +216,7 @@ def test_messages_from_another_network_are_rejected() -> None:
     assert not simulation.slashed()
 
 
+@pytest.mark.long
 def test_blocks_that_show_work_never_done_are_left_behind() -> None:
     simulation = run(Plan(10, 14, seed=8, byzantine={0: LIAR, 1: LIAR}, work=dict.fromkeys(range(10), WORK)))
     assert_finalising(simulation)
@@ -225,6 +228,7 @@ def test_blocks_that_show_work_never_done_are_left_behind() -> None:
             link = link.parent
 
 
+@pytest.mark.long
 def test_false_alarms_cost_one_run_per_inactivity_window() -> None:
     leak = 4
     plan = Plan(
@@ -353,6 +357,7 @@ def test_a_minority_finalises_nothing_alone_and_the_majority_goes_on() -> None:
     assert min(node.final.epoch for node in simulation.nodes[1:]) >= 9
 
 
+@pytest.mark.long
 def test_nodes_stop_and_start_at_any_time_and_sign_nothing_twice() -> None:
     crashes = [
         (number, 20 + 7 * step, 20 + 7 * step + 5 * number) for step in range(12) for number in range(1, 4)
@@ -388,6 +393,7 @@ def test_less_than_a_third_on_both_sides_of_a_partition_finalises_nothing_twice_
     assert simulation.slashed() == simulation.addresses(range(6))
 
 
+@pytest.mark.long
 def test_the_monitor_detects_divergence_with_over_a_third_faulty() -> None:
     """With four tenths voting on both sides, each side finalises with seven tenths: the bound matters."""
 

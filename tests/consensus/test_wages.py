@@ -254,7 +254,7 @@ def test_a_paid_batch_has_one_encoding(fields):
         decode_certificate(rlp.encode(fields))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(bytes_like([encode_certificate(PAID)]))
 def test_any_bytes_are_a_certificate_or_a_named_error(data):
     check_decoder(data, decode_certificate, encode_certificate)

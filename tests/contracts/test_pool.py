@@ -119,7 +119,7 @@ def test_tips_that_reach_the_pool_are_pool(network: Network) -> None:
     assert network.pool() == 10_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(fees=st.lists(st.integers(0, 10**9), max_size=8), amount=st.integers(0, 10**12))
 @settings(max_examples=15)
 def test_money_only_moves(fees: list[int], amount: int, tmp_path_factory: pytest.TempPathFactory) -> None:

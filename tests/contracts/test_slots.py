@@ -51,7 +51,7 @@ def refused(network: Network, **changes: Any) -> str:
 # ---------------------------------------------------------------- randomness
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(gaps=st.lists(st.integers(1, 3 * EPOCH), max_size=12))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], max_examples=20)
 def test_randomness_follows_the_proofs(gaps: list[int], tmp_path_factory: Any) -> None:

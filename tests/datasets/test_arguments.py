@@ -32,7 +32,7 @@ def test_a_list_of_choices_reads_each_value_as_a_question_does() -> None:
     assert canonical(parse_choices([f"x={','.join(TYPED)},40"])["x"]) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.recursive(st.text() | st.integers() | st.floats(-1e9, 1e9) | st.none(), st.lists, max_leaves=4))
 def test_a_printed_argument_can_be_typed_again(value: object) -> None:
     text = describe_arguments({"x": value})

@@ -147,6 +147,7 @@ def test_nothing_is_paid_for_a_mistake_or_without_consent(desk):
     assert (desk.requests(), desk.list().stdout) == ([], "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["before sending", "after sending", "before printing"])
 def test_an_interrupted_command_pays_once(desk, monkeypatch, step):
     send = TransactionSender.send_call
@@ -241,6 +242,7 @@ def test_a_result_cannot_steer_the_terminal_and_keeps_its_digits(desk):
     assert (json.loads(record)["result"], json.loads(record)["outcome"]) == (json.loads(text), "answer")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("may_differ", [False, True])
 def test_the_sandboxs_flag_accompanies_each_showing_of_a_result(desk, may_differ):
     desk.ask()
@@ -251,6 +253,7 @@ def test_the_sandboxs_flag_accompanies_each_showing_of_a_result(desk, may_differ
         assert json.loads(done.stdout)["may_differ"] is may_differ
 
 
+@pytest.mark.long
 def test_the_deadline_refunds_and_the_list_needs_no_files(desk):
     for age, deadline in ((1, "3h"), (2, "3h"), (3, "7d")):
         assert desk.ask("--deadline", deadline, value=f"age={age}").returncode == 6

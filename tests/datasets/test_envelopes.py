@@ -75,7 +75,7 @@ def test_only_an_answer_carries_the_flag():
     assert open_reply(failure, SECRET, CHAIN, REQUEST) == Reply("failed")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.dictionaries(st.text(max_size=8), JSON, max_size=3))
 def test_all_questions_have_one_length_and_keep_their_values(arguments):
     sealed = sealed_question(arguments=arguments)
@@ -164,7 +164,7 @@ def test_a_malformed_reply_is_refused(plain):
         parse_reply(plain)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 99), st.sampled_from(b'\0\1\2\xff{}[]":,.-e09a\\')), max_size=3))
 def test_a_changed_envelope_is_refused_or_has_no_second_encoding(changes):
     question = bytearray(plain_question(b'{"a":[10,2.5],"b":{"c":"d"}}'))

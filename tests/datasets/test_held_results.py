@@ -53,6 +53,7 @@ async def test_a_finding_or_an_error_of_the_check_holds_a_result_and_no_reason_l
         assert MARK not in "".join(hospital.lines) + (await hospital.reply(small)).text.decode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("review", "expected"), [(False, "answered"), (True, "review")])
 async def test_tighter_rules_hold_stored_results_that_no_person_has_released(tmp_path, review, expected):
     async with open_hospital(tmp_path) as hospital:

@@ -79,7 +79,7 @@ def test_a_listing_is_bounded(path, monkeypatch):
         read_listing(path)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_any_bytes_are_refused_or_give_a_usable_sample(path):
     valid = path.read_bytes()
     pieces = st.sampled_from([b"/", b"..", b'"', b"\\u0000", b"\\ud800", b"[" * 5000]) | st.binary(max_size=3)
@@ -109,7 +109,7 @@ def script(tmp_path):
     return tmp_path / "risk.py"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_try_runs_on_the_sample_without_a_chain(path, script, capsys):
     command = ("data", "try", "--node", path.parent, path, script)
     done = noria_here(capsys, *command, "min_age=40")

@@ -139,6 +139,7 @@ async def test_a_folder_is_published_without_its_hidden_files(hospital: Hospital
     assert [entry.path for entry in hospital.folder.source().folder.entries] == ["2024/a.csv"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["datasets.owner.offer.publish_call", "cli.data.offer.write_listing"])
 async def test_an_interrupted_publication_resumes_and_registers_once(hospital: Hospital, step: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -202,6 +203,7 @@ async def test_leak_a_careless_enclave_rule(hospital: Hospital, monkeypatch: pyt
     assert hospital.folder.rules.enclave.simulated
 
 
+@pytest.mark.long
 async def test_enclaves_bound_the_data_and_the_fuel(
     hospital: Hospital, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_each_failure_of_the_script_is_an_outcome(data, body, cause):
     assert any(each in outcome.log for each in cause.split("|")), outcome.log
 
 
+@pytest.mark.long
 def test_the_result_is_exact_and_compact(data):
     body = "return [arguments, 2**70, 0.1 + 0.2, -0.0, float('nan'), 1e999, -1e999, None]"
     assert run(data, body, {"b": ["é"], "a": 1.0}).result.decode() == (

@@ -221,6 +221,7 @@ async def test_a_flood_is_bounded_and_yields_to_named_accounts(hospital, monkeyp
     assert [await hospital.state(each) for each in flood] == ["answered"] * 6
 
 
+@pytest.mark.long
 async def test_a_slow_script_holds_up_no_stored_answer_and_no_refund(hospital):
     await hospital.ask(18)
     await hospital.work()

@@ -173,6 +173,7 @@ def test_a_missing_answer_is_loud_and_again_buys_only_that_one(study, outcome, c
     assert (study.counts(), study.spent()) == ([1, 2, 1], spent + 5)
 
 
+@pytest.mark.long
 def test_repeating_again_to_collect_one_answer_does_not_buy_another_failure(study):
     north, south, west = study.owners
     study.ask()
@@ -187,6 +188,7 @@ def test_repeating_again_to_collect_one_answer_does_not_buy_another_failure(stud
     assert study.counts() == [2, 1, 1]
 
 
+@pytest.mark.long
 def test_a_flagged_result_is_loud(study):
     study.ask()
     study.answer(*study.owners[:2])
@@ -198,6 +200,7 @@ def test_a_flagged_result_is_loud(study):
     assert [answer.may_differ for answer in study.call(accept_flagged=True).values()] == [False, False, True]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_sent", [False, True])
 def test_an_interruption_at_the_second_payment_costs_nothing_more(study, monkeypatch, is_sent):
     send = TransactionSender.send_call

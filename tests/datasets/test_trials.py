@@ -150,7 +150,7 @@ def test_noise_from_a_known_seed_is_called_void(body, is_known):
     assert ("protects nothing" in (seeding_warning(script(body)) or "")) == is_known
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     st.recursive(
         st.text() | st.integers(),

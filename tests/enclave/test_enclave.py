@@ -89,6 +89,7 @@ async def test_the_quote_is_renewed_daily_and_after_a_reorganisation(start: Any)
         assert enclave.attestation().block_number == chain.number
 
 
+@pytest.mark.long
 async def test_old_collateral_bridges_an_outage(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     chain, lines, is_down = Chain(), [], False
 
@@ -139,6 +140,7 @@ async def test_an_outdated_component_is_named_in_advance(tmp_path: Path) -> None
             assert "microcode" in cache.problem
 
 
+@pytest.mark.long
 async def test_a_worker_that_another_user_reached_first_is_replaced(start: Any) -> None:
     block, lines = None, []
     async with start(recent_block=lambda: block, report=lines.append, waits=False) as enclave:

@@ -54,6 +54,7 @@ def test_the_manifests_let_the_host_choose_nothing(sgx):
         assert "file:/" not in text
 
 
+@pytest.mark.long
 def test_an_image_with_science_gives_it_the_room_of_one_unit(sgx, capsys):
     plain = sgx.build(8)[0]
     science = replace(sgx.runtime, name=SCIENCE, program_id=pinned(SCIENCE).program_id)

@@ -179,7 +179,7 @@ def test_a_quote_that_requesters_reject_fails(sgx, pccs, properties, name, words
     assert words in text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_foreign_stale_and_missing_collateral_fail(sgx, pccs):
     with quoting(sgx, pccs):
         assert "production processor" in first_failure(check(sgx, pccs, INTEL_ROOT))[1]
@@ -211,7 +211,7 @@ def command(sgx, pccs, monkeypatch, capsys):
     return partial(noria_here, capsys, "enclave", "check", "--pccs", pccs.url)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_complete_machine_is_ready(sgx, pccs, command):
     with quoting(sgx, pccs):
         outcome, text = command("--json"), command().stdout

@@ -63,7 +63,7 @@ def test_scores_are_biopythons(a: str, b: str) -> None:
     assert local_score(a, b) == biopython_score(Protein("a", a), Protein("b", b)) == local_score(b, a)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_real_proteins_give_the_recorded_scores_and_fuel_in_the_sandbox() -> None:
     runtime = python_runtime()
     with LocalExecutor(2, runtime=runtime, fuel_limit=10**12) as executor:
@@ -131,7 +131,7 @@ def test_as_a_newcomer_runs_it(tmp_path: Path) -> None:
     assert rows[1:] == [f"{one.first},{one.second},{one.score}" for one in SMALL_SCORES]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_mistakes_are_reported_in_one_line(tmp_path: Path) -> None:
     done = run("--family", tmp_path / "missing")
     assert done.returncode == 1

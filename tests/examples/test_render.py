@@ -89,7 +89,7 @@ def test_the_receipts_of_a_picture_have_the_recorded_root(cache: Path) -> None:
     assert build_batch(receipts).commitment.root.hex() == SMALL_ROOT
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_native_build_gives_the_same_pixels(native: Path, sandbox: Sandbox) -> None:
     done = subprocess.run([native], input=SMALL.encode(whole(SMALL)), capture_output=True, timeout=60)
     assert done.returncode == 0

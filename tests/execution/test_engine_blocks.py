@@ -186,7 +186,7 @@ def test_a_block_over_the_size_limit_is_refused_unread(engine: Engine) -> None:
     assert caught.value.args[0] == "size"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(data=st.data())
 def test_any_bytes_are_refused_by_name_or_another_valid_block(

@@ -233,7 +233,7 @@ for number in itertools.cycle([1, 8]):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_import_survives_kills(tmp_path):
     spec, chance = genesis(3_000, 5_000), random.Random(3)
     (tmp_path / "spec").write_bytes(spec)

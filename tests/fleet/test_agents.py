@@ -132,6 +132,7 @@ async def test_a_model_streams_from_the_agent_that_has_memory_for_it(miner, tmp_
     assert large.pool.stats().units == 1
 
 
+@pytest.mark.long
 async def test_a_running_unit_shows_its_log_and_stopping_frees_its_core(miner, tmp_path):
     agent = await miner.add_agent()
     log = LogBuffer()
@@ -178,6 +179,7 @@ async def test_a_unit_outlives_its_agent_and_its_log_continues(miner, tmp_path):
     assert (miner.pool.stats().retries, miner.fleet.snapshot().dropped) == (1, ())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_honest", [True, False])
 async def test_a_retried_stream_repeats_nothing_and_never_splices(miner, tmp_path, is_honest):
     program = place(tmp_path, command(READ + write(1) * 3))

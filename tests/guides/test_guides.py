@@ -130,7 +130,7 @@ def test_shown_output_is_compared(shown: str, numbers_vary: bool, missing: str |
     assert Commands((), shown, numbers_vary).missing_from("job 12   ran on 0xab\nmore\ndone\n") == missing
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("machines_are_possible")
 @pytest.mark.parametrize(
     "mistake", ["false | cat\n", "true  # fails\n", "make nothing\n", "echo $A\n```\n```text\n2\n"]

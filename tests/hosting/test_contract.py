@@ -308,6 +308,7 @@ async def test_a_former_host_collects_and_vouches_only_for_its_own_time(chain, a
         await collect(chain, app, c, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", [calls.close_call, calls.reset_call])
 async def test_the_owner_cannot_escape_what_the_hosts_have_earned(chain, app, call):
     seated = chain.now()
@@ -399,6 +400,7 @@ async def test_a_false_answer_of_the_node_is_a_named_error(chain, app, monkeypat
             await chain.app()
 
 
+@pytest.mark.long
 async def test_pages_list_all_applications_and_those_of_an_owner(chain):
     names = [f"app{number}" for number in range(views.PAGE + 1)]
     for name in names:

@@ -55,6 +55,7 @@ async def test_a_host_that_was_dismissed_for_absence_gets_no_rent_for_that_time(
         assert rent == 60 * SECOND if is_repaired else rent > 3 * HOUR * SECOND
 
 
+@pytest.mark.long
 @both_rules
 async def test_a_dismissed_host_takes_nothing_that_its_successors_bucket_gains(tmp_path, is_repaired):
     async with chain_with(tmp_path, is_repaired) as chain:
@@ -75,6 +76,7 @@ async def test_a_dismissed_host_takes_nothing_that_its_successors_bucket_gains(t
             assert (await collect(chain, app, app.hosts[2], FLOOD))[1] == refill(chain.now() - left)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("successors_fuel", [0, 10**9, FLOOD])
 async def test_a_dismissed_host_keeps_its_rent_if_its_successor_collects_first(tmp_path, successors_fuel):
     async with chain_with(tmp_path) as chain:

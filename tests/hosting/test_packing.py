@@ -112,6 +112,7 @@ def test_requirements_come_from_the_folders_environment_without_compiled_files()
     ]
 
 
+@pytest.mark.long
 def test_declared_requirements_bring_their_extras_and_includes() -> None:
     install("forms", "forms.py", requires=("base[fast]; extra == 'E_mail'", "unused; extra == 'other'"))
     install("base", "base.py", requires=("quick; 'fast' == extra",))
@@ -135,6 +136,7 @@ def test_declared_requirements_bring_their_extras_and_includes() -> None:
     ]
 
 
+@pytest.mark.long
 def test_an_installed_version_that_is_not_the_declared_one_is_named() -> None:
     for name in ("Pinned", "ranged", "met", "elsewhere", "gunicorn"):
         install(name, f"{name}.py")
@@ -146,6 +148,7 @@ def test_an_installed_version_that_is_not_the_declared_one_is_named() -> None:
     )
 
 
+@pytest.mark.long
 def test_sqlalchemy_2_0_travels_without_its_optional_extensions_and_with_its_entry_points() -> None:
     install("SQLAlchemy", "sqlalchemy/__init__.py", "sqlalchemy/cyextension/util.abi3.so")
     write({"app.py": "import sqlalchemy"})
@@ -154,6 +157,7 @@ def test_sqlalchemy_2_0_travels_without_its_optional_extensions_and_with_its_ent
     assert paths(pack("."), "packages/") == {"sqlalchemy/__init__.py", *about}
 
 
+@pytest.mark.long
 def test_a_package_that_is_older_than_the_hosts_python_is_mended() -> None:
     install("typing_extensions", "typing_extensions.py")
     old = "import typing\nno_type_check_decorator = typing.no_type_check_decorator"
@@ -176,6 +180,7 @@ def test_an_older_django_copies_its_contexts_without_copying_super() -> None:
     assert (type(duplicate), vars(duplicate)) == (type(context), vars(context))
 
 
+@pytest.mark.long
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.lists(st.sampled_from([*"\\\n #;[]'\0/.=", "-r", "-e", "#egg=", "requirements.txt", "name"])))
 def test_any_file_of_requirements_is_read(words: list[str]) -> None:
@@ -219,6 +224,7 @@ def test_a_link_that_leaves_and_the_size_limit_are_named() -> None:
         pack("site")
 
 
+@pytest.mark.long
 def test_a_database_leaves_its_write_ahead_log_only_when_that_is_empty() -> None:
     write({"app.py": ""})
     with closing(sqlite3.connect("a.db")) as db:
@@ -289,6 +295,7 @@ def test_well_known_is_the_only_hidden_folder_that_is_sent() -> None:
     assert "left out: .git, .well-known/.env, link/.well-known" in packed.lines
 
 
+@pytest.mark.long
 def test_the_owner_learns_what_visitors_will_not_get() -> None:
     write({"site/index.html": "", "site/_redirects": "/old /new 301\n/* /index.html 200"})
     assert pack("site").lines[-2:] == [

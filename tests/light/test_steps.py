@@ -136,7 +136,7 @@ def test_the_parts_of_a_step_cannot_be_exchanged() -> None:
         read_step(RULES, made.anchor.encoded, rlp.encode(finality))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=300 * CASES, deadline=None)
 @given(st.data())
 def test_a_damaged_step_is_refused_or_proves_the_same(data) -> None:

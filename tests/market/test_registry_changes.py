@@ -73,7 +73,7 @@ async def test_another_refusal_is_reported(chain) -> None:
         await chain.unbond(LAST_QUARTER, 2 * BOND)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_wait_for_a_halted_chain_has_a_limit(chain, monkeypatch) -> None:
     monkeypatch.setattr(registry_changes, "BLOCK_SECONDS", 0.0)
     chain.is_halted = True

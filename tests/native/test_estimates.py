@@ -40,6 +40,7 @@ def test_equal_results_and_exceptions_pass(executor):
         executor.estimate(abs, [], compare=True)
 
 
+@pytest.mark.long
 def test_a_cache_that_returns_the_data_of_another_call_is_found(executor, monkeypatch, request):
     Path("cached_lab.py").write_text(LAB)
     monkeypatch.syspath_prepend(Path.cwd())
@@ -53,6 +54,7 @@ def test_a_cache_that_returns_the_data_of_another_call_is_found(executor, monkey
     assert "'b' here, 'a' in the jail" in str(found)
 
 
+@pytest.mark.long
 def test_state_that_only_the_calls_of_one_chunk_share_is_found(executor):
     cache = {}
 
@@ -63,6 +65,7 @@ def test_state_that_only_the_calls_of_one_chunk_share_is_found(executor):
     assert [str(each) for each in found.differences] == ["argument 3: 3 here, 2 in the jail (in a chunk)"]
 
 
+@pytest.mark.long
 def test_the_sample_leaves_output_and_resume_alone(executor):
     with NativeExecutor.local(memory="256 MiB", output="out", resume="run") as saving:
         assert not saving.estimate(

@@ -125,7 +125,7 @@ def test_dask_shuffles_without_a_shared_disk_or_is_refused(executor):
     assert {key: sorted(group) for key, group in groups} == {0: [0, 2, 4], 1: [1, 3, 5]}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_calls_return_values_logs_and_errors_and_take_futures(executor):
     first = executor.submit(lambda: print("hello") or subprocess.check_output(["echo", "6"]))
     second = executor.submit(lambda texts, by: int(texts[0]) * by, [first], by=7)
@@ -152,7 +152,7 @@ def test_calls_with_other_packages_share_a_jail_and_its_imports():
         assert executor.submit(mark).result() == executor.submit(mark, msgspec.Raw).result()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_map_joins_tiny_calls_and_keeps_each_error(executor):
     before = executor.stats().units
     assert list(executor.map(lambda n: n * n, range(5000))) == [n * n for n in range(5000)]
@@ -167,7 +167,7 @@ def test_a_map_joins_tiny_calls_and_keeps_each_error(executor):
     endless.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_crash_in_a_chunk_fails_only_its_call(executor):
     got = []
     with pytest.raises(ProgramFailed, match="exit code 3"):
@@ -175,7 +175,7 @@ def test_a_crash_in_a_chunk_fails_only_its_call(executor):
     assert got == list(range(150))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_calls_of_a_chunk_do_not_see_each_others_files(executor):
     def append(n):
         with Path("notes.txt").open("a") as file:
@@ -236,7 +236,7 @@ def test_a_limit_names_its_option_and_shows_the_log():
         large.result()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("needs_jail")
 def test_calls_stop_and_the_folder_goes(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr("noria.native.client.private_folder.ON_DISK", tmp_path)

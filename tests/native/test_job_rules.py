@@ -191,7 +191,7 @@ def test_a_budget_below_one_call_is_refused_with_the_amount():
         config_of([Miner(1), Miner(2)], budget=71 * NOR, replicas=2)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtual
 async def test_a_small_budget_is_not_stranded_and_needs_few_blocks():
     miners = [Miner(number) for number in range(4)]

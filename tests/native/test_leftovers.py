@@ -82,6 +82,7 @@ def test_folders_with_the_sandboxs_reserved_names_return(executor, recwarn):
     assert not [one for one in recwarn if one.category is FileNotWritten]
 
 
+@pytest.mark.long
 def test_files_that_may_be_incomplete_give_a_warning(executor):
     def leave_writer():
         with Path("half.txt").open("w") as file:

@@ -107,6 +107,7 @@ def test_a_macs_zone_has_its_name(folder):
     assert standard_zone(zone()).key == "Europe/Lisbon"
 
 
+@pytest.mark.long
 def test_the_systems_numbers_travel_by_name(send, monkeypatch):
     def look(sent, error):
         return EAGAIN, LOCK_QUERY, int(sent), error.errno, error.filename

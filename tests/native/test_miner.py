@@ -291,6 +291,7 @@ async def test_a_held_result_survives_a_restart_and_any_wait(world):
     assert ([result.fuel for result in boss.results.values()], len(world.runs)) == ([SECOND] * 3, 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_a_later_job_gets_a_paid_result_free_and_still_settles(world, restarts):
     first = await world.hire(1)
@@ -411,6 +412,7 @@ async def test_results_of_ended_jobs_expire_or_make_room(world, monkeypatch):
     await world.until(lambda: not world.files())
 
 
+@pytest.mark.long
 async def test_batches_stay_below_the_contract_s_fuel_limit(world):
     world.miner.chain.gas_price_wei = 10**9
     boss = await world.hire()
@@ -423,6 +425,7 @@ async def test_batches_stay_below_the_contract_s_fuel_limit(world):
     assert fuels == [6_000 * SECOND, 72 * 10**15, 72 * 10**15]
 
 
+@pytest.mark.long
 async def test_a_full_batch_of_free_receipts_blocks_no_payment(world, monkeypatch):
     for module in (batching, settlement):
         monkeypatch.setattr(module, "BATCH_RECEIPTS_MAX", 2)

@@ -105,6 +105,7 @@ def write(tmp_path, monkeypatch):
         del sys.modules[name]
 
 
+@pytest.mark.long
 def test_plain_values_and_own_classes_return_exactly(run):
     moment = datetime.datetime(2020, 1, 1, tzinfo=zoneinfo.ZoneInfo("Europe/Paris"))
     values = [
@@ -158,6 +159,7 @@ def test_what_the_codec_would_alter_returns_closed(run):
     assert [repr(one.load()) for one in closed] == list(map(repr, values))
 
 
+@pytest.mark.long
 def test_a_remote_works_travels_and_is_saved(run, tmp_path):
     def make():
         class Scaler:
@@ -240,6 +242,7 @@ def test_a_malformed_result_is_named(body):
         NativeFunction(len).call(([],)).decode(OUTPUT_MAGIC + body)
 
 
+@pytest.mark.long
 def test_equal_calls_draw_different_numbers(run):
     numbers = []
     for _ in range(2):
@@ -256,6 +259,7 @@ def test_copies_of_one_generator_give_a_warning():
         function.call(())
 
 
+@pytest.mark.long
 def test_own_modules_travel_as_source_and_changes_take_effect(run, write):
     def area():
         from own.shapes import Square

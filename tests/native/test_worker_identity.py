@@ -46,6 +46,7 @@ def equal_ids(monkeypatch):
     monkeypatch.setattr(Jail, "move_process_ids", lambda *_: None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "read",
     [lambda: getpid(), lambda: multiprocessing.current_process().pid, lambda: threading.get_native_id()],
@@ -56,12 +57,14 @@ def test_an_id_that_two_workers_have_read_brings_a_warning(equal_ids, read):
     assert "same process id" in warning
 
 
+@pytest.mark.long
 def test_equal_ids_that_only_libraries_and_the_jail_read_bring_none(equal_ids):
     results, warned = in_two_workers(name_and_number)
     assert all(one != other for one, other in zip(*results, strict=True))
     assert not warned
 
 
+@pytest.mark.long
 def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_path, monkeypatch):
     def constant():
         return os.urandom(8)

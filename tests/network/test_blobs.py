@@ -278,7 +278,7 @@ async def test_a_peer_that_hangs_delays_and_does_not_hinder(tmp_path: Path) -> N
     server.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_budget_that_is_used_up_only_slows(tmp_path: Path) -> None:
     data = blob(8 * PIECE_BYTES)
     server = BlobServer(BlobFolder(tmp_path, data))

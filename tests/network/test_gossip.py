@@ -147,7 +147,7 @@ async def test_an_unknown_topic_and_a_long_message_are_not_published() -> None:
         assert not await node.publish("votes", bytes(4096)), "the node has no peers"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_message_beyond_the_topic_s_size_counts_as_invalid() -> None:
     heard: list[int] = []
 

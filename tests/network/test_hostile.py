@@ -99,6 +99,7 @@ async def test_a_node_only_negotiates_protocols_before_the_handshake() -> None:
             assert await wait(reader.read()) == b""
 
 
+@pytest.mark.long
 async def test_silent_connections_end_with_the_time_for_the_handshake() -> None:
     async with (
         transport(1, config(handshake_seconds=1.5, connections_per_ip=8)) as node,

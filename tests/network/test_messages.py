@@ -129,6 +129,7 @@ def test_any_bytes_are_a_message_or_a_named_rejection(name: str, data: st.DataOb
     check_decoder(data.draw(bytes_like(samples)), decode, encode)
 
 
+@pytest.mark.long
 @given(statuses, st.data())
 def test_a_changed_status_is_another_one_or_refused(status: PeerStatus, data: st.DataObject) -> None:
     encoded = bytearray(encode_status(status))

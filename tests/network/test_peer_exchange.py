@@ -109,7 +109,7 @@ PEER_LISTS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(bytes_like(PEER_LISTS))
 def test_any_bytes_are_a_list_or_a_named_error(data: bytes) -> None:
     try:

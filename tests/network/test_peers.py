@@ -82,6 +82,7 @@ async def test_a_dial_returns_the_peer_id_or_a_named_error() -> None:
             await two.dial(bare)
 
 
+@pytest.mark.long
 async def test_a_ban_closes_the_connection_and_keeps_it_closed() -> None:
     async with connected(config(), config()) as (node, banned), node.events() as events:
         node.ban(banned.peer_id, 600, "a whim")
@@ -112,7 +113,7 @@ async def test_a_banned_peer_is_not_dialled_and_a_pardoned_one_is() -> None:
         assert await node.dial(other.addresses[0]) == other.peer_id
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_application_s_score_counts_and_bans() -> None:
     async with connected(config(), config()) as (node, peer):
         node.score(peer.peer_id, -30, "slow")
@@ -131,7 +132,7 @@ async def test_a_disconnected_peer_may_come_back() -> None:
         await until(events, PeerEventKind.CONNECTED, peer.peer_id)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_known_peers_are_dialled_without_a_bootstrap_address() -> None:
     async with transport(1) as node, transport(2) as met:
         await node.dial(met.addresses[0])

@@ -97,7 +97,7 @@ async def test_a_refusal_carries_its_reason_and_a_crash_hides_it() -> None:
             await client.request(server.peer_id, SMALL, b"")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_handler_that_hangs_is_given_up_at_both_ends() -> None:
     async with connected(config(), config()) as (server, client):
         server.serve(SLOW, hang)
@@ -111,7 +111,7 @@ async def test_a_handler_that_hangs_is_given_up_at_both_ends() -> None:
         assert time.monotonic() - begun < 10
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_stopped_process_is_given_up() -> None:
     async with nodes(2) as (server, client):
         assert await client.ask("request", server.peer_id, ECHO, "hello", answer="answer") == "hello"
@@ -124,7 +124,7 @@ async def test_a_stopped_process_is_given_up() -> None:
         assert await client.ask("request", server.peer_id, ECHO, "again", answer="answer") == "again"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_killed_process_is_not_connected_any_more() -> None:
     async with nodes(2) as (server, client):
         client.send("request", server.peer_id, ECHO, "hello")
@@ -183,7 +183,7 @@ async def test_a_request_beyond_the_size_is_not_read() -> None:
         assert [len(request.data) for request in called] == [16]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("size", [0, 1 << 20])
 async def test_requests_beyond_the_budget_are_refused_and_counted(size: int) -> None:
     strict = config(peer_requests=Budget(0.001, 5))
@@ -224,6 +224,7 @@ async def test_open_requests_per_peer_are_limited() -> None:
         assert await client.request(server.peer_id, ECHO, b"") == b"done"
 
 
+@pytest.mark.long
 async def test_request_bytes_per_peer_are_limited() -> None:
     release = asyncio.Event()
     sizes: list[int] = []
@@ -251,7 +252,7 @@ async def test_request_bytes_per_peer_are_limited() -> None:
         assert await client.request(server.peer_id, ECHO, bytes(2 * size)) == bytes(2 * size)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_retries_are_limited() -> None:
     async with connected(config(peer_requests=Budget(0.001, 1)), config()) as (server, client):
         server.serve(ECHO, echo)

@@ -77,6 +77,7 @@ async def test_only_the_hub_takes_large_transactions(
             assert within in chain.mempool
 
 
+@pytest.mark.long
 def test_a_large_transaction_reaches_miners_and_spares_peers_without_the_fork(tmp_path: Path) -> None:
     async def story() -> None:
         network = Networked(tmp_path, 1)

@@ -52,7 +52,7 @@ def test_a_missing_jail_is_only_a_warning(monkeypatch: pytest.MonkeyPatch, tmp_p
     assert "apt install bubblewrap" in result.advice
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("limits", "words"),
     [

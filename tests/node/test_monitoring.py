@@ -62,6 +62,7 @@ def test_delayed_answers_are_not_mistaken_for_a_wrong_clock(tmp_path: Path) -> N
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead", [AHEAD_SECONDS, -AHEAD_SECONDS])
 def test_a_clock_that_differs_from_most_peers_is_logged_once(tmp_path: Path, ahead: float) -> None:
     async def story() -> None:
@@ -231,6 +232,7 @@ async def call(url: str, method: str) -> Any:
     return answer.json()["result"]
 
 
+@pytest.mark.long
 async def test_a_node_that_catches_up_reports_syncing(tmp_path: Path) -> None:
     behind = {"startingBlock": "0x0", "currentBlock": "0x0", "highestBlock": "0x5"}
     config = follower(specified(tmp_path / "one", int(time.time())))

@@ -91,6 +91,7 @@ def test_specifications(network: Network, tmp_path: Path) -> None:
     assert "is not on this machine" in refused(network, *flags)
 
 
+@pytest.mark.long
 def test_addresses_and_settings(network: Network, taken: int) -> None:
     assert "/ip4/" in refused(network, "--bootstrap", f"localhost:{taken}")
     assert "rpc_port" in refused(network, "--rpc-port", "70000")

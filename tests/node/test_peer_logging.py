@@ -115,7 +115,7 @@ def test_a_flood_of_rejections_does_not_flood_the_log(tmp_path: Path) -> None:
     run_virtually(story())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_log_names_the_miner_behind_an_offence(tmp_path: Path) -> None:
     async def story() -> None:
         network = Networked(tmp_path)

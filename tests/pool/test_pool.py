@@ -85,6 +85,7 @@ class TestEveryExecutor:
         with constructor(request.param, tmp_path_factory.mktemp("pool")) as create, create() as pool:
             yield pool
 
+    @pytest.mark.long
     @pytest.mark.parametrize("chunksize", [None, 1, 3])
     def test_maps_give_the_values_in_order(self, pool, chunksize):
         assert pool.map(inverse, range(1, 8), chunksize) == [12, 6, 4, 3, 2, 2, 1]
@@ -114,11 +115,13 @@ class TestEveryExecutor:
         finally:
             del toolbox.map
 
+    @pytest.mark.long
     def test_one_method_may_create_the_pool_that_runs_another(self, pool):
         assert Model().run(pool.executor) == [2, 4]
         with pytest.raises((RuntimeError, ImportError), match="a call cannot"):
             pool.apply(Model().run, (None,))
 
+    @pytest.mark.long
     @pytest.mark.parametrize("chunksize", [None, 1, 2])
     def test_an_argument_stays_a_part_of_the_functions_object(self, pool, chunksize):
         graph = Graph(12)
@@ -225,6 +228,7 @@ def test_a_callback_may_terminate_the_pool(executor):
         endless.get(0)
 
 
+@pytest.mark.long
 def test_a_failure_that_the_program_never_sees_is_a_warning(executor):
     values = []
     with pytest.warns(SandboxWarning, match="inverse failed, and neither get.*ZeroDivisionError"):  # noqa: PT031
@@ -267,6 +271,7 @@ def test_the_end_of_the_block_stops_the_calls_and_says_so(executor):
     assert executor.submit(abs, -1).result(PATIENCE) == 1
 
 
+@pytest.mark.long
 def test_a_result_keeps_its_pool_alive(executor):
     with pytest.warns(ResourceWarning):  # noqa: PT031
         threads = set(threading.enumerate())
@@ -281,6 +286,7 @@ def test_a_result_keeps_its_pool_alive(executor):
     assert not any(one.is_alive() for one in own)
 
 
+@pytest.mark.long
 def test_a_finished_map_holds_neither_its_items_nor_its_results(pool):
     items = [tasks.make_big(number) for number in range(3)]
     results = pool.map(lambda item: item, items)
@@ -323,6 +329,7 @@ def test_calls_that_the_program_has_stopped_are_no_unseen_failure(pool):
     assert not seen
 
 
+@pytest.mark.long
 def test_a_script_exits_in_the_middle_of_an_endless_map(tmp_path):
     python_runtime()
     script = tmp_path / "script.py"

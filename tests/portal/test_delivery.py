@@ -57,6 +57,7 @@ async def test_the_operator_is_gone(farm, child, is_answered):
     assert (status.letter.answer.answer, status.closed.expired) == (b"wet" * is_answered, not is_answered)
 
 
+@pytest.mark.long
 async def test_it_resumes_after_each_wait_and_forces_nothing(farm, child, user):
     asked, stages = await child.ask(1), []
     await farm.round()
@@ -69,6 +70,7 @@ async def test_it_resumes_after_each_wait_and_forces_nothing(farm, child, user):
     assert (await deliver(user, asked.id)).is_done
 
 
+@pytest.mark.long
 async def test_it_lets_the_operators_relayer_go_first(farm):
     child = await farm.child()
     asked = await child.ask()
@@ -78,6 +80,7 @@ async def test_it_lets_the_operators_relayer_go_first(farm):
     assert await farm.access.nonce(STRANGER.address) == 0
 
 
+@pytest.mark.long
 async def test_a_high_fee_needs_consent(farm, child, user):
     await farm.publish(dear := costly("1 NOR"))
     asked = await child.ask(2 * NOR, dear)
@@ -86,6 +89,7 @@ async def test_a_high_fee_needs_consent(farm, child, user):
     assert (await deliver(user, asked.id, allow_loss=True)).is_done
 
 
+@pytest.mark.long
 async def test_it_expires_a_request_that_nobody_can_relay(farm, child, user):
     asked = await child.ask(source=page_source("Never published"))
     with pytest.raises(ChildError, match="not published"):
@@ -95,6 +99,7 @@ async def test_it_expires_a_request_that_nobody_can_relay(farm, child, user):
     assert (await deliver(user, asked.id)).refund == BUDGET
 
 
+@pytest.mark.long
 async def test_it_repeats_a_failed_callback_with_more_gas(farm, child, user):
     await child.behave(REVERT)
     written = await farm.message(child)

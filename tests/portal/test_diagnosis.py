@@ -176,7 +176,7 @@ async def test_a_collection_that_would_fail_is_not_sent(farm):
         await plan_collection(farm.access, farm.client, farm.client, ALICE.address)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_money_for_a_dead_end_on_another_child_is_refused(farm, child, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     other = await farm.child(relayer=False)

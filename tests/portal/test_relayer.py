@@ -43,6 +43,7 @@ def costly(fee):
     return page_source(fee, fee=fee, owner=checksum_address(STRANGER.address))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gas", [0, GAS])
 async def test_the_least_budget_gets_an_answer_and_repays_the_relayer(farm, child, gas):
     wealth, tips = await child.wealth(), await child.access.balance(OPERATOR.address)
@@ -81,6 +82,7 @@ async def test_it_is_not_funded_with_the_gas_for_proofs(farm):
     assert await farm.access.balance(OPERATOR.address) == balance
 
 
+@pytest.mark.long
 async def test_relay_from_the_operators_account(farm):
     """Fees empty only the message relayer, which finishes its work and relays again once it has money."""
     child = await farm.child(money=NOR // 11)
@@ -101,6 +103,7 @@ async def test_relay_from_the_operators_account(farm):
     assert (await farm.status(skipped.id)).stage == "fee_too_high"
 
 
+@pytest.mark.long
 async def test_the_budget_is_too_low(farm, child):
     """The relayer skips the request. If the requester relays it, it cannot hide the answer or profit."""
     before, wealth = await sent(farm, child), await child.wealth()
@@ -114,6 +117,7 @@ async def test_the_budget_is_too_low(farm, child):
     assert (await farm.status(short.id)).stage == "budget_too_low"
 
 
+@pytest.mark.long
 async def test_it_does_not_relay_what_could_expire_first(farm):
     child = await farm.child(relayer=False)
     old = await child.ask()
@@ -125,6 +129,7 @@ async def test_it_does_not_relay_what_could_expire_first(farm):
     assert (await farm.status(old.id)).stage == "not_relayed"
 
 
+@pytest.mark.long
 async def test_it_waits_while_no_budget_repays_the_surcharge(farm, child, monkeypatch):
     async def surcharged(*_):
         return NOR
@@ -144,6 +149,7 @@ async def test_it_waits_while_no_budget_repays_the_surcharge(farm, child, monkey
     await farm.until(rich.id)
 
 
+@pytest.mark.long
 async def test_it_expires_what_the_panel_ignores(farm, child):
     farm.is_silent, wealth = True, await child.wealth()
     asked = await child.ask()
@@ -167,6 +173,7 @@ async def test_a_killed_relayer_continues_and_pays_nothing_twice(farm, child, st
     assert await sent(farm, child) == before + 2
 
 
+@pytest.mark.long
 async def test_the_operator_replaces_the_requests_block(farm, child):
     """The message relayer loses the first relay, forwards nothing for it, and serves the new id."""
     before, old = await sent(farm, child), await child.ask()
@@ -183,6 +190,7 @@ async def test_the_operator_replaces_the_requests_block(farm, child):
     assert await sent(farm, child) == before + 3
 
 
+@pytest.mark.long
 async def test_the_main_chain_reorganises_past_the_anchor(farm, child):
     """The operator replaces the delivery, and the callback gets the second answer."""
     farm.is_silent, asked = True, await child.ask()
@@ -200,6 +208,7 @@ async def test_the_main_chain_reorganises_past_the_anchor(farm, child):
     assert [b"dry" in log.data for log in await child.callbacks()] == [True]
 
 
+@pytest.mark.long
 async def test_a_flood_of_worthless_requests_delays_no_other(farm, child, monkeypatch):
     monkeypatch.setattr(service, "WORKERS", 2)
     unknown = page_source("Never published")
@@ -214,6 +223,7 @@ async def test_a_flood_of_worthless_requests_delays_no_other(farm, child, monkey
     assert await sent(farm, child) == before + 2
 
 
+@pytest.mark.long
 async def test_it_tries_an_arriving_letter_once(farm, child):
     await child.behave(REVERT)
     written = await farm.message(child)
@@ -237,6 +247,7 @@ async def test_a_reward_is_too_low(farm, child):
     assert await child.wealth() > wealth
 
 
+@pytest.mark.long
 async def test_two_relayers_carry_a_message_between_children(farm, child):
     other = await farm.child()
     written = await child.message(other)
@@ -287,6 +298,7 @@ async def test_the_least_reward_repays_the_most_wasteful_token(farm, child, monk
     assert reward > sum(each.gas_used for each in results) * 10**9
 
 
+@pytest.mark.long
 async def test_a_token_that_passes_the_trial_and_burns_all_gas_does_so_once(farm, child, monkeypatch):
     async def modest(sender, *call):
         return 200_000 if call[0] == PORTAL else await estimate(sender, *call)
@@ -298,6 +310,7 @@ async def test_a_token_that_passes_the_trial_and_burns_all_gas_does_so_once(farm
     assert await sent(farm, child) == before + 2
 
 
+@pytest.mark.long
 async def test_earnings_return_to_the_main_chain_and_tips_to_the_relayer(farm, child):
     address, operator = child.account.address, OPERATOR.address
     await child.send(b"", 2 * NOR, address)

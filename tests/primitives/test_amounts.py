@@ -19,6 +19,7 @@ def test_amounts_go_both_ways_exactly(value: int, unit: Unit | None) -> None:
     assert parse_amount(format_amount(value, unit)) == value
 
 
+@pytest.mark.long
 @given(
     st.text(max_size=30) | st.from_regex(r"[0-9]{1,80}(\.[0-9]{0,20})? ?(wei|GWEI|nor|eth)?", fullmatch=True)
 )

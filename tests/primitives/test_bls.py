@@ -192,6 +192,7 @@ def test_arbitrary_bytes_are_not_a_valid_aggregate(
     assert not bls_verify_aggregate(PUBLIC_KEYS, message, signature)
 
 
+@pytest.mark.long
 def test_many_are_right_together_only_if_each_is() -> None:
     signed = [(key.public_key, bytes([n]) * n, key.sign(bytes([n]) * n)) for n, key in enumerate(KEYS * 3)]
     assert bls_verify_many(signed)

@@ -43,7 +43,7 @@ def test_any_bytes_are_refused_or_are_the_one_encoding_of_what_they_decode_to(da
     assert rlp.encode(item) == data
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(items, st.data())
 def test_no_prefix_and_no_extension_of_an_encoding_decodes(item: RlpItem, data: st.DataObject) -> None:
     encoded = rlp.encode(item)

@@ -182,6 +182,7 @@ async def test_each_part_is_fetched_once_and_new_contracts_cost_no_slots(fork, a
     assert asked == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "uses_cache", "is_cached"), [(3, True, True), (3, False, False), (None, True, False)]
 )

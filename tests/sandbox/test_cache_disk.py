@@ -39,7 +39,7 @@ def run_on_a_disk(folder: Path, options: str, *command: str) -> str:
     return done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_disk_that_forbids_execution_is_named_with_the_remedy(tmp_path: Path) -> None:
     load = (sys.executable, "-c", LOAD, str(tmp_path), "wasmtime", "baseline", "pulley", "wasmi")
     said = run_on_a_disk(tmp_path, "noexec,mode=700", *load).splitlines()

@@ -76,6 +76,7 @@ def test_a_host_refuses_what_it_cannot_run_unless_another_build_fits(build, word
     assert refusal(build, Build(LINUX, OWN)) == ""
 
 
+@pytest.mark.long
 def test_an_add_on_must_fit_the_hosts_node():
     if View((), (), ()).find_command("node") is None:
         pytest.skip("a jail finds no Node")

@@ -47,7 +47,7 @@ def test_an_ordinary_update_keeps_its_released_bytes_and_cannot_become_native():
     assert not native.is_from(b"lease", OWNER.address)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_native_update_needs_named_hosts_and_consent_and_then_fixes_the_kind(cluster):
     await cluster.open(allowed=list(cluster.hosts))
     cluster.consents.clear()

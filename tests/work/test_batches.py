@@ -142,6 +142,7 @@ def test_a_batch_of_one_has_its_leaf_as_root() -> None:
     assert verify(batch.commitment, batch.proof(0)).position == 0
 
 
+@pytest.mark.long
 @given(fuel_lists, first_indices)
 def test_a_batch_goes_both_ways(fuels: list[tuple[int, bool]], first_index: int) -> None:
     batch = build_batch(claims(fuels, first_index))
@@ -187,6 +188,7 @@ def test_a_tree_lacks_some_path_of_every_other_count() -> None:
         assert not one <= other
 
 
+@pytest.mark.long
 @given(st.integers(1, 40), st.integers(1, 40), st.data())
 def test_a_proof_holds_elsewhere_only_where_the_shape_is_the_same(
     count: int, other_count: int, data: st.DataObject
@@ -206,6 +208,7 @@ def test_a_proof_holds_elsewhere_only_where_the_shape_is_the_same(
 # ---------------------------------------------------------------- tampering
 
 
+@pytest.mark.long
 @given(st.integers(1, 20), st.data())
 @settings(max_examples=150 * CASES)
 def test_a_proof_with_any_byte_changed_is_refused(count: int, data: st.DataObject) -> None:
@@ -217,6 +220,7 @@ def test_a_proof_with_any_byte_changed_is_refused(count: int, data: st.DataObjec
         verify(batch.commitment, decode_proof(bytes(encoding)))
 
 
+@pytest.mark.long
 @given(st.integers(1, 20), st.data())
 def test_a_proof_cut_or_extended_is_refused(count: int, data: st.DataObject) -> None:
     batch = batch_of(count)

@@ -140,6 +140,7 @@ def test_closures_among_the_arguments_have_keys_of_their_own(tier, lab):
     assert (key, fingerprint.changes(one[1])) == (one[0], ["the global identity_lab.SHIFT"])
 
 
+@pytest.mark.long
 @on_both_tiers
 def test_large_data_behind_equal_steps_counts(tier):
     identity = identities(tier).of(len)

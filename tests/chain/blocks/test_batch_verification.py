@@ -154,6 +154,7 @@ def test_consecutive_blocks_need_few_single_verifications(tmp_path: Path, blocks
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_one_wrong_signature_of_many_is_found_and_the_others_count(
     tmp_path: Path, blocks: list[bytes]
 ) -> None:

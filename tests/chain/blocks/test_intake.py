@@ -146,6 +146,7 @@ def test_a_body_has_one_form(block: Block) -> None:
             check(*other)
 
 
+@pytest.mark.long
 def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> None:
     async def story() -> None:
         node, [data, *_] = await observer_of(tmp_path, 20)
@@ -162,6 +163,7 @@ def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> Non
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_copy_with_an_empty_input_does_not_get_the_valid_block_rejected(tmp_path: Path) -> None:
     async def story() -> None:
         node, late = await observer_of(tmp_path, 40, 12)
@@ -179,6 +181,7 @@ def test_a_copy_with_an_empty_input_does_not_get_the_valid_block_rejected(tmp_pa
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
     async def story() -> None:
         node, late = await observer_of(tmp_path, 40, 12)
@@ -294,6 +297,7 @@ def test_even_requested_blocks_are_limited_per_proposer_and_slot(tmp_path: Path)
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_more_blocks_than_can_be_checked_are_left_aside_and_no_sender_takes_all_the_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

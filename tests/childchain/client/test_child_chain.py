@@ -15,6 +15,7 @@ from tests.childchain.client.shop import FRIEND, PromptFollower, Shop, User
 from tests.childchain.parent import local_parent
 
 
+@pytest.mark.long
 def test_a_program_claims_and_leaves_after_the_operator_has_disappeared(tmp_path, monkeypatch):
     async def open_shop():
         parent = await thread.resources.enter_async_context(local_parent(tmp_path / "parent"))

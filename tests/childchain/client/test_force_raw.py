@@ -11,7 +11,7 @@ from tests.childchain.client.shop import FRIEND
 from tests.cli.command import noria_here
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_operator", [True, False])
 async def test_a_relayed_transaction_runs_once(shop, alice, has_operator, monkeypatch, capsys, tmp_path):
     @asynccontextmanager

@@ -76,6 +76,7 @@ async def test_a_thief_is_slashed(shop, alice, fraud, honest_turns):
     await assert_leaves_with(alice, 5 * NOR + BOND // 4)
 
 
+@pytest.mark.long
 async def test_an_operator_that_ignores_the_inbox_but_keeps_committing(shop, alice):
     async def turn():
         if alice.ticks <= 3:
@@ -101,6 +102,7 @@ async def test_a_new_operator_takes_over_midway(shop, alice):
     assert alice.history.operator == parent.keys[5].address
 
 
+@pytest.mark.long
 async def test_withheld_transactions_use_up_the_nonce(shop, alice):
     withheld = [alice.sign(nonce, FRIEND, NOR) for nonce in range(4)]
 
@@ -114,6 +116,7 @@ async def test_withheld_transactions_use_up_the_nonce(shop, alice):
     assert alice.log.count("left out: nonce too low") == 4
 
 
+@pytest.mark.long
 async def test_each_wait_can_be_interrupted_and_continued_on_a_fresh_machine(shop, alice):
     async def interrupt():
         await shop.parent.advance(25)
@@ -152,6 +155,7 @@ async def test_users_leave_at_once(shop):
     assert (await read_child(shop.parent.access, 1)).locked == len(users) * RESERVE_WEI
 
 
+@pytest.mark.long
 async def test_dust_and_copied_transactions_neither_cost_nor_delay(shop, alice):
     pest = await shop.user(2, NOR)
     await shop.serve(pest.sign(0, GATEWAY, 1, send_call(0, alice.address)))
@@ -168,6 +172,7 @@ async def test_dust_and_copied_transactions_neither_cost_nor_delay(shop, alice):
     assert ([each.message.sender for each in left.claims], left.problems) == ([alice.address], ())
 
 
+@pytest.mark.long
 async def test_an_account_that_keeps_receiving_is_told_so(shop, alice):
     async def turn():
         await shop.fund(alice.address, NOR)
@@ -200,6 +205,7 @@ async def test_fees_are_paid_on_the_main_chain(shop, alice):
         await leave(poor)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failures", [2, 10])
 async def test_an_outage_of_the_node_is_endured_for_a_time(shop, alice, monkeypatch, failures):
     monkeypatch.setattr("noria.childchain.client.session.POLL_SECONDS", 0)

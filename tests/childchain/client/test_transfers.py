@@ -65,6 +65,7 @@ async def test_unsafe_deposits_send_nothing(shop, alice):
     assert await alice.main_balance() == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_honest", [True, False])
 async def test_a_confirmed_withdrawal_arrives_even_if_the_receipt_was_a_lie(shop, alice, is_honest):
     sent = await withdraw(alice, 2 * NOR, FRIEND)
@@ -121,6 +122,7 @@ async def test_a_claim_too_early_in_time_and_twice(shop, alice):
         await claim(alice, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("index", "knows_url"), [(None, True), (0, True), (None, False), (0, False)])
 async def test_a_claim_waits_for_the_batch_of_a_new_withdrawal(shop, alice, index, knows_url):
     await withdraw(alice, NOR, FRIEND)

@@ -52,6 +52,7 @@ def damaged(random, item):
     return [*item[:at], damaged(random, item[at]), *item[at + 1 :]]
 
 
+@pytest.mark.long
 def test_a_changed_proof_gives_the_same_output_or_none(busy_proof, capfd):
     random = Random(1)
     fields = list(vars(busy_proof).values())

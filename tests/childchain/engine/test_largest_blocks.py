@@ -84,6 +84,7 @@ async def test_a_block_of_entries_can_always_be_proven_and_escaped(parent, child
     assert escaped.batch.last_hash == block.header.hash
 
 
+@pytest.mark.long
 async def test_a_block_with_all_work_and_the_longest_proof_can_be_proven(parent, child):
     read = transaction(address("reader"), gas=6_000_000, data=word(6000))
     burn = transaction(address("invalid"), nonce=1, gas=2_500_000)

@@ -112,7 +112,7 @@ async def test_an_operator_cannot_post_more_work_than_watchers_can_check(parent,
         await flood()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_proof_that_overlaps_the_arguments_costs_the_watcher_nothing(parent, thief, tmp_path):
     blocks, reads = [thief.first], ""
     for nonce in range(15):

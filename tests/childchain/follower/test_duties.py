@@ -126,6 +126,7 @@ async def test_a_late_watcher_uses_any_open_challenge(world):
     assert (await read_child(world.access, CHILD)).batches == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_calls_that_a_reorganisation_drops_are_made_again(world, restarts):
     loot = await world.operator.steal("mint", PAYEE, NOR)
@@ -180,6 +181,7 @@ async def test_a_watcher_proves_in_the_second_half_and_never_slashes_a_true_bloc
     assert [event.payee for event in await proven(world)] == [WATCHER.address]
 
 
+@pytest.mark.long
 async def test_batches_are_finalised_up_to_a_limit_or_an_open_challenge(world):
     batches = [await world.operator.commit() for _ in range(20)]
     await world.challenge(batches[-2])
@@ -193,6 +195,7 @@ async def test_batches_are_finalised_up_to_a_limit_or_an_open_challenge(world):
     assert (await read_child(world.access, CHILD)).final == 21
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("steals", "first_step"),
     [(False, "waiting for the operator"), (True, "waiting to remove batch 2 and its operator")],
@@ -215,6 +218,7 @@ async def test_a_user_leaves_alone_and_every_wait_ends_when_announced(world, ste
     assert await world.access.balance(PAYEE) == 9 * NOR
 
 
+@pytest.mark.long
 async def test_a_new_operator_continues_after_an_escape_from_genesis(world):
     await world.parent.pass_deadline(answer_end(TERMS, await world.challenge(world.first)))
     await world.parent.transact(MALLORY, calls.slash_call(world.first, 0, None))

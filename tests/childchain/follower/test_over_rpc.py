@@ -53,6 +53,7 @@ async def test_logs_are_read_within_the_limits_of_range_count_and_size(world, no
     assert await node.raw_header(10**6) is None
 
 
+@pytest.mark.long
 async def test_a_full_block_is_proven(world, node):
     batch = await world.operator.commit(await world.operator.heavy_calls())
     await world.challenge(batch)
@@ -69,7 +70,7 @@ async def test_a_lack_of_money_is_named(world, node):
     assert "send money to the account" in watcher.problem
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_killed_process_resumes_at_its_last_batch(world, node):
     batches = [await world.operator.commit([world.withdrawal()], blocks=2) for _ in range(4)]
     await world.finalize(world.first, *batches)

@@ -45,7 +45,7 @@ async def test_a_watcher_challenges_despite_a_strangers_tip(world, node):
     assert watcher.replica.history.open_challenges(), watcher.problem
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_proof_stays_cheap_despite_a_strangers_tip(world, node):
     await world.challenge(await world.operator.commit(await world.operator.heavy_calls()))
     await tip_generously(world, node)

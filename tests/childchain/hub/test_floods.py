@@ -132,7 +132,7 @@ def test_free_entries_stop_while_a_thousand_full_blocks_wait(world, child):
     assert child.claim(0, 1)[-1].fee == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.usefixtures("both_sides")
 def test_a_late_operator_works_off_an_inbox_that_no_batch_holds(world, child):
     child.commit()

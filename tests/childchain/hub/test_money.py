@@ -133,7 +133,7 @@ def test_a_full_outbox_takes_no_money(child):
         send(2**48)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_each_message_is_paid_once_under_any_root(world, child):
     child.commit(child.draft([child.withdrawal(1)]))
     raws = [child.withdrawal(i + 2, ahead=i) for i in range(260)]

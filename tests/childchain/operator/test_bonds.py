@@ -61,6 +61,7 @@ async def test_an_interrupted_creation_pays_one_bond(parent, access, tmp_path, s
     assert await views.read_count(access) == 1
 
 
+@pytest.mark.long
 async def test_a_displaced_creation_says_why_it_waits(parent, access, tmp_path, monkeypatch):
     file, reasons = tmp_path / "shop.json", []
     await create_until_killed(access, file, sends=False)
@@ -114,6 +115,7 @@ async def through_the_window(parent, work):
         await parent.advance(HUB.window_seconds)
 
 
+@pytest.mark.long
 async def test_retiring_keeps_the_last_blocks_and_returns_the_bond(shop):
     parent = shop.parent
     async with shop.node() as node:

@@ -85,6 +85,7 @@ async def test_a_fixed_price_is_paid_as_it_is(shop, price):
         assert balance(node, OWNER) == result.gas_used * price
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("price", [None, 5 * DEFAULT_TIP, 10**15])
 async def test_the_general_sender_follows_the_operators_price_within_its_limit(shop, price):
     async with (

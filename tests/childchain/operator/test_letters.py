@@ -88,6 +88,7 @@ async def test_an_operator_can_let_letters_wait_for_finality(farm):
         assert has_arrived(node, letter)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 async def test_the_child_survives_a_reorganisation_past_its_anchor(farm, restarts):
     async def reorganise():

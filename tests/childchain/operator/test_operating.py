@@ -66,6 +66,7 @@ async def test_full_batches_are_sent_together(shop):
         await shop.commit(node)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["built", "sending", "mined"])
 async def test_a_restart_keeps_every_announced_block(shop, step):
     async with shop.node() as node:
@@ -143,6 +144,7 @@ async def test_a_halt_pauses_the_child_and_expired_blocks_keep_their_order(shop)
         assert balance(node, CAROL) == NOR
 
 
+@pytest.mark.long
 async def test_the_child_outlasts_an_unreachable_main_chain(shop, monkeypatch):
     failed = asyncio.Event()
 
@@ -209,6 +211,7 @@ async def test_the_operator_keeps_money_for_a_proof(shop):
         assert node.operator.sequencer.paused is None
 
 
+@pytest.mark.long
 async def test_the_lowest_price_pays_for_a_batch_of_transfers(shop):
     access = shop.parent.access
     async with shop.node() as node:

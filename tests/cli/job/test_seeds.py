@@ -91,6 +91,7 @@ def test_a_seed_leaves_a_program_without_random_numbers_alone(noria, tmp_path):
     assert len({json.loads(noria(*words, *seed).stdout)["unit"] for seed in ((), ("--seed", 1))}) == 1
 
 
+@pytest.mark.long
 def test_a_job_says_when_a_raised_limit_changes_the_numbers(job, tmp_path):
     program = place(tmp_path, LONG_DRAW)
     done = job(program.path, "--output", "out", "--seed", 1, program=program)

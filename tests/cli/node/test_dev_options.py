@@ -89,6 +89,7 @@ def test_an_option_that_cannot_be_honoured_is_refused(line, words):
     assert_one_line_error(noria("dev", "-p", "0", *line.split()), 2, words)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gibibytes", [4, 512])
 def test_stores_share_a_scarce_address_space(tmp_path, gibibytes):
     program = f"""
@@ -103,6 +104,7 @@ print([store.max_bytes for store in stores])
     assert gibibytes << 25 <= min(sizes) <= max(sizes) <= gibibytes << 29
 
 
+@pytest.mark.long
 def test_the_sandbox_names_a_limit_that_is_too_low():
     program = """
 import resource

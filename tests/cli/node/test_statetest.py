@@ -54,7 +54,7 @@ def test_a_passing_file_gives_a_line_per_case_and_exit_0(example: Path) -> None:
     }
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["hash", "logs"])
 def test_a_wrong_expectation_fails(example: Path, tmp_path: Path, field: str) -> None:
     outcome = noria("evm", "statetest", broken(example, tmp_path / "broken.json", field))
@@ -64,7 +64,7 @@ def test_a_wrong_expectation_fails(example: Path, tmp_path: Path, field: str) ->
     assert row["error"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_folder_is_searched_and_one_failure_decides(example: Path, tmp_path: Path) -> None:
     (tmp_path / "below" / "deeper").mkdir(parents=True)
     (tmp_path / ".hidden").mkdir()
@@ -98,7 +98,7 @@ def test_a_malformed_file_is_one_failed_line(tmp_path: Path, content: bytes) -> 
     assert "Traceback" not in outcome.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_missing_file_does_not_stop_the_others(example: Path, tmp_path: Path) -> None:
     missing = tmp_path / "missing.json"
     outcome = noria("evm", "statetest", missing, example)
@@ -109,7 +109,7 @@ def test_a_missing_file_does_not_stop_the_others(example: Path, tmp_path: Path) 
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_fork_can_be_chosen_and_must_exist(example: Path) -> None:
     assert noria("evm", "statetest", example, "--fork", "Cancun").returncode == 0
     assert_one_line_error(noria("evm", "statetest", example, "--fork", "Nonsense"), 1, "Nonsense")

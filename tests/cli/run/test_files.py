@@ -167,6 +167,7 @@ def test_scratch_space_needs_no_option_and_the_map_resumes(run):
     assert "3 done before" in run("script.py", "-f", "scratch", *MAP).stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("folder", ["", "sub/code/"])
 def test_modules_find_files_beside_them_as_they_do_natively(here, folder):
     reader = "import os\nTEXT = open(os.path.join(os.path.dirname(__file__), 'words.txt')).read()\n"
@@ -194,6 +195,7 @@ def test_a_script_reaches_data_through_its_parent_but_never_mistakes_another_fil
     assert [each["error"]["type"] for each in records()] == ["FileNotFoundError"] * 2
 
 
+@pytest.mark.long
 def test_a_single_call_repeats_without_a_clash_but_overwrites_nothing(here):
     for _ in range(2):
         assert here("script.py", "-f", "write", *RESULTS).stdout == '"returned"\n'

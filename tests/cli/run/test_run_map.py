@@ -98,6 +98,7 @@ def test_failures_of_single_lines_harm_no_others(script: Path, tmp_path: Path) -
     assert all(str(tmp_path) not in line for line in frames)
 
 
+@pytest.mark.long
 def test_fuel_bounds_each_call(script: Path, tmp_path: Path) -> None:
     lines = file_with(tmp_path / "in", "1\n-1\n2\n")
     done = noria("run", script, "--function", "endless", "--fuel", "1e9", "--map", lines)

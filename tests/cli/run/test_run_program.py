@@ -83,6 +83,7 @@ def test_output_goes_to_a_file_whole(folder: Path, tmp_path: Path, environment: 
     assert [path.name for path in tmp_path.iterdir()] == ["out"]
 
 
+@pytest.mark.long
 def test_a_program_that_fails_leaves_the_output_file_alone(
     folder: Path, tmp_path: Path, environment: Mapping[str, str]
 ) -> None:
@@ -116,6 +117,7 @@ def test_each_ending_has_an_exit_code_and_advice(
     assert "fuel, " in done.stderr.splitlines()[-2]
 
 
+@pytest.mark.long
 def test_the_log_of_a_program_that_fails_is_shown(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria("run", folder / "trap.wasm", "-i", "-", stdin="my last words", environment=environment)
     assert done.stderr.startswith("my last words\n")
@@ -129,6 +131,7 @@ def test_a_memory_bomb_costs_only_its_own_fuel(folder: Path, environment: Mappin
     assert_one_line_error(done, 12, "out of fuel")
 
 
+@pytest.mark.long
 def test_json_has_a_full_report(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria(
         "run",
@@ -177,6 +180,7 @@ def test_an_invalid_program_is_refused(
     assert_one_line_error(noria("run", tmp_path / name, environment=environment), 1, words)
 
 
+@pytest.mark.long
 def test_a_huge_file_is_refused_without_being_read(tmp_path: Path, environment: Mapping[str, str]) -> None:
     with (tmp_path / "huge.wasm").open("wb") as stream:
         stream.write(b"\0asm\x01\0\0\0")
@@ -231,6 +235,7 @@ def test_fuel_may_be_written_as_people_do(folder: Path, environment: Mapping[str
         assert json.loads(done.stdout)["fuel"] == fuel
 
 
+@pytest.mark.long
 def test_a_full_disk_is_reported(folder: Path, environment: Mapping[str, str]) -> None:
     done = noria(
         "run", folder / "echo.wasm", "-i", "-", "-o", "/dev/full", stdin="data", environment=environment
@@ -256,6 +261,7 @@ def children(pid: int) -> list[int]:
     return [int(child) for text in lists for child in text.split()]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="finds the workers through /proc")
 def test_an_interruption_ends_the_program_and_its_worker(
     folder: Path, tmp_path: Path, environment: Mapping[str, str]

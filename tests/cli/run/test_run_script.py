@@ -39,7 +39,7 @@ def test_output_goes_to_a_file(tmp_path: Path) -> None:
     assert (tmp_path / "out").read_text() == "[1]\n"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_json_has_a_full_report(tmp_path: Path) -> None:
     path = script(tmp_path, "def main():\n    print('log')\n    return None\n")
     report = json.loads(noria("run", path, "--json").stdout)
@@ -74,7 +74,7 @@ def main():
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_it_cannot_reach_the_machine(tmp_path: Path) -> None:
     secret = file_with(tmp_path / "secret", "mine")
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -139,7 +139,7 @@ def test_a_script_that_returns_an_object_learns_how_to_keep_it(tmp_path: Path) -
     assert "write it to a file in the script and pass --output-dir" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_log_is_bounded(tmp_path: Path) -> None:
     done = noria("run", script(tmp_path, "def main():\n    for _ in range(100_000): print('x' * 99)\n"))
     assert done.returncode == 0

@@ -16,6 +16,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.long
 def test_a_bonded_miner_is_found_and_hired_without_the_registry(tmp_path, monkeypatch):
     with enclave_world(tmp_path, (BONDED,), has_fork=False) as world:
         world.install(monkeypatch, tmp_path)

@@ -73,6 +73,7 @@ VALUES = (
 )
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.sampled_from(EnclaveRule.__slots__), VALUES | st.lists(VALUES, max_size=2)))
 def test_any_values_give_a_rule_that_names_machines_or_a_named_error(values):
     try:

@@ -249,6 +249,7 @@ def test_only_the_first_dependant_repeats_for_an_object() -> None:
         assert executor.stats().units == 4
 
 
+@pytest.mark.long
 def test_finished_values_are_released_without_the_garbage_collector(executor: Any) -> None:
     gc.disable()
     try:
@@ -267,6 +268,7 @@ def test_finished_values_are_released_without_the_garbage_collector(executor: An
 # ---------------------------------------------------------------- failures
 
 
+@pytest.mark.long
 def test_a_failure_passes_on_at_no_cost(executor: Any) -> None:
     failed = executor.submit(divmod, 1, 0)
     child = executor.submit(add, gate(executor), failed)
@@ -378,6 +380,7 @@ def test_a_callback_can_shut_the_executor_down() -> None:
     executor.shutdown()
 
 
+@pytest.mark.long
 def test_waiting_for_a_job_includes_dependants(world: network_world.World) -> None:
     with network_world.executor() as executor:
         first: Any = gate(executor)
@@ -482,6 +485,7 @@ def test_other_arguments_that_are_too_large_to_wait_are_refused_at_once(local: A
         local.submit(tasks.collect, first, Box([data, lambda: 1]))
 
 
+@pytest.mark.long
 def test_a_large_object_waits_as_it_was(local: Any) -> None:
     class Scaled(Box):
         scale = 1

@@ -79,6 +79,7 @@ def test_a_client_that_dies_around_every_step_reaches_the_same_end(world):
     assert (world.gain, world.cases) == (full_gain(dispute), 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("verdict", [TRUE, None])
 def test_two_clients_at_once_pay_for_one_case(world, verdict):
     world.accuse()
@@ -93,6 +94,7 @@ def test_two_clients_at_once_pay_for_one_case(world, verdict):
     assert sum(result.ok for result in world.chain.results.values()) == (3 if verdict else 2)
 
 
+@pytest.mark.long
 def test_a_silent_jury_costs_one_deposit_and_the_next_case_takes_a_spare_unit(world):
     world.accuse()
     spare = world.accuse(b"spare")
@@ -181,6 +183,7 @@ def test_a_result_that_others_have_used_up_needs_a_new_case(world):
     assert world.pursue()[0].conviction.case == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stage", [Stage.ASKED, Stage.SETTLED])
 def test_a_step_that_a_reorganisation_reverts_is_repeated(world, stage):
     unit, network, before, reverted = world.accuse(), world.court.network, [], []

@@ -131,6 +131,7 @@ def setting(_: int) -> str | None:
     return os.environ.get("COMPARED")
 
 
+@pytest.mark.long
 def test_an_estimate_compares_if_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COMPARED", "yes")
     with LocalExecutor(1, runtime=python_runtime(), progress=False) as executor:
@@ -147,7 +148,7 @@ def test_an_estimate_compares_if_asked(monkeypatch: pytest.MonkeyPatch) -> None:
         assert failed.comparison.differences == ()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:hash")
 def test_a_comparison_finds_state_that_only_the_calls_of_one_chunk_share() -> None:
     cache: dict[object, int] = {}

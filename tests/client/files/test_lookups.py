@@ -286,6 +286,7 @@ def test_the_text_of_a_shell_names_what_it_looks_for(text, patterns):
     assert reports.sought(b"", ["sh", "-c", text]) == patterns
 
 
+@pytest.mark.long
 def test_a_miners_report_is_bounded():
     @given(st.lists(st.text('*/.[]!a~\\"\0\udc80', max_size=40), max_size=4), st.binary(max_size=20))
     def check(patterns, junk):

@@ -50,6 +50,7 @@ def test_a_path_keeps_the_folders_below_the_one_that_it_shares_with_the_current_
         assert arrival(files, path) == (name, path.read_text())
 
 
+@pytest.mark.long
 def test_no_two_files_share_a_name_in_the_life_of_an_executor(project, monkeypatch):
     home = project / "one/two"
     folders = [home, home / "sub", home.parent, project, home.parent / "other", project.parent]

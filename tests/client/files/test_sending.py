@@ -204,7 +204,7 @@ def test_a_fresh_file_is_not_remembered(monkeypatch):
     assert hashing.known_chunks(version) is None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_large_file_is_hashed_once_in_little_memory_with_progress(hashed):
     Path("big").touch()
     os.truncate("big", 16 * CHUNK_BYTES)

@@ -164,7 +164,7 @@ def test_wrong_settings_are_refused(miners: World, shared: LocalExecutor) -> Non
     assert miners.chain.calls == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_block_is_one_job(miners: World) -> None:
     with on_miners() as config:
         with parallel_config(n_jobs=2):
@@ -198,7 +198,7 @@ def test_a_long_task_after_short_ones_gets_its_fuel(miners: World, fuel_limit: i
     assert config["backend"].executor.stats().fuel > 1.5 * UNIT_FUEL_MAX
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_ctrl_c_stops_the_tasks_and_closes_the_job(miners: World) -> None:
     def interrupted() -> Iterator[Any]:
         yield from [delayed(tasks.endless)()] * 2

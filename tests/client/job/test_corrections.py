@@ -103,7 +103,7 @@ def refuse_reruns(patch):
     patch.setattr(Reruns, "start", lambda self, _: self.fail_all(BudgetSpent("the budget is used up")))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_call_that_cannot_run_again_has_an_unknown_result(monkeypatch, tmp_path, dice):
     refuse_reruns(monkeypatch)
     behaviour = miners(changing(str))
@@ -267,7 +267,7 @@ def test_a_spent_budget_leaves_no_suspect_line(run, tmp_path, second_lie_is_audi
     check((tmp_path / "out").read_text(), 16)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("is_broke", [False, True])
 def test_a_program_writes_only_corrected_outputs(run, monkeypatch, tmp_path, second_lie_is_audited, is_broke):
     (tmp_path / "p.wasm").write_bytes(ECHO)

@@ -47,6 +47,7 @@ def test_calls_dearer_than_the_cover_finish_with_one_warning(monkeypatch, tmp_pa
     assert [each.category for each in warned] == [BudgetExceedsCover]
 
 
+@pytest.mark.long
 def test_a_map_with_audits_groups_only_as_many_calls_as_the_court_accepts(monkeypatch, tmp_path):
     monkeypatch.setattr(ChunkSizer, "size", lambda _: 4)
     texts = [letter * 50_000 for letter in "abcd"]

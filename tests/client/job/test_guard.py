@@ -81,6 +81,7 @@ def test_a_forked_child_does_not_hide_the_death_of_the_client(tmp_path, handles)
         wait_for("the guard wakes", lambda: "msgspec" in Path(f"/proc/{guard}/maps").read_text(), SECONDS)
 
 
+@pytest.mark.long
 def test_the_guard_can_be_turned_off(tmp_path, monkeypatch):
     monkeypatch.setenv(GUARD_VARIABLE, "off")
     with client(tmp_path) as process:

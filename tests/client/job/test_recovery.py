@@ -276,6 +276,7 @@ async def test_a_job_of_another_container_is_closed_once_it_is_silent(
         assert row in {each.id for each in await close_orphaned_jobs(access, WALLET, journal, first=row)}
 
 
+@pytest.mark.long
 async def test_a_job_is_found_behind_however_many_later_ones(
     monkeypatch: pytest.MonkeyPatch, journal: JobJournal
 ) -> None:

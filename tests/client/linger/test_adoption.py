@@ -200,6 +200,7 @@ async def test_a_ban_names_the_earlier_programs_and_closes_the_job(world):
     assert world.kind.job.is_closed_on_chain
 
 
+@pytest.mark.long
 async def test_an_old_miner_that_old_inputs_have_filled_is_given_up_but_a_busy_one_is_not(
     running, monkeypatch
 ):
@@ -268,6 +269,7 @@ async def test_only_a_clean_job_may_linger(running, monkeypatch):
     assert not changes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("obstacle", ["age", "journal", "cancel", "guard"])
 async def test_a_job_that_cannot_be_handed_over_closes(running, monkeypatch, obstacle):
     def fail(*arguments, **options):
@@ -317,6 +319,7 @@ async def test_a_guard_that_wakes_during_a_claim_leaves_the_job_alone(world, mon
     ]
 
 
+@pytest.mark.long
 async def test_a_waiting_guard_keeps_its_row_fresh_and_obeys_an_older_releases_cancel(world):
     row = latest(world)
     world.journal._do("update jobs set updated = 0, lingers_until = ?", (time.time() + 90,))

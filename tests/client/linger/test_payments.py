@@ -61,6 +61,7 @@ async def test_a_look_at_the_balance_before_a_payment_unlocks_only_what_the_paym
     assert await with_refund(poor, sender.balance_for(BUDGET // 4)) > BUDGET // 4
 
 
+@pytest.mark.long
 async def test_a_payment_waits_for_its_turn_but_not_for_ever(poor, monkeypatch):
     async with poor.chain.unlocking(key_of(REQUESTER), 1):
         second = asyncio.create_task(poor.spend(1))
@@ -89,6 +90,7 @@ async def test_pending_transactions_go_first_for_a_limited_time(monkeypatch):
     assert access.mined_nonce.await_count == 1
 
 
+@pytest.mark.long
 async def test_a_payment_does_not_wait_for_transactions_that_follow_it(poor, monkeypatch):
     # A busy node's account sends another transaction in each block.
     mined = itertools.count(4)
@@ -141,6 +143,7 @@ def test_earlier_spending_does_not_enlarge_the_first_voucher():
     assert adopted.target_total(**unit) - 800 == fresh.target_total(**unit) == 10
 
 
+@pytest.mark.long
 async def test_an_adopter_whose_wallet_is_emptied_asks_the_faucet_for_its_refill(world, monkeypatch):
     async def faucet(access, receiver, amount):
         await send_transaction(access, key_of(STRANGER), receiver, b"", value=amount)

@@ -73,6 +73,7 @@ def test_a_running_call_shows_its_line_and_keeps_it_when_stopped(make, logs, cap
     assert capsys.readouterr() == ("", f"[call 0: endless()] {future.log}" * logs)
 
 
+@pytest.mark.long
 def test_the_lines_of_a_map_come_once_whole_and_before_their_results(make, capsys):
     with make(2, logs=True) as executor:
         assert list(executor.map(count, [900] * 3, chunksize=1)) == [900] * 3
@@ -89,6 +90,7 @@ def reports():
     logging.getLogger("lab").info("progress")
 
 
+@pytest.mark.long
 def test_a_logger_prints_at_the_level_of_the_script(make, caplog):
     with make(1) as executor:
         for level, log in (logging.INFO, "progress\n"), (logging.WARNING, ""):
@@ -97,12 +99,14 @@ def test_a_logger_prints_at_the_level_of_the_script(make, caplog):
                 assert (future.result(), future.log) == (None, log)
 
 
+@pytest.mark.long
 def test_a_long_log_is_shown_to_its_end(make, capsys):
     with make(1, logs=True) as executor:
         executor.submit(count, 30_000)
     assert capsys.readouterr().err.endswith("] line 29999\n[call 0: count(30000)] last\n")
 
 
+@pytest.mark.long
 def test_logs_change_no_receipt_and_a_repeated_run_prints_nothing_twice(capsys):
     python_runtime()
     ended = []
@@ -116,6 +120,7 @@ def test_logs_change_no_receipt_and_a_repeated_run_prints_nothing_twice(capsys):
     assert len(set(lines)) == len(lines)
 
 
+@pytest.mark.long
 def test_each_native_attempt_is_shown_without_the_jails_reports(capsys):
     require_jail()
     with NativeExecutor.local(1, logs=True, retries=1) as executor:

@@ -50,7 +50,7 @@ def study():
         logger.handlers.pop().close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("is_native", [False, True])
 def test_only_a_call_that_logs_causes_the_warning(study, tmp_path, is_native):
     if is_native:

@@ -14,7 +14,7 @@ from tests.node.networks import wait_for
 from tests.work.modules import ECHO, place
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_sessions_go_on_and_the_lines_come_with_the_result(monkeypatch, tmp_path, capsys):
     monkeypatch.setattr(log_poller, "POLL_SECONDS", 0.01)
     may_run = threading.Event()

@@ -178,6 +178,7 @@ def test_sizes_grow_with_what_is_known_and_keep_far_from_the_limit() -> None:
     assert sizer.size() == CHUNK_MAX
 
 
+@pytest.mark.long
 @given(
     notes=st.lists(
         st.tuples(st.integers(1, 4096), st.integers(0, 4 * 10**9), st.integers(0, 10_000)), max_size=20

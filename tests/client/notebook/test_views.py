@@ -81,6 +81,7 @@ def test_an_unfinished_call_shows_without_a_wait(executor):
     assert shown(first) == ["spin()", "State", "cancelled"]
 
 
+@pytest.mark.long
 def test_an_executor_lists_a_few_calls_and_keeps_none_alive(executor):
     futures = [executor.submit(abs, number) for number in range(20)]
     futures.append(executor.submit(complain, "last"))

@@ -184,6 +184,7 @@ def test_other_values_keep_a_clear_error(
     assert executor.stats().units - before == units
 
 
+@pytest.mark.long
 def test_a_function_runs_twice_only_once_and_keeps_its_random_numbers() -> None:
     def draw(is_object: bool) -> Any:
         number = random.random()

@@ -56,6 +56,7 @@ def test_each_call_of_a_scientific_chunk_sees_the_setup(study, science):
         assert list(made.map(study.call, range(2), chunksize=2)) == wanted(0, 1)
 
 
+@pytest.mark.long
 def test_a_returned_object_keeps_the_setup_but_does_not_save_it(study):
     with LocalExecutor(1, **options(study)) as made:
         function = made.submit(study.make).result()
@@ -86,6 +87,7 @@ def test_an_initializers_error_is_the_calls():
     assert "initializer" in error.__notes__[0]
 
 
+@pytest.mark.long
 def test_a_job_takes_variables_only_if_it_is_not_public(study, monkeypatch, tmp_path):
     with world(monkeypatch, tmp_path):
         with pytest.raises(InvalidOption, match="public=False") as refused:
@@ -108,6 +110,7 @@ def test_a_scientific_chunk_does_not_repeat_a_change_to_a_library(load, science)
         assert list(made.map(study.call, [0, 0], chunksize=2)) == [2, 2]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("body", ["random.seed(1)", "global SOURCE; SOURCE = random.Random(1)"])
 def test_an_initializers_seed_warns(body, load):
     study = load(f"import random\ndef prepare(): {body}")

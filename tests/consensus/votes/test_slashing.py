@@ -362,12 +362,13 @@ def test_evidence_is_read_as_written(items: tuple[Evidence, ...]) -> None:
     assert decode_evidence(encode_evidence(items)) == items
 
 
+@pytest.mark.long
 @given(bytes_like([encode_evidence(()), encode_evidence((PROPOSALS,)), encode_evidence((VOTES, PROPOSALS))]))
 def test_any_bytes_are_evidence_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_evidence, encode_evidence)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(bytes_like([encode_signed_header(signed(header()))]))
 def test_any_bytes_are_a_header_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_signed_header, encode_signed_header)

@@ -206,6 +206,7 @@ def test_signed_votes_are_read_as_written(vote: SignedVote) -> None:
     assert decode_signed_vote(encode_signed_vote(vote)) == vote
 
 
+@pytest.mark.long
 @given(st.lists(aggregates, max_size=AGGREGATES_MAX))
 def test_votes_are_read_as_written(items: list[AggregatedVote]) -> None:
     assert decode_votes(encode_votes(items)) == tuple(items)
@@ -221,6 +222,7 @@ def test_any_bytes_are_a_vote_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_signed_vote, encode_signed_vote)
 
 
+@pytest.mark.long
 @given(bytes_like(SAMPLE_AGGREGATES))
 def test_any_bytes_are_votes_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_votes, encode_votes)

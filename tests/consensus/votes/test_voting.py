@@ -139,6 +139,7 @@ def test_where_the_record_is_lost_no_source_is_below_one_that_may_have_been_vote
     assert decide(record=fallback_record(knows(1), FINAL, 3)) == Abstain(AbstainReason.WOULD_BE_SLASHABLE)
 
 
+@pytest.mark.long
 @given(st.integers(0, 6), st.integers(2, 8), st.data())
 def test_whatever_was_signed_before_the_record_was_lost_is_not_contradicted(
     known: int, before: int, data: st.DataObject

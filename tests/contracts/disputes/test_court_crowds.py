@@ -37,6 +37,7 @@ def test_the_simulated_draw_is_the_contracts(tmp_path):
             assert court.read(views.read_next_jury, unit) == [miners[index] for index in expected]
 
 
+@pytest.mark.long
 def test_splitting_capacity_among_accounts_wins_no_juries():
     juries, total = 2_000 * CASES, 10**12
     targets = np.array([crowds.seat_targets(bytes(32), case, total) for case in range(juries)])

@@ -363,7 +363,7 @@ def test_an_assignment_cannot_exceed_the_free_budget(market: Market) -> None:
     assert market.network.balance(JOB_MARKET) == 1_000_077
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_job_has_at_most_64_assignments(tmp_path: Path) -> None:
     spec = market_spec()
     miners = tuple(genesis_miner(number, capacity=1) for number in range(80))
@@ -459,7 +459,7 @@ def test_a_job_without_miners_ends_at_once(market: Market) -> None:
             market.request(data)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_unassigned_job_is_refunded(market: Market, assign_within: int) -> None:
     job = market.open(value=900_001)
     with pytest.raises(Reverted, match="it can still be assigned"):

@@ -455,7 +455,7 @@ def test_only_the_job_market_can_deposit(market: Market) -> None:
         market.send(0, SETTLEMENT, calls.claim_call())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @before_wages
 @given(
     batches=st.lists(st.integers(0, 5_000), min_size=1, max_size=6),

@@ -122,7 +122,7 @@ def test_voided_genesis_work_keeps_its_entry(start: Start) -> None:
 # ---------------------------------------------------------------- views
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     steps=st.lists(
         st.tuples(st.integers(0, 2), st.integers(0, 1), st.lists(st.integers(0, 50), min_size=1, max_size=5)),
@@ -235,7 +235,7 @@ def test_epochs_without_blocks_are_one_step(network: Network) -> None:
     assert floor_price(network) == FLOOR + FLOOR // 8
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     steps=st.lists(
         st.tuples(

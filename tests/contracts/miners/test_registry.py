@@ -409,7 +409,7 @@ def test_consensus_does_not_penalise_nor_the_court_slash(network: Network) -> No
 # ---------------------------------------------------------------- draws
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(
     capacities=st.lists(st.integers(0, 100), min_size=1, max_size=8).filter(any),
     seeds=st.lists(st.integers(0, 2**256 - 1), min_size=1, max_size=20),

@@ -157,6 +157,7 @@ async def test_lists_that_may_be_incomplete_say_so(tmp_path: Path, monkeypatch) 
     assert await read_effect(group, address(0), [known]) == Effect([known, GUEST, recent], [], gap)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 40))])
 async def test_any_votes_give_the_members_of_the_model(tmp_path: Path, seed: int) -> None:
     choose = random.Random(seed).choice

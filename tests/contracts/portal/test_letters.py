@@ -180,6 +180,7 @@ def test_a_callbacks_output_costs_portal_nothing(way):
     assert one(chain.deliver(letter, gas=calls.deliver_gas_limit(letter)), Delivered).success
 
 
+@pytest.mark.long
 def test_no_system_contract_or_precompile_takes_a_message(way):
     chain, send = way
     numbered = [BURNED[:-1] + bytes([number]) for number in range(16)]

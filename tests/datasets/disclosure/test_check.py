@@ -63,7 +63,7 @@ def test_a_flag_with_a_persons_header_is_no_persons_number(tmp_path):
     assert judge("df.sex.value_counts()", tmp_path / "loans.csv") == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("example", "table", "script", "arguments"),
     [

@@ -40,6 +40,7 @@ async def test_a_folders_sample_lies_outside_it(ward: Hospital) -> None:
     assert Path("sample-records/2024/a.csv").is_file()
 
 
+@pytest.mark.long
 async def test_publish_shows_its_own_sample_and_needs_consent_once(ward: Hospital) -> None:
     done = await ward.run(*WITHOUT_SAMPLE)
     assert (done.returncode, find_folders(None), await ward.transactions()) == (2, [], 0)

@@ -209,6 +209,7 @@ def test_the_preview_lists_what_comes_from_the_data_and_hides_nothing(invent):
     ]
 
 
+@pytest.mark.long
 def test_each_sample_has_other_rows(invent):
     assert invent(to_csv(ROWS), seed=None).files != invent(to_csv(ROWS), seed=None).files
 

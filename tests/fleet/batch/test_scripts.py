@@ -135,7 +135,7 @@ def test_commands_get_no_secrets_and_a_strange_answer_is_no_id(stand_in, queue, 
         queue.submit(profile(system="torque"), tmp_path, "true")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_silent_command_is_given_up_and_the_next_one_works(stand_in, queue):
     stand_in("qstat", "sleep 1000")
     with pytest.raises(NoAnswer, match="has not answered"), patch.object(queue, "limit_seconds", 0.1):

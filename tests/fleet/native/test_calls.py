@@ -63,6 +63,7 @@ async def test_files_large_outputs_and_variables_travel(world, tmp_path):
     assert not list(tmp_path.glob("jails-*/spool-*"))
 
 
+@pytest.mark.long
 async def test_a_jail_stays_warm_for_its_owner_alone_and_takes_a_large_payload(world):
     await world.add_agent()
     source = f"# {'x' * 1_500_000}\nimport sys\nsys.calls = result = getattr(sys, 'calls', 0) + 1"
@@ -70,6 +71,7 @@ async def test_a_jail_stays_warm_for_its_owner_alone_and_takes_a_large_payload(w
     assert counts == [b"1", b"2", b"1"]
 
 
+@pytest.mark.long
 async def test_a_checkpoint_goes_out_and_returns_at_the_time_limit(world, tmp_path):
     await world.add_agent()
     script = "cat state > new; echo 2 >> new; mv new state; sleep 100"
@@ -78,6 +80,7 @@ async def test_a_checkpoint_goes_out_and_returns_at_the_time_limit(world, tmp_pa
     assert run.result().status is Status.OUT_OF_FUEL
 
 
+@pytest.mark.long
 async def test_a_checkpoint_folder_returns_after_the_signal(world):
     await world.add_agent()
     script = "trap 'echo 1 > run/a; echo 2 > run/b; exit 1' USR1; sleep 100 & wait"
@@ -86,6 +89,7 @@ async def test_a_checkpoint_folder_returns_after_the_signal(world):
     assert (reason, files["run/a"], files["run/b"]) == (b"exit code 1", b"1\n", b"2\n")
 
 
+@pytest.mark.long
 async def test_the_log_is_live_and_cancelling_frees_the_agent(world):
     await world.add_agent()
     run = world.start("echo begun >&2; sleep 100")
@@ -96,6 +100,7 @@ async def test_the_log_is_live_and_cancelling_frees_the_agent(world):
     assert run.cancelled()
 
 
+@pytest.mark.long
 async def test_a_lost_attempt_leaves_no_time_and_no_bytes_in_the_result(world):
     first = await world.add_agent(Scripted(file=b"leftover"))
     run = world.start("echo again >&2; echo data > new")
@@ -109,6 +114,7 @@ async def test_a_lost_attempt_leaves_no_time_and_no_bytes_in_the_result(world):
     assert run.log().startswith(b"scripted" + RESTART)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "fields"),
     [
@@ -145,6 +151,7 @@ def children_of(process):
     return found
 
 
+@pytest.mark.long
 async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(world, monkeypatch):
     monkeypatch.setattr(runner, "HOLD_SECONDS", 0)
     await world.add_agent()
@@ -164,12 +171,14 @@ async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(w
     assert await returned(run) == (b"second", {})
 
 
+@pytest.mark.long
 async def test_a_call_cannot_make_itself_free_with_a_sigterm(world):
     await world.add_agent()
     run = world.start("trap 'echo caught; exit 0' TERM; kill 1 $$; echo blocked")
     assert await returned(run) == (b"caught\n", {})
 
 
+@pytest.mark.long
 async def test_more_files_than_the_miner_keeps_fail_the_call_and_drop_no_agent(world, monkeypatch):
     monkeypatch.setattr(world.machine, "_put_bytes_max", 4)
     await world.add_agent()
@@ -181,6 +190,7 @@ async def test_more_files_than_the_miner_keeps_fail_the_call_and_drop_no_agent(w
     assert await returned(world.start("printf 1234 > new")) == (b"", {"new": b"1234"})
 
 
+@pytest.mark.long
 async def test_an_agent_that_omits_a_file_is_dropped_and_the_call_runs_again(world, tmp_path):
     await world.add_agent(Scripted(pack_output(b"", a_folder(tmp_path / "new", b"data").folder)))
     run = world.start("printf data > new")
@@ -229,6 +239,7 @@ async def test_a_call_fails_once_no_machine_is_expected_for_it(world, monkeypatc
         await result_of(world.start())
 
 
+@pytest.mark.long
 async def test_the_miner_s_own_jail_is_one_more_machine(tmp_path):
     own = Offer("own", 1, GIB, frozenset({NATIVE}), features=FEATURES)
     with closing(Bench(tmp_path / "own").machine) as local:

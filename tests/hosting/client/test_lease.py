@@ -50,6 +50,7 @@ async def test_terms_that_cannot_work_are_named_before_any_transaction(chain):
     assert await chain.access.nonce(OWNER.address) == 0
 
 
+@pytest.mark.long
 async def test_two_commands_at_once_lock_one_budget_and_get_it_back(chain):
     leases = [Lease(chain.access, OWNER, "notes") for _ in range(2)]
     before = await chain.access.balance(OWNER.address)

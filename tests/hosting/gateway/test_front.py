@@ -148,7 +148,7 @@ async def test_the_largest_bodies_pass_in_both_directions():
     assert app.seen[0].body == bytes(BODY_BYTES_MAX)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_large_page_and_its_reload_pass_but_a_flood_is_bounded(app, monkeypatch):
     async with front(app, proxy=("127.0.0.1",)) as port:
 

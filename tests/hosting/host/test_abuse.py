@@ -56,6 +56,7 @@ async def test_a_queued_read_gets_its_whole_time_and_pays_if_it_is_ended(cluster
     assert replica.meter.fuel - before > 10**8
 
 
+@pytest.mark.long
 async def test_writes_from_the_future_cannot_crowd_out_those_of_the_present(cluster, monkeypatch):
     monkeypatch.setattr("noria.hosting.host.entries.RECENT_BYTES_MAX", 8 * 32)
     monkeypatch.setattr(server, "EARLY_WRITES_MAX", 2)
@@ -67,6 +68,7 @@ async def test_writes_from_the_future_cannot_crowd_out_those_of_the_present(clus
     assert (await cluster.visit(hosts[0], post(9))).data == HEAD + b"000000010009"
 
 
+@pytest.mark.long
 async def test_a_deep_overdraft_stops_forwarded_writes_and_even_updates(cluster):
     leader, follower, _ = await cluster.open()
     await cluster.install(*list_app())
@@ -76,6 +78,7 @@ async def test_a_deep_overdraft_stops_forwarded_writes_and_even_updates(cluster)
     assert (await cluster.install(*list_app(b"new"), 2))[0].head.refusal == 429
 
 
+@pytest.mark.long
 async def test_a_version_that_misstates_a_size_is_refused(cluster):
     await cluster.open()
     version, read = list_app(b"hello")
@@ -87,6 +90,7 @@ async def test_a_version_that_misstates_a_size_is_refused(cluster):
     assert (await cluster.install(lying, read, 2))[0].head.refusal == 400
 
 
+@pytest.mark.long
 async def test_no_large_manifest_is_parsed_on_the_event_loop(cluster, monkeypatch):
     monkeypatch.setattr(runner, "SMALL_MANIFEST_BYTES", 0)
     hosts, threads, parse = await cluster.open(), [], Folder.parse
@@ -100,6 +104,7 @@ async def test_no_large_manifest_is_parsed_on_the_event_loop(cluster, monkeypatc
     assert current_thread() not in threads
 
 
+@pytest.mark.long
 async def test_a_host_collects_once_an_hour_while_no_head_is_confirmed(cluster, monkeypatch):
     chain, hosts = cluster.chain, await cluster.open()
     await cluster.install(*list_app())
@@ -137,6 +142,7 @@ async def test_a_host_keeps_only_the_newest_closed_applications(tmp_path, monkey
         assert cluster.replica(host, "second")
 
 
+@pytest.mark.long
 async def test_a_visitor_cannot_try_a_form_without_its_effects(cluster):
     host = (await cluster.open())[0]
     await cluster.install(*list_app())

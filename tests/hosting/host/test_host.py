@@ -69,6 +69,7 @@ async def test_a_repeated_visit_writes_once_and_no_read_runs_at_another_date(clu
             await cluster.visit(hosts[0], GET, **fields)
 
 
+@pytest.mark.long
 async def test_strangers_get_no_chunks_or_logs_and_change_nothing(cluster, hosts):
     host, (version, read) = hosts[0], list_app()
     await cluster.visit(host, post(1))
@@ -101,6 +102,7 @@ async def test_strangers_get_no_chunks_or_logs_and_change_nothing(cluster, hosts
     assert (await cluster.ask(host, private[0], wire.Chunks)).chunks == (version.manifest,)
 
 
+@pytest.mark.long
 async def test_only_the_current_version_of_a_static_site_is_public(cluster, hosts):
     await cluster.visit(hosts[0], post(1))
     site, read = version_of({"app/index.html": b"hello"}, "static")
@@ -129,6 +131,7 @@ async def test_hosts_keep_five_versions_and_obey_only_rising_numbers(cluster, ho
         assert (await cluster.visit(host, GET)).data == HEAD + b"0001"
 
 
+@pytest.mark.long
 async def test_the_log_has_no_queries_or_cookies(cluster, hosts):
     await cluster.visit(hosts[0], b"GET /page?token=secret HTTP/1.1\r\ncookie: secret\r\n\r\n")
     await cluster.until(lambda: len(cluster.replica(hosts[0]).store.log(0)) == 2)
@@ -163,6 +166,7 @@ async def test_a_visitor_cannot_drain_the_budget(cluster):
         assert 0.99 * bucket < paid <= bucket
 
 
+@pytest.mark.long
 async def test_a_frozen_application_answers_402_but_gives_backups(cluster, monkeypatch):
     hosts = await cluster.open()
     version, read = list_app()
@@ -172,6 +176,7 @@ async def test_a_frozen_application_answers_402_but_gives_backups(cluster, monke
     assert (await cluster.ask(hosts[1], wire.GetChunks((version.id,)), wire.Chunks)).chunks
 
 
+@pytest.mark.long
 async def test_a_flood_leaves_room_for_other_applications_and_the_owner(cluster, hosts, monkeypatch):
     await cluster.open("other")
     await cluster.install(*list_app(), name="other")

@@ -47,7 +47,7 @@ async def test_members_turn_writes_away_until_the_change_is_final(tmp_path):
         assert (await cluster.visit(first, post(3))).data == HEAD + b"00010003"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_begun", [False, True])
 async def test_an_aborted_run_is_answered_once(tmp_path, has_begun):
     async with hosting_cluster(tmp_path) as cluster:

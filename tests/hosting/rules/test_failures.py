@@ -72,6 +72,7 @@ def test_a_death_pauses_writes_for_the_timeout_and_at_most_two_blocks(victim, se
     assert len(replies) == 1
 
 
+@pytest.mark.long
 def test_writes_outlive_each_first_host():
     world = serving()
     for victim in (A, B):

@@ -31,7 +31,7 @@ def remembers_its_own_stops(storm, host):
     return host.member.record.term.number == 0 and host.member._born < host.offset + 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("owner", "name", "broken", "words"),
     [

@@ -126,7 +126,7 @@ def test_the_simulation_fails_without_a_rule(rules, weather, is_wary, likely_see
     pytest.fail("no seed shows that the rule is necessary")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_seed_decides_a_run():
     first, second = (Storm("liar in reorganisations", 1) for _ in range(2))
 

@@ -48,6 +48,7 @@ def mine_instead(world, transaction):
 # ---------------------------------------------------------------- entering a term
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("finality", [FINALITY_BLOCKS, MAIN_FINALITY_BLOCKS])
 def test_after_a_death_writes_are_turned_away_and_reads_are_stale_until_the_change_is_final(finality):
     world = serving(finality=finality)

@@ -76,6 +76,7 @@ async def test_old_miners_neither_continue_nor_check_a_guided_answer(serve, hone
     assert (served.pools[1].inputs, served.banned, served.completions[0].is_checked) == ([], [], True)
 
 
+@pytest.mark.long
 async def test_a_conversation_stays_with_its_miner(serve, honest):
     served = await serve(honest, honest, checker=CheckerKind.LOCAL)
     system = {"role": "system", "content": "Be brief, and be kind."}

@@ -56,6 +56,7 @@ async def test_structured_output(serve, honest):
     assert (whole.usage.noria["checked"], served.banned) == (True, [])
 
 
+@pytest.mark.long
 async def test_a_named_tool_is_called_once_and_its_result_reaches_the_model(serve, roomy):
     served = await serve(load(roomy), model=roomy)
     named = {"type": "function", "function": {"name": "Lamp"}}
@@ -73,6 +74,7 @@ async def test_a_named_tool_is_called_once_and_its_result_reaches_the_model(serv
     assert all(text in last_prompt(served) for text in ("It is done", '"other"'))
 
 
+@pytest.mark.long
 async def test_reasoning_and_parallel_calls_are_kept_apart(serve, roomy, monkeypatch):
     """Random weights would never write this, so the miner recites it and nobody checks."""
     model = LanguageModel.open(roomy)
@@ -92,6 +94,7 @@ async def test_reasoning_and_parallel_calls_are_kept_apart(serve, roomy, monkeyp
         assert len({call.id for call in message.tool_calls}) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cut", [{"max_tokens": 3}, {"stop": ":"}])
 async def test_cut_json_and_calls_are_errors(serve, roomy, cut):
     served = await serve(load(roomy), model=roomy)
@@ -106,6 +109,7 @@ async def test_cut_json_and_calls_are_errors(serve, roomy, cut):
     assert served.banned == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{"response_format": FORMAT, "extra_body": {}}, {"frequency_penalty": -2}]
 )

@@ -42,6 +42,7 @@ async def test_one_changed_weight_is_found(serve, honest, tmp_path):
     assert evidence.replicas[0].miner == served.world.miners[0].address
 
 
+@pytest.mark.long
 async def test_true_hashes_do_not_hide_a_smaller_models_text(serve, honest, smaller, tiny_model):
     served = await serve(
         with_true_hashes(smaller, tiny_model), with_true_hashes(honest, tiny_model), checker=CheckerKind.LOCAL
@@ -50,6 +51,7 @@ async def test_true_hashes_do_not_hide_a_smaller_models_text(serve, honest, smal
     assert [len(pool.inputs) for pool in served.pools] == [1, 1]
 
 
+@pytest.mark.long
 async def test_a_stream_that_fails_its_check_ends_with_an_error(serve, honest, smaller):
     served = await serve(smaller, honest)
     with pytest.raises(openai.APIError, match="discard it"):
@@ -57,11 +59,13 @@ async def test_a_stream_that_fails_its_check_ends_with_an_error(serve, honest, s
     await assert_true_answer(served, banned=[0])
 
 
+@pytest.mark.long
 async def test_checking_before_shows_no_wrong_text(serve, honest, smaller):
     served = await serve(smaller, honest, check=CheckMode.BEFORE)
     assert ((await read(await served.stream()))[0], served.banned) == (served.truth, [0])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["lazy", "accusing", "malformed"])
 async def test_a_false_checker_is_banned_and_the_honest_miner_keeps_its_orders(serve, honest, smaller, fault):
     checker = {"lazy": lazy, "accusing": smaller, "malformed": altering(lazy, lambda *_: {"output": b"no"})}
@@ -70,6 +74,7 @@ async def test_a_false_checker_is_banned_and_the_honest_miner_keeps_its_orders(s
         assert await assert_true_answer(served, banned=[1]) == served.names[:1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("liar", [0, 1])
 async def test_a_third_miner_decides_if_this_machine_cannot(serve, honest, smaller, liar):
     served = await serve(*(smaller if number == liar else honest for number in range(3)))
@@ -77,6 +82,7 @@ async def test_a_third_miner_decides_if_this_machine_cannot(serve, honest, small
     await assert_true_answer(served, banned=[liar])
 
 
+@pytest.mark.long
 async def test_one_word_against_another_bans_nobody(serve, honest, smaller):
     served = await serve(honest, smaller)
     served.local.behaviour = broken
@@ -87,10 +93,12 @@ async def test_one_word_against_another_bans_nobody(serve, honest, smaller):
     assert served.banned == []
 
 
+@pytest.mark.long
 async def test_two_miners_of_one_owner_are_both_banned(serve, honest, smaller):
     await assert_true_answer(await serve(smaller, smaller, honest), banned=[0, 1])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["fuel", "cut", "extended"])
 async def test_a_false_claim_is_banned(serve, honest, fault):
     change = {
@@ -112,6 +120,7 @@ async def test_a_replacement_is_judged_with_its_predecessor(serve, honest, small
     assert ((await asking).choices[0].message.content, served.banned) == (served.truth, liars)
 
 
+@pytest.mark.long
 async def test_ten_answers_are_checked_and_later_any_without_a_receipt(serve, honest, smaller, monkeypatch):
     monkeypatch.setattr(checks, "SAMPLE_SHARE", 0)
     served = await serve(honest)

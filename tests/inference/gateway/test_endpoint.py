@@ -100,6 +100,7 @@ async def test_bad_requests_reach_no_miner(serve, monkeypatch):
     assert served.completions == []
 
 
+@pytest.mark.long
 async def test_a_miner_that_appears_later_is_hired_once_for_concurrent_requests(serve, honest):
     served = await serve(concurrency=3)
     with pytest.raises(openai.APIStatusError, match=r"503.*no miner offers"):
@@ -124,6 +125,7 @@ async def test_waiting_requests_are_bounded_and_a_stop_ends_the_rest(serve, hone
         await read(stream)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_streamed", [True, False])
 async def test_a_reader_that_leaves_after_ten_tokens_pays_for_ten(serve, honest, is_streamed):
     served = await serve(hanging(honest, 10))
@@ -140,6 +142,7 @@ async def test_a_reader_that_leaves_after_ten_tokens_pays_for_ten(serve, honest,
     assert served.banned == []
 
 
+@pytest.mark.long
 async def test_an_answer_continues_when_its_miner_disappears(serve, honest):
     served = await serve(hanging(honest, 10), honest)
     stream = await served.stream()
@@ -150,6 +153,7 @@ async def test_an_answer_continues_when_its_miner_disappears(serve, honest):
     assert len(decode_input(served.pools[1].inputs[0])[2]) == 10
 
 
+@pytest.mark.long
 async def test_a_new_job_gets_only_the_rest_of_the_budget(serve, honest, smaller, monkeypatch):
     monkeypatch.setattr(standing_job, "RENEWAL_SECONDS", 10_000)
     served = await serve(smaller, budget=NOR, checker=CheckerKind.LOCAL)
@@ -163,6 +167,7 @@ async def test_a_new_job_gets_only_the_rest_of_the_budget(serve, honest, smaller
     assert NOR // 2 < served.job.spent == old.spent + new.spent <= NOR
 
 
+@pytest.mark.long
 async def test_a_new_job_frees_the_cap_of_a_banned_miner(serve, honest):
     served = await serve(honest, honest, budget=NOR)
     served.job.ban(served.world.miners[0].address, "a test")

@@ -212,6 +212,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.sampled_from(_Body.__struct_fields__), VALUES)
 def test_any_value_gives_a_request_that_fits_or_a_refusal(parse, field, value):
     with suppress(*REFUSALS):

@@ -35,7 +35,7 @@ async def test_the_body_and_the_log_name_the_field_and_the_cost(serve, honest):
     assert "77777" not in line.replace(cost, "").replace(served.names[0], "")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_cost_of_a_failed_stream_covers_all_its_choices(serve, honest):
     served = await serve(honest, honest)
     with pytest.raises(openai.APIError, match="another seed") as caught:

@@ -208,7 +208,7 @@ def assert_varied_lines(outcomes):
     assert all(line.isprintable() and len(line) < 800 for line in outcomes)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_random_damage_to_a_gguf_header(folder):
     path, chance, outcomes = write_gguf(folder, folder / "tiny.gguf", "Q4_1"), random.Random(0), set()
     whole, end = path.read_bytes(), min(tensor.offset for tensor in read_header(path)[1].values())

@@ -91,7 +91,7 @@ def test_every_machine_converts_to_the_same_bytes(tiny_model):
     assert tiny_model.model_id.hex() == "59554534eb5d586019dad66406ce60319a0d9308b63a8bc8261542ce492468b8"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["F32", "F16", "BF16", "Q8_0", "Q4_0", "Q4_1", "Q5_0", "Q5_1"])
 def test_a_gguf_file_has_the_id_of_the_weights_that_the_gguf_package_decodes(folder, store, encoding):
     noise, kind = np.random.default_rng(0), gguf.GGMLQuantizationType[encoding]

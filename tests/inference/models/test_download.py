@@ -78,6 +78,7 @@ def test_the_first_use_of_a_name_downloads_each_file_once(hub, store, tiny_model
     assert hub.requests == [(name, 0) for name in hub.files]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_ranges", [True, False])
 def test_a_broken_download_continues(hub, store, tiny_model, has_ranges):
     hub.breaks_at, hub.has_ranges = 100_000, has_ranges
@@ -126,6 +127,7 @@ def test_the_token_goes_only_to_the_hub(hub, monkeypatch):
     assert hub.tokens[:4] == ["Bearer made-up", "Bearer made-up", None, "Bearer made-up"]
 
 
+@pytest.mark.long
 def test_a_rate_limit_is_waited_out_unless_it_is_long(hub, monkeypatch):
     pauses = []
     clock = SimpleNamespace(monotonic=time.monotonic, sleep=pauses.append)
@@ -163,6 +165,7 @@ def test_a_small_machine_is_refused_before_the_download(hub, store, scarce):
     assert not hub.requests
 
 
+@pytest.mark.long
 def test_the_commands_repair_a_built_in_model_and_remove_its_download(hub, store, capsys, monkeypatch):
     monkeypatch.setenv("NORIA_MODELS", str(store.folder))
     monkeypatch.setenv("NORIA_NODE", f"http://127.0.0.1:{hub.server_port}")

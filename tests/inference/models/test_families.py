@@ -63,6 +63,7 @@ def test_the_comparison_notices_a_missing_tensor(tmp_path, store, part):
     assert logit_error(tmp_path, store, family) > 5 * ERROR_MAX
 
 
+@pytest.mark.long
 def test_the_comparison_notices_missing_rotary_scaling(tmp_path, store):
     assert logit_error(write_family(tmp_path, "llama", rope_scaling=None), store, "llama") > 5 * ERROR_MAX
 

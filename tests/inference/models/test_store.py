@@ -121,7 +121,7 @@ def test_a_small_machine_is_refused_before_the_fetch(store, tiny_model, scarce):
         store.install(tiny_model.module(), never)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_kill_at_any_step_leaves_all_or_nothing(tmp_path, tiny_model):
     subprocess.run([sys.executable, "-c", KILLED_INSTALL, tmp_path], check=True, timeout=120)
     stores = [ModelStore(path) for path in tmp_path.iterdir()]

@@ -56,6 +56,7 @@ async def test_a_reverted_job_continues_with_its_receipts_when_a_block_includes_
     assert job.spent == miner.assignment.record.earned == first.cost + second.cost
 
 
+@pytest.mark.long
 async def test_a_renumbered_job_pays_and_closes_under_its_new_number(world):
     _, before, job = await world.miner(), head(world), await world.job()
     await answered(world, job)
@@ -66,6 +67,7 @@ async def test_a_renumbered_job_pays_and_closes_under_its_new_number(world):
     assert (await read_job(world.chain, job.number)).state is JobState.CLOSING
 
 
+@pytest.mark.long
 async def test_a_reverted_raise_lowers_the_cap(world):
     await world.miner()
     job, before = await world.job(), head(world)
@@ -77,6 +79,7 @@ async def test_a_reverted_raise_lowers_the_cap(world):
     assert (await answered(world, job)).cost == job.spent
 
 
+@pytest.mark.long
 async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(world, monkeypatch):
     async def refuse(*arguments):
         refused.append(arguments)
@@ -101,6 +104,7 @@ async def test_a_failed_raise_ends_the_answer_within_the_cap_and_is_tried_again(
     assert (await read_assignments(world.chain, job.number))[0].cap > cap
 
 
+@pytest.mark.long
 async def test_a_job_that_returns_to_its_first_number_still_counts_its_vouchers(world):
     _, before, job = await world.miner(), head(world), await world.job()
     result = await answered(world, job)

@@ -37,6 +37,7 @@ async def test_the_remedy_of_a_guided_receipt_installs_its_model(world, tmp_path
     assert len(list(copy.folder.iterdir())) == 4
 
 
+@pytest.mark.long
 async def test_a_job_is_guided_unless_that_costs_it_miners(world):
     current, released = await world.miner(), await world.miner()
 

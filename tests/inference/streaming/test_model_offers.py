@@ -52,6 +52,7 @@ async def test_the_search_explains_why_it_found_nobody(world):
         await offering(world, named=[b"\x99" * 20])
 
 
+@pytest.mark.long
 async def test_contexts_count_against_the_memory(world):
     needed = world.installed.size_bytes + ModelPlan(world.installed.model_path).context_bytes
     miner, job, running = await world.miner(memory_bytes=needed), await world.job(), set()
@@ -84,6 +85,7 @@ async def test_only_willing_miners_install_a_requested_model(world, serving, tmp
     assert other.store.installed() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("side", "reason"),
     [("network.model_transfer", "no peer delivered"), ("market.miner.models", "without the model")],

@@ -101,6 +101,7 @@ async def test_local_checks_reuse_prompts_on_request(tiny_model, requester, reus
     assert (second.output, second.fuel, second.reused_tokens) == (first.output, first.fuel, reused)
 
 
+@pytest.mark.long
 async def test_a_job_prefers_a_miner_only_while_it_is_free(world):
     first, second, job = await world.miner(), await world.miner(), await world.job()
     assert {await job.choose(0, prefer=first.address) for _ in range(20)} == {first.address}

@@ -9,7 +9,7 @@ from tests.inference.streaming.world import ask, new_answer
 from tests.network.relayed import hidden, relay_for, start
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_an_answer_continues_when_its_relay_dies_with_tokens_in_transit(world):
     async with AsyncExitStack() as stack:
         miner, config = await world.miner(), world.transport.config

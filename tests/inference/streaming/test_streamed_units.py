@@ -125,6 +125,7 @@ async def test_cancelling_before_any_output_is_free(world, monkeypatch, is_order
     assert job.spent == miner.assignment.owed == 0
 
 
+@pytest.mark.long
 async def test_a_reader_that_vanishes_pays_for_what_it_has_read(world, monkeypatch):
     limit_output(monkeypatch, 10)
     miner, job, answer = await world.miner(), await world.job(), new_answer(world.model)
@@ -136,6 +137,7 @@ async def test_a_reader_that_vanishes_pays_for_what_it_has_read(world, monkeypat
     assert await world.committed(job) == stream.cost > 0
 
 
+@pytest.mark.long
 async def test_cancelling_the_job_elsewhere_ends_its_answers_and_pays_them(world, monkeypatch):
     limit_output(monkeypatch, 10)
     miner, job, answer = await world.miner(), await world.job(), new_answer(world.model)
@@ -306,6 +308,7 @@ async def test_long_inputs_and_outputs_travel_in_pieces(world, monkeypatch):
     assert len((await ask(job, miner.address, new_answer(world.model)).result()).output) == 100 * RECORD.size
 
 
+@pytest.mark.long
 async def test_caps_rise_until_the_budget_is_spent(world):
     answer = new_answer(world.model, 200)
     budget = PRICE * AnswerUnit(answer).fuel_bound_at(80 * RECORD.size)

@@ -103,6 +103,7 @@ async def test_a_juror_continues_after_a_restart_at_every_stage(bench):
     assert await bench.court.access.nonce(address(0)) == 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("counts", [(1,), (2,), (2, 1)], ids=["redrawn", "replaced", "renumbered"])
 async def test_a_juror_follows_a_reorganisation_that_undoes_its_seal(bench, counts):
     old = bench.court
@@ -126,6 +127,7 @@ async def test_a_result_that_changes_after_its_seal_is_not_revealed(bench):
     assert "test this machine's memory" in court_lines(bench.service.status(), None)[0]
 
 
+@pytest.mark.long
 async def test_a_flood_is_served_in_order_and_within_bounds(bench, monkeypatch):
     monkeypatch.setattr(duty, "CASES_MAX", 3)
     monkeypatch.setattr(duty, "SENDS_MAX", 1)

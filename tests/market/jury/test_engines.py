@@ -42,6 +42,7 @@ def on_each_worker(monkeypatch, action):
     monkeypatch.setattr(engines, "fresh_worker", observed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("module", [ECHO, TRAP, ENDLESS], ids=["ok", "trap", "out of fuel"])
 async def test_an_answer_equals_a_miners_receipt(juror, tmp_path, module):
     async with fresh_worker(source := place(tmp_path, module), tmp_path / "cache", FIRST) as pool:
@@ -69,6 +70,7 @@ async def test_a_slow_unit_is_stopped(juror, monkeypatch):
     assert [pool.process_ids() for pool in pools] == [[]]
 
 
+@pytest.mark.long
 async def test_waiting_for_a_core_does_not_count(juror, monkeypatch):
     def starve(engine, pool):
         [pid] = pool.process_ids()
@@ -79,6 +81,7 @@ async def test_waiting_for_a_core_does_not_count(juror, monkeypatch):
     assert (await juror.answer(program_id(ECHO), b"text", 10**7)).output_id == blob_id(b"text")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("juror", "second"), [(True, FIRST), (False, SECOND)], indirect=["juror"])
 async def test_only_a_local_juror_answers_without_the_second_engine(juror, second, monkeypatch):
     used, may_compile = [], asyncio.Event()

@@ -52,6 +52,7 @@ async def test_an_adopter_continues_the_receipts_and_the_row(world):
         assert len(listing.result_page(0, 9)) == sum(listing.summary().done) == 2
 
 
+@pytest.mark.long
 async def test_a_cancelled_job_does_not_park(world):
     cost = await world.call()
     world.journal.ask_close(world.kind.job.row)

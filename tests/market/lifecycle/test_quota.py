@@ -53,6 +53,7 @@ async def test_all_units_run_once_and_a_dropped_input_is_sent_again(world):
     await world.settle(sum(costs))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sizes", [[4 * SIZE], [2 * SIZE, 2 * SIZE - 1]])
 async def test_a_call_that_can_never_fit_fails_alone(world, sizes):
     with pytest.raises(

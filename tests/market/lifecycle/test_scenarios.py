@@ -49,6 +49,7 @@ async def test_a_reverted_opening_that_returns_keeps_its_receipts(world):
     await world.settle(first + await world.call())
 
 
+@pytest.mark.long
 async def test_closing_during_a_reverted_opening_leaves_the_job_to_recovery(world):
     await world.open()
     cost = await world.call()
@@ -108,12 +109,14 @@ async def test_a_reverted_top_up_leaves_the_budget_until_it_returns(world, retur
     await world.settle(first + await world.call(), budget=BUDGET + returns * MORE)
 
 
+@pytest.mark.long
 async def test_closing_at_once_after_a_reverted_top_up(world):
     cost = await revert_a_top_up(world)
     await world.spend()
     await world.settle(cost)
 
 
+@pytest.mark.long
 async def test_a_top_up_from_another_program_joins_the_budget(world):
     await world.open()
     await world.contract.top_up(1, MORE)
@@ -124,6 +127,7 @@ async def test_a_top_up_from_another_program_joins_the_budget(world):
 # ---------------------------------------------------------------- a new job number
 
 
+@pytest.mark.long
 @only_streaming
 async def test_a_renumbered_job_pays_only_under_its_new_number(world):
     await world.open()
@@ -143,6 +147,7 @@ async def test_closing_at_once_after_a_new_number(world):
     assert (await read_job(world.chain, 1)).state is JobState.ASSIGNED
 
 
+@pytest.mark.long
 async def test_a_job_that_returns_to_its_first_number_continues_with_its_receipts(world):
     await world.open()
     first = await world.call()
@@ -169,6 +174,7 @@ async def revert_the_raises(world):
     return cost, nonce
 
 
+@pytest.mark.long
 async def test_a_cap_that_falls_below_the_voucher_is_raised_again(world):
     first, nonce = await revert_the_raises(world)
     while await world.contract.nonce() < nonce:
@@ -177,6 +183,7 @@ async def test_a_cap_that_falls_below_the_voucher_is_raised_again(world):
     await world.settle(first + await world.call())
 
 
+@pytest.mark.long
 async def test_closing_at_once_after_a_lower_cap_sends_the_raise_again(world):
     cost, _ = await revert_the_raises(world)
     await world.settle(cost)
@@ -193,6 +200,7 @@ async def lose_the_working_miner(world):
     return cost, index
 
 
+@pytest.mark.long
 @only_streaming
 async def test_a_lost_miner_is_paid_for_its_results_and_another_continues(world):
     first, index = await lose_the_working_miner(world)
@@ -202,6 +210,7 @@ async def test_a_lost_miner_is_paid_for_its_results_and_another_continues(world)
     await world.settle(first + second)
 
 
+@pytest.mark.long
 async def test_closing_at_once_after_losing_a_miner(world):
     cost, _ = await lose_the_working_miner(world)
     await world.settle(cost)

@@ -185,7 +185,7 @@ async def test_a_refuted_result_leads_to_its_ticket_after_a_restart(tickets, mon
     assert [log.is_distrusted(name) for name in names] == [False, True, False]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_miner_refutes_its_own_block_and_suspends_the_ticket_behind_it(tickets, tmp_path):
     async def story():
         network = await running(lying_network(tmp_path))

@@ -72,6 +72,7 @@ async def test_eviction_cancels_units_in_flight(miner: Miner, spin: ProgramId) -
     await miner.wait_until(lambda: miner.pool.stats().running == 0)
 
 
+@pytest.mark.long
 async def test_an_assignment_to_which_money_is_owed_stays(miner: Miner, echo: ProgramId) -> None:
     rich = [await with_result(miner, echo, job) for job in (1, 2, 3)]
     miner.chain.open(4, program=echo)

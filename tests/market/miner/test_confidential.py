@@ -94,7 +94,7 @@ async def test_a_confidential_job_is_paid_and_credited(miner: Miner, echo: Progr
         assert (miner.chain.calls, miner.work.roots()) == (["settle"], [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_crash_is_free_and_does_not_touch_ordinary_jobs(miner: Miner, spin: ProgramId) -> None:
     async with hired(miner, spin) as client:
         await client.send_key()

@@ -295,7 +295,7 @@ async def test_a_chunk_that_arrives_during_deactivation_is_not_pinned(uploads: U
     assert (uploads.pinned(), uploads._bytes(JOB)) == ("", 0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_units_keep_their_chunks_in_any_order_of_events(uploads: Uploads, seed: int) -> None:
     async def client(chance: random.Random) -> int:

@@ -142,6 +142,7 @@ async def test_a_mixed_batch_keeps_its_weight_and_shows_no_unit_with_a_folder(mi
     assert not any(b"secret" in path.read_bytes() for path in (miner.folder / "work").glob("*.*"))
 
 
+@pytest.mark.long
 async def test_a_map_over_many_times_the_quota_ends(miner, tmp_path) -> None:
     requester = await working(miner, CAT)
     shared = {"shared": content(-1, 4)}

@@ -51,6 +51,7 @@ async def approve_next(requester):
     await requester.miner.wait_until(lambda: not requester.miner.uploads.inputs(1).weighted_bytes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_receipts_with_weight_keep_their_inputs_while_many_quotas_pass(miner, spin, restarts):
     miner.chain.gas_price_wei = 10**12
@@ -75,6 +76,7 @@ async def test_receipts_with_weight_keep_their_inputs_while_many_quotas_pass(min
         assert shown == turns(1_000) + number.to_bytes(4) * (SIZE // 4)
 
 
+@pytest.mark.long
 async def test_weighted_inputs_bring_the_commit_forward_which_frees_them(miner, spin):
     requester = await working(miner, spin)
     for first in range(0, 12, 3):

@@ -94,6 +94,7 @@ async def running(*bosses):
     return [(await boss.collect(0)).running for boss in bosses]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("workers", "window"), [(32, WINDOW), (33, LARGE_WINDOW), (1024, LARGE_WINDOW)])
 async def test_one_job_fills_a_machine(start, hire, workers, window):
     boss = await hire(await start(workers, has_agents=False), 2 * workers + 10)

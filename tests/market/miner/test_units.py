@@ -422,6 +422,7 @@ async def test_a_program_that_cannot_be_run_fails_by_name(
         assert await requester.order(requester.unit(2, b"x")) == [(2, "program")]
 
 
+@pytest.mark.long
 async def test_foreign_programs_are_refused_and_active_ones_never_evicted(
     tmp_path: Path, pool: WorkerPool, pinned: dict[ProgramId, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -205,6 +205,7 @@ async def test_the_upload_of_a_cancelled_call_stops(make):
     assert len(only.uploads) < 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("chunks", "is_spared"), [(4, False), (5, True)])
 @virtually
 async def test_a_relayed_miner_is_spared_a_large_folder_of_small_chunks(make, chunks, is_spared):

@@ -262,6 +262,7 @@ async def test_a_miner_that_dies_is_replaced_by_others() -> None:
         job.check_money()
 
 
+@pytest.mark.long
 async def test_a_miner_that_comes_back_goes_on() -> None:
     miners = [FakeMiner(0, Behaviour(dies_after=5)), FakeMiner(1)]
     async with running_job(miners) as job:
@@ -298,6 +299,7 @@ async def test_a_miner_that_stood_still_goes_on_over_the_same_line() -> None:
         job.check_money()
 
 
+@pytest.mark.long
 async def test_a_slow_replica_is_run_elsewhere_near_the_end() -> None:
     miners = [FakeMiner(0), FakeMiner(1), FakeMiner(2)]
     async with running_job(miners) as job:
@@ -331,7 +333,7 @@ async def test_a_unit_that_no_machine_can_run_is_given_up() -> None:
 # ---------------------------------------------------------------- money
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_budget_ends_by_name_and_more_can_be_added() -> None:
     # A unit costs about 10^12 wei at each miner.
     budget = 20 * 10**12
@@ -352,6 +354,7 @@ async def test_the_budget_ends_by_name_and_more_can_be_added() -> None:
         job.check_money()
 
 
+@pytest.mark.long
 async def test_caps_are_raised_from_what_is_free() -> None:
     async with running_job([FakeMiner(0), FakeMiner(1)], budget=100 * 10**12) as job:
         wanted = job.order(*inputs(40))
@@ -370,6 +373,7 @@ async def test_too_little_money() -> None:
         assert job.runner.view().state == "failed"
 
 
+@pytest.mark.long
 async def test_miners_that_release_in_different_orders_do_not_wait_for_each_other() -> None:
     # Each unit burns its whole limit, so vouchers stay only a few units ahead.
     data = inputs(10)
@@ -400,6 +404,7 @@ class GatedRuns(TruthfulRuns):
         return await super().run(input, fuel_limit)
 
 
+@pytest.mark.long
 async def test_a_miner_that_claims_each_unit_s_limit_gets_a_few_units_price() -> None:
     limit = 100_000_000
     most = limit * PRICE

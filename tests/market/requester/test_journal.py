@@ -92,6 +92,7 @@ def test_bans_are_remembered_for_a_chain(journal: JobJournal) -> None:
     assert journal.bans(Hash32(bytes(32))) == {}
 
 
+@pytest.mark.long
 def test_a_job_whose_process_is_gone_is_orphaned(journal: JobJournal, tmp_path: Path) -> None:
     code = (
         "import sys; from pathlib import Path; from noria.market.requester.journal import JobJournal; "

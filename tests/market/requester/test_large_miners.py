@@ -17,6 +17,7 @@ def test_a_miners_claim_has_a_limit():
     assert units_ahead(2**53, 2**53) == LARGE_WINDOW
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("window", "at_first", "expected"), [(512, 100, 60), (LARGE_WINDOW, 1, 200)])
 @virtual
 async def test_units_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(window, at_first, expected):
@@ -34,6 +35,7 @@ async def test_units_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(w
         job.check_money()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("window", "at_first", "expected"), [(2048, 80, 64), (LARGE_WINDOW, 1, 100)])
 @virtual
 async def test_calls_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(window, at_first, expected):

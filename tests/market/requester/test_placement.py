@@ -70,7 +70,7 @@ async def test_a_job_stops_growing_at_sixteen_miners():
         assert user.job.chain.calls.count("extend") == MINERS_MAX - 4
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("units", "may_grow"), [(6, True), (16, False)], ids=["short job", "miners set"])
 @virtually
 async def test_other_jobs_keep_their_miners(units, may_grow):
@@ -79,7 +79,7 @@ async def test_other_jobs_keep_their_miners(units, may_grow):
     assert "extend" not in user.job.chain.calls
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_job_grows_only_once_the_fork_has_begun():
     async with job_on(machines(*[1] * 6)) as user:

@@ -83,6 +83,7 @@ async def test_the_long_limit_follows_the_budget_and_the_miners(
         assert wanted[0].future.result().fuel_limit == expected
 
 
+@pytest.mark.long
 async def test_without_a_local_run_one_attempt_sets_the_limit_for_all() -> None:
     async with running_job(miners(), budget=100 * HEAVY * PRICE) as job:
         wanted = heavy(job, 12)
@@ -95,6 +96,7 @@ async def test_without_a_local_run_one_attempt_sets_the_limit_for_all() -> None:
         assert (view.units, view.done, view.failed) == (12, 12, 0)
 
 
+@pytest.mark.long
 async def test_an_estimate_avoids_the_failed_attempt() -> None:
     estimates = FuelEstimates()
     estimates.learn("heavy", HEAVY)
@@ -121,6 +123,7 @@ async def test_calls_of_different_sizes_are_tried_while_the_budget_may_pay() -> 
         assert job.runner.budget.spent == price + lights + 2 * attempt
 
 
+@pytest.mark.long
 async def test_a_small_call_after_a_large_one_is_paid_from_what_is_left() -> None:
     price = 2 * HEAVY * PRICE
     async with running_job(miners(), local_runs=TruthfulRuns(), budget=price + price // 2) as job:
@@ -156,6 +159,7 @@ async def test_without_money_for_fees_no_miner_is_blamed() -> None:
             wanted[0].future.result()
 
 
+@pytest.mark.long
 async def test_a_miner_that_demands_everything_does_not_get_the_budget() -> None:
     limit = 100_000_000
     greedy = [FakeMiner(0, Behaviour(workers=1, demands=10**25, releases=False)), *miners(4)[1:]]
@@ -236,6 +240,7 @@ class NotCompiled(TruthfulRuns):
         return self.runs > 0
 
 
+@pytest.mark.long
 async def test_the_compiler_is_awaited_only_before_a_unit_would_fail() -> None:
     runs = NotCompiled()
     async with running_job(miners(2), local_runs=runs, budget=3 * HEAVY * PRICE) as job:

@@ -106,6 +106,7 @@ async def test_only_a_call_without_gpus_overtakes_one_that_waits_for_them():
     assert miner.begun == [calls[index].nonce for index in (0, 3, 1, 2)]
 
 
+@pytest.mark.long
 def test_a_result_without_a_gpu_is_not_reused_for_a_call_with_one(hardware, request, tmp_path):
     require_jail()
     request.addfinalizer(local._own_gpus.cache_clear)
@@ -119,6 +120,7 @@ def test_a_result_without_a_gpu_is_not_reused_for_a_call_with_one(hardware, requ
         executor.submit_command(["ls", "/dev"]).result()
 
 
+@pytest.mark.long
 def test_a_local_view_gets_gpus(hardware, request):
     def look(_=None):
         return [path.name for path in Path("/dev").glob("nvidia?")]

@@ -84,6 +84,7 @@ def test_the_node_of_unified_memory_is_created_first(hardware):
     assert nodes() == ["nvidia0"]
 
 
+@pytest.mark.long
 def test_a_missing_or_broken_driver_gives_a_named_error(hardware):
     with pytest.raises(GpuUnavailable, match="no GPU was found"):
         nodes()

@@ -57,12 +57,14 @@ def test_a_call_sees_only_its_own_gpu_and_the_next_call_none(hardware, new_bench
         words(start(bench, [2]))
 
 
+@pytest.mark.long
 def test_an_amd_call_sees_only_its_render_node(hardware, new_bench):
     hardware.amd(1)
     hardware.amd(2)
     assert words(start(new_bench(), [1])) == {"kfd", "renderD129", "card-2"}
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root drops its groups")
 def test_the_jail_of_root_keeps_the_group_of_a_node_but_never_its_own(hardware, new_bench):
     hardware.amd(1)
@@ -76,6 +78,7 @@ def test_the_jail_of_root_keeps_the_group_of_a_node_but_never_its_own(hardware, 
         assert words(start(bench, [0], "cat /dev/kfd; true")) == expected
 
 
+@pytest.mark.long
 def test_a_call_waits_while_another_has_its_gpu(hardware, new_bench):
     hardware.nvidia(0)
     bench = new_bench()
@@ -89,6 +92,7 @@ def test_a_call_waits_while_another_has_its_gpu(hardware, new_bench):
     assert "nvidia0" in words(run)
 
 
+@pytest.mark.long
 def test_nobody_gets_the_gpu_of_a_jail_that_survives(hardware, new_bench, monkeypatch):
     hardware.nvidia(0)
     bench = new_bench()

@@ -23,6 +23,7 @@ def noria(*words):
     )
 
 
+@pytest.mark.long
 def test_gpus_need_their_own_consent(hardware, tmp_path):
     require_jail()
     with pytest.raises(BadArgument, match="need --native"):

@@ -54,6 +54,7 @@ def test_each_gpu_gets_its_own_trial(hardware, monkeypatch):
     assert "a kernel ran in the jail; GPU 1, A40 (8,192 MiB): cuInit returned error 100" in str(check_gpus())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("error", "words"), [(0, "a kernel ran"), (1, "wrong numbers")])
 def test_the_numbers_are_checked(hardware, error, words):
     install(hardware, error)

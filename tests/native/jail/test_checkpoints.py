@@ -43,6 +43,7 @@ def left_by(bench, script, checkpoint="state", **options):
     return {each.path: b"".join(map(source.read, each.chunks)) for each in source.folder.entries}, ended
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [
@@ -67,6 +68,7 @@ def test_a_time_limit_leaves_it_too_and_gives_no_free_time(bench, then):
     assert (files, ended.status, ended.milliseconds) == ({"state": b"good"}, Status.OUT_OF_FUEL, 2000)
 
 
+@pytest.mark.long
 def test_a_call_that_exceeds_its_memory_leaves_it(bench):
     source = f"import os, time; os.system({RENAME!r}); data = b'x' * (100 << 20); time.sleep(100)"
     files, ended = left_by(bench, source, is_python=True, memory_bytes=64 << 20)
@@ -110,6 +112,7 @@ def test_the_log_says_why_a_file_is_no_checkpoint(bench, script, reason):
     assert reason in ended.log.decode()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("checkpoint", "script"),
     [

@@ -34,7 +34,7 @@ def test_python_has_the_variables_from_its_start_and_stays_warm(bench):
     assert bench.value(source)[1:] == (0, "1", False, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_only_the_call_has_the_variables(bench):
     secret = os.urandom(8).hex()
     assert bench.stdout('printf %s "$TOKEN"', env=(("TOKEN", secret + " é\n"),)) == secret + " é\n"

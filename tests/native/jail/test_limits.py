@@ -80,6 +80,7 @@ def test_pages_that_processes_share_count_once(bench):
     assert bench.value(source, memory_bytes=128 * MIB) == 60 * MIB
 
 
+@pytest.mark.long
 def test_runaway_processes_end_only_their_call(new_bench, monkeypatch):
     monkeypatch.setattr("noria.native.jail.process.THREADS_MAX", 8)
     monkeypatch.setattr(watch, "THREADS_MAX", 8)
@@ -117,12 +118,14 @@ def test_a_disk_that_others_have_filled_is_the_machines_fault(new_bench, monkeyp
         bench.run("true")
 
 
+@pytest.mark.long
 def test_the_time_limit_ends_the_call(bench):
     ended = bench.run("sleep 100", seconds=1)
     assert (ended.status, ended.output) == (Status.OUT_OF_FUEL, b"it ran for more than 1 s")
     assert ended.milliseconds == 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("script", "reason"),
     [

@@ -97,6 +97,7 @@ def test_only_unused_files_are_dropped(tmp_path):
     assert [path.samefile(tmp_path / "b" / "f") for path in (tmp_path / "kept").iterdir()] == [True]
 
 
+@pytest.mark.long
 def test_a_call_finds_nothing_of_the_one_before(bench):
     bench.stdout(
         "touch a /tmp/a /dev/shm/a ~/cache; mkdir -p /tmp/b/c; chmod 0 /tmp/b /tmp; setsid sleep 100 &"
@@ -106,6 +107,7 @@ def test_a_call_finds_nothing_of_the_one_before(bench):
     assert bench.stdout("ls ~", owner="other") == ""
 
 
+@pytest.mark.long
 def test_a_runner_keeps_its_imports_unless_it_leaves_a_process(bench):
     count = "import sys; result = sys.calls = getattr(sys, 'calls', 0) + 1"
     assert [bench.value(count, owner="counts") for _ in range(2)] == [1, 2]
@@ -160,6 +162,7 @@ def test_commands_come_from_the_system_and_the_added_folders(new_bench, tmp_path
         bench.run("", command=(), python="3.99")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["stop", "close"])
 def test_a_stopped_call_leaves_no_process(new_bench, how):
     bench = new_bench()
@@ -172,6 +175,7 @@ def test_a_stopped_call_leaves_no_process(new_bench, how):
         assert pulse.read() == b""
 
 
+@pytest.mark.long
 def test_a_killed_owner_leaves_no_process_and_its_successor_cleans_up(new_bench, tmp_path):
     require_jail()
     folder = tmp_path / "machine"

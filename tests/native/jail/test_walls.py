@@ -43,6 +43,7 @@ def test_a_call_reads_no_key_home_or_variable(new_bench, tmp_path, monkeypatch):
     assert key.read_text() == note.read_text() == "MARKED"
 
 
+@pytest.mark.long
 def test_a_call_reaches_no_server(bench, tmp_path):
     kinds = [
         (socket.AF_INET, socket.SOCK_STREAM, ("127.0.0.1", 0)),

@@ -97,6 +97,7 @@ def test_a_folder_keeps_its_times_links_modes_and_deletions():
     assert files_in("a/run") == {"first": "given"}
 
 
+@pytest.mark.long
 def test_a_call_that_has_saved_nothing_leaves_no_checkpoint():
     with local(checkpoint="run/") as executor:
         future = executor.submit_command(["sh", "-c", "test -d run && exit 3"])
@@ -134,6 +135,7 @@ def test_a_warning_names_the_files_that_were_dropped_beside_one_file(place, chec
     )
 
 
+@pytest.mark.long
 def test_nothing_warns_if_the_next_attempt_starts_anew_or_misses_nothing():
     script = "[ -e state ] || { echo 1 > new; mv new state; exit 1; }; echo 1 > result"
     with local(checkpoint="state", retries=1, output="out", files=[]) as executor:
@@ -158,6 +160,7 @@ def test_a_miner_that_lists_no_dropped_files_is_not_used_silently(monkeypatch):
     assert 'If that is a folder, pass checkpoint="run/"' in second
 
 
+@pytest.mark.long
 def test_only_a_plain_file_name_keeps_the_header_that_older_miners_take(monkeypatch):
     def start(self, owner, call, *rest):
         names.append(call.checkpoint)

@@ -88,6 +88,7 @@ def test_the_last_error_leaves_a_checkpoint_with_which_another_call_can_start():
     assert (future.result(), future.checkpoint, Path("state").read_text()) == ("abz", None, "ab")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:an earlier executor")
 def test_a_later_run_continues_from_the_checkpoint_unless_the_call_has_changed():
     def run(**env):
@@ -100,6 +101,7 @@ def test_a_later_run_continues_from_the_checkpoint_unless_the_call_has_changed()
     assert run(MODE="other").is_reused
 
 
+@pytest.mark.long
 def test_the_result_warns_of_what_a_killed_attempt_has_missed(monkeypatch, capsys):
     def start(variable, file):
         if not Path("state").exists():
@@ -136,6 +138,7 @@ def test_a_write_that_an_exception_ends_does_not_count(mode):
     assert future.log.count("good\n") == future.log.count("may be half-written") == 2
 
 
+@pytest.mark.long
 def test_the_checkpoint_opens_like_any_other_file():
     def write(name):
         with Path(name).open("w", encoding="utf-16", newline="\r\n") as file:
@@ -146,6 +149,7 @@ def test_the_checkpoint_opens_like_any_other_file():
         assert executor.submit(write, "state").result() == write("other")
 
 
+@pytest.mark.long
 def test_all_attempts_have_one_random_stream_and_other_nonces():
     def draw():
         print(random.random())
@@ -192,6 +196,7 @@ def test_a_result_that_cannot_travel_is_not_computed_again():
     assert (type(future.exception()), future.attempts) == (UnencodableValue, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["cancel", "stop"])
 def test_a_call_can_be_cancelled_between_its_attempts(method, monkeypatch):
     has_room = LocalJob._has_room
@@ -204,6 +209,7 @@ def test_a_call_can_be_cancelled_between_its_attempts(method, monkeypatch):
     assert (future.cancelled(), future.attempts, future.cost) == (True, 1, 0)
 
 
+@pytest.mark.long
 def test_a_retry_goes_before_the_calls_that_have_not_begun():
     with local(1, retries=2, checkpoint="state") as executor:
         first = executor.submit_command(COUNT)
@@ -211,6 +217,7 @@ def test_a_retry_goes_before_the_calls_that_have_not_begun():
         assert first.result(0) == b"xxx\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["cancel_futures", "stop_running"])
 def test_a_shutdown_ends_endless_retries(how):
     executor = local(retries=10**9)

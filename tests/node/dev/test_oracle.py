@@ -161,6 +161,7 @@ async def test_an_error_moves_the_clock_to_the_last_try(dev, interval):
     assert before + 60 <= dev.chain.head.timestamp <= dev.chain.now < before + 60 + WAIT_SECONDS
 
 
+@pytest.mark.long
 async def test_the_clock_does_not_jump_while_a_child_has_an_operator(dev):
     await dev.send(hexed(CHAIN_HUB), create_call(), 1_000 * NOR)
     await dev("evm_setBlockTimestampInterval", 1)
@@ -179,6 +180,7 @@ async def test_a_page_that_breaks_the_fetching_rules_is_not_fetched(dev, site):
     assert (await dev.results(), site.connections) == ([(b"", b"expired")], 0)
 
 
+@pytest.mark.long
 async def test_callbacks_can_ask_again_but_not_without_end(dev):
     await dev.fix(RAIN, None, number(5))
     await dev.ask(again=ROUNDS_MAX + 2)
@@ -211,6 +213,7 @@ async def test_a_timer_mines_answers_and_errors(start):
         assert [answer for answer, _ in await dev.results()] == [b"", number(21)]
 
 
+@pytest.mark.long
 async def test_requests_that_arrive_together_are_each_answered_once(dev):
     await dev.fix(RAIN, None, number(5))
     await asyncio.gather(*(dev.ask(f"town{index}") for index in range(20)))
@@ -249,6 +252,7 @@ async def test_the_panel_outlasts_time_jumps_rollbacks_and_resets(dev):
     assert await dev.results() == [(number(21), b"")]
 
 
+@pytest.mark.long
 async def test_dumps_of_other_chains_get_a_panel(start):
     async with start(oracle=None, timestamp=1_700_000_000) as plain:
         dumps = [await plain("anvil_dumpState")]
@@ -308,6 +312,7 @@ async def test_results_that_no_panel_could_give_are_refused(dev):
         assert (failure.code, words in failure.message) == (-32602, True), failure.message
 
 
+@pytest.mark.long
 async def test_the_insurer_asks_a_website_and_a_model_through_portal(start, site):
     python_runtime()
     site.pages["/rain"] = b'{"mm": 21}'

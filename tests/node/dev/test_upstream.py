@@ -120,7 +120,7 @@ def test_every_framing_of_an_answer(server, node, raw):
     assert [bytes(node.ask("eth_chainId")) for _ in range(2)] == [b"5"] * 2
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     "start", [b"", b"HTTP/1.1 200 OK\r\nx: ", b"HTTP/1.1 200 OK\r\ncontent-length: 9999\r\n\r\n"]
 )
@@ -196,6 +196,7 @@ def test_a_url_as_people_type_it(server):
         assert bytes(node.ask("eth_chainId")) == b'"0x1"'
 
 
+@pytest.mark.long
 def test_any_values_are_read_or_named_as_invalid(server):
     source, outcomes = random.Random(0), set()
     values = [None, 5, "", "0x", "0x-1", "0xzz", "0x" + "f" * 16, "0x" + "f" * 65, [], {}, "0x0"]

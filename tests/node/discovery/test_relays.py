@@ -71,7 +71,7 @@ async def test_a_private_miner_keeps_three_relays_on_its_card(tmp_path):
             await off.transport.reserve(min(nodes))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_without_public_relays_a_miner_needs_its_own(tmp_path, monkeypatch):
     monkeypatch.setattr(service, "RELAY_SECONDS", 0.1)
     machines = Machines(tmp_path)

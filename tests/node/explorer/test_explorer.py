@@ -166,6 +166,7 @@ async def test_each_current_enclave_is_listed_once(market, reader):
     assert (await enclaves.one(reader, address(1)))["expired"]
 
 
+@pytest.mark.long
 async def test_feeds_name_the_signers_of_each_report(tmp_path):
     with oracle.World(tmp_path) as world:
         reader, shared, named = reader_of(world.engine), world.feed(), world.named()
@@ -208,7 +209,7 @@ async def test_a_challenge_is_open_until_its_proof_or_the_slash(tmp_path):
         assert await challenges() == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_refuted_block_is_remembered_after_finality_deletes_it(tmp_path):
     async def story():
         network = await harness.running(
@@ -288,7 +289,7 @@ def test_block_income_is_what_the_recipient_gains(market):
     assert income == engine.account(engine.head.hash, network.fee_recipient).balance > 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_each_final_block_counts_once_across_restarts(tmp_path):
     async def story():
         network = await harness.running(harness.fast_network(tmp_path, 2))

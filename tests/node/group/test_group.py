@@ -162,7 +162,7 @@ def test_damaged_messages_cause_only_named_errors(at: int, cut: int, new: bytes)
             assert isinstance(inviter.read_reply(data, request), Founded)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_others_sign_again_if_a_founder_leaves_before_it_signs(room: Room) -> None:
     staying = asyncio.create_task(room.join(1))
     assert await room.lines.get() == "ws1 (127.0.0.1) has joined: 2 machines."
@@ -174,7 +174,7 @@ async def test_the_others_sign_again_if_a_founder_leaves_before_it_signs(room: R
     assert [miner.peer_id for miner in spec.miners] == [b"peer0", b"peer1"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("room", "is_pinned"), [(True, True), (False, False)], indirect=["room"])
 async def test_the_founders_pin_the_runtimes_that_the_creator_chose(room: Room, is_pinned: bool) -> None:
     joining = asyncio.create_task(room.join(1))

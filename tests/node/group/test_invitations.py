@@ -246,7 +246,7 @@ async def test_the_store_is_private_and_a_damaged_one_pays_nothing(issuer: Issue
         await issuer.ask(request(1))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     st.integers(0, 130),

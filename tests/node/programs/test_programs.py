@@ -102,7 +102,7 @@ async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tm
         server.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_an_unavailable_program_gives_an_error_with_a_remedy(tmp_path: Path) -> None:
     async with connected(SETTINGS, SETTINGS) as (reader, empty):
         server = serve(empty, {})

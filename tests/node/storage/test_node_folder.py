@@ -29,7 +29,7 @@ def locked_elsewhere(folder: Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_one_process_at_a_time(tmp_path: Path) -> None:
     folder = NodeFolder(tmp_path / "node")
     folder.lock()

@@ -177,6 +177,7 @@ def test_a_right_chain_is_verified_from_its_bytes(honest: Path) -> None:
         verified(honest, height=1000)
 
 
+@pytest.mark.long
 def test_a_lying_certificate_is_named_with_its_block(lying: Path) -> None:
     height, root, block = first_shown(lying)
     assert block.certificate is not None
@@ -193,6 +194,7 @@ def test_a_lying_certificate_is_named_with_its_block(lying: Path) -> None:
         verified(lying, height=second)
 
 
+@pytest.mark.long
 def test_one_engine_alone_cannot_refute_a_certificate(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     right = PoolRunner.run
 
@@ -289,6 +291,7 @@ def test_the_input_of_a_unit_must_be_there_and_be_the_right_one(node: Path) -> N
         verified(node)
 
 
+@pytest.mark.long
 def test_a_checkpoint_that_the_blocks_do_not_finalise_is_refused(node: Path) -> None:
     epoch = final_epoch(node)
     change(node, "INSERT INTO finals VALUES (?, ?)", epoch + 1, rows(node)[-1][1])
@@ -299,6 +302,7 @@ def test_a_checkpoint_that_the_blocks_do_not_finalise_is_refused(node: Path) -> 
         verified(node)
 
 
+@pytest.mark.long
 def test_another_block_of_the_final_epoch_is_refused(node: Path) -> None:
     epoch = final_epoch(node)
     change(node, "UPDATE finals SET root = ? WHERE epoch = ?", rows(node)[0][1], epoch)
@@ -308,6 +312,7 @@ def test_another_block_of_the_final_epoch_is_refused(node: Path) -> None:
         verified(node)
 
 
+@pytest.mark.long
 def test_verification_ends_though_no_verdict_comes(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # With a slow clock the blocks are in the future, and verification must time out.
     monkeypatch.setattr(time, "time", lambda: PAST_SECONDS + 3.0)

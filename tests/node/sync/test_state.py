@@ -144,6 +144,7 @@ def test_the_peer_with_the_larger_answers_is_preferred(world):
     run_virtually(ask())
 
 
+@pytest.mark.long
 def test_a_slow_peer_is_waited_for(world):
     world.add("slow", lambda answer: asyncio.sleep(15, answer))
     world.run()

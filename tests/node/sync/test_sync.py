@@ -366,6 +366,7 @@ def test_a_shorter_chain_that_is_the_better_one_is_found(last: int) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_false_height_does_not_hide_a_better_shorter_chain() -> None:
     async def story() -> None:
         chain = Chain(forked(TRUNK, 150, 400, "own"))
@@ -385,6 +386,7 @@ def test_a_false_height_does_not_hide_a_better_shorter_chain() -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_peer_with_an_alternating_status_gets_few_requests() -> None:
     async def story() -> None:
         chain = Chain(TRUNK[:400])
@@ -419,7 +421,7 @@ def test_a_peer_with_an_alternating_status_gets_few_requests() -> None:
     run_virtually(story())
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("claim", [90, 120, 150])
 def test_a_peer_whose_head_never_comes_costs_few_requests(claim: int) -> None:
     async def story() -> None:
@@ -684,6 +686,7 @@ def test_a_node_with_a_recent_head_does_not_wait_for_claimed_blocks() -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", [unlinked, future, bare])
 def test_a_peer_with_false_claims_does_not_block_mining(
     part: Callable[[int, int], Sequence[bytes]],

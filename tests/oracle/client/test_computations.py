@@ -72,6 +72,7 @@ async def test_publish_prints_one_name_and_a_budget_and_refuses_code_that_cannot
     assert_one_line_error(await world.run("publish", price), 1, "line 1", "ctypes")
 
 
+@pytest.mark.long
 async def test_verify_needs_no_records_and_exposes_a_lying_panel(world, price):
     chain, source = world.chain, load_source(price)
     asking = asyncio.create_task(world.succeed("ask", price, *TYPED))

@@ -50,6 +50,7 @@ async def test_the_list_survives_hostile_feeds(world, monkeypatch):
         assert words in text
 
 
+@pytest.mark.long
 async def test_the_list_warns_a_day_before_the_money_ends(world):
     feed = await world.succeed("feed", world.source()[0], "--panel", "--fund", "0.01 NOR")
     assert "runs out within a day" in await world.succeed("list")
@@ -62,6 +63,7 @@ async def test_the_list_warns_a_day_before_the_money_ends(world):
     assert "used up" in await world.succeed("list")
 
 
+@pytest.mark.long
 async def test_mistakes_cost_no_money(world):
     world.site.pages["/moved"] = Reply("", status=301, headers={"Location": PAGE})
     named = await world.succeed("feed", "Tin", "--signer", "me", "--signer", STRANGER)

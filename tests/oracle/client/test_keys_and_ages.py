@@ -106,6 +106,7 @@ async def signed(world, *pages):
     return await FeedSigner(account, feed, source, b"", fetch, FunctionSandbox()).step()
 
 
+@pytest.mark.long
 async def test_a_value_beyond_the_maximum_age_is_not_signed_as_new(world):
     then = int(time.time()) - 200
     for page in ({"date": then}, {"content": b'{"p": 5, "updated": %d}' % then}):
@@ -113,5 +114,6 @@ async def test_a_value_beyond_the_maximum_age_is_not_signed_as_new(world):
             await signed(world, page)
 
 
+@pytest.mark.long
 async def test_a_cached_error_page_does_not_stop_the_other_pages(world):
     assert (await signed(world, {}, {}, {"status": 404, "age": 900})).value == 5 * 10**8

@@ -47,6 +47,7 @@ async def test_a_deviation_or_a_heartbeat_makes_a_report_due(world, firm):
     assert 90 < (await firm.step()).time - crash.time < 100
 
 
+@pytest.mark.long
 async def test_no_old_value_is_posted(world, firm):
     async def slow(url, headers):
         page = await firm.fetch(url, headers)
@@ -71,6 +72,7 @@ async def test_no_old_value_is_posted(world, firm):
     assert (await firm.step(accepts_old_pages=True)).round == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("last", [0, 0.001])
 async def test_a_later_zero_is_held_back(world, firm, last):
     await firm.step()
@@ -86,6 +88,7 @@ async def test_a_forced_zero_is_signed_with_a_warning(world, firm):
     assert "warning: the value is 0" in firm.lines[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("page", "words"),
     [
@@ -102,6 +105,7 @@ async def test_a_later_doubt_is_reported_with_the_value(world, firm, page, words
     assert any(line.startswith("warning") and words in line for line in firm.lines)
 
 
+@pytest.mark.long
 async def test_a_doubt_is_not_repeated_between_reports(world, firm):
     signer = firm.signer()
     await signer.step()

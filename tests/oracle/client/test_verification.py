@@ -53,6 +53,7 @@ async def test_verify_names_a_reporter_whose_record_gives_another_value(world):
     assert_one_line_error(await world.run("verify", "Copper", "--round", "4"), 1, "the latest is 3")
 
 
+@pytest.mark.long
 async def test_missing_or_swapped_records_accuse_nobody_and_verify_nothing(world, monkeypatch):
     prices = itertools.count(3000)
     world.site.pages["/price"] = lambda _: {"last": next(prices)}
@@ -88,7 +89,7 @@ async def test_a_text_is_asked_for_escaped_and_verified(world):
         assert_one_line_error(await world.run("verify", unknown), 1, "1 to 1")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_the_error_of_a_function_is_run_again(world):
     python_runtime()
     fields = {"title": "T", "returns": "text", "function": "f", "get": [{"url": PAGE}]}
@@ -100,7 +101,7 @@ async def test_the_error_of_a_function_is_run_again(world):
     assert (await world.succeed("verify", "1")).count("reproduced: its record gives the error") == 3
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_request_without_agreement_expires_and_is_explained(world):
     asking = asyncio.create_task(world.run("ask", world.source(returns="text")[0]))
     request = await world.first_request(asking)

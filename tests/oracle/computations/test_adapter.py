@@ -39,7 +39,7 @@ def test_arguments_and_results_follow_the_abi(call):
     assert repr(seen) == repr(values)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(CALLS, st.data())
 def test_a_damaged_input_is_refused_unless_it_is_another_exact_encoding(call, data):
     kinds, values = map(list, zip(*call, strict=True))

@@ -151,6 +151,7 @@ async def test_the_rules_hold_in_the_enclave(site, fetcher, enclave):
     assert verify(await fetcher.fetch(PRICE))
 
 
+@pytest.mark.long
 async def test_a_crash_costs_only_the_evidence_until_the_restart(site, fetcher, enclave, monkeypatch):
     monkeypatch.setattr(relay, "REST_SECONDS", 0)
     loop, restarted = asyncio.get_running_loop(), asyncio.Event()

@@ -160,6 +160,7 @@ async def test_only_trusted_mode_reads_a_private_api(tmp_path):
             await site.fetcher().fetch(site.url())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pause_seconds", [1, 0.02])
 async def test_the_time_limit_covers_the_whole_page(site, pause_seconds):
     def drops():

@@ -3,6 +3,7 @@
 import random
 
 import h11
+import pytest
 
 from noria._core import HttpError, HttpSession
 from tests.cases import CASES
@@ -72,6 +73,7 @@ def test_a_response_gives_its_content_and_no_prefix_of_it_does():
         assert {parse(data[:length], 999) for length in range(len(data))} == {"truncated"}
 
 
+@pytest.mark.long
 def test_a_damaged_response_has_one_meaning_however_it_is_split_and_h11_agrees():
     source, rules, compared = random.Random(2), set(), 0
     for _ in range(5000 * CASES):

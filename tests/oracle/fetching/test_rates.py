@@ -132,6 +132,7 @@ async def test_a_refusal_pauses_the_site_except_for_richer_feeds(site, fetcher, 
     assert (await fetcher.fetch("https://otherapi.test", priority=REQUEST)).status == 404
 
 
+@pytest.mark.long
 def test_a_pause_ends_on_time_or_when_the_table_is_full():
     pauses = rates.Pauses()
     for number in range(rates.REMEMBERED_MAX):

@@ -104,6 +104,7 @@ def test_ten_liars_cannot_move_the_median_but_a_quorum_can(world):
     assert world.post(feed, 1).value == 1
 
 
+@pytest.mark.long
 def test_no_damaged_report_counts(world):
     feed = world.feed()
 

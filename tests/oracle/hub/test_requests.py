@@ -139,7 +139,7 @@ def test_a_request_is_bounded_and_paid_in_advance(world):
         world.send(ALICE, calls.ask_call(world.source, b"", 0), price - 1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_fetching_fee_doubles_for_every_32_open_requests(world):
     for count in range(258):
         assert world.read(views.read_price, world.source, 0, 0) == 3 * GROSS_FEE << count // 32

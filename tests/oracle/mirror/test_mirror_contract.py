@@ -60,6 +60,7 @@ async def test_a_value_expires_in_the_same_second_as_on_the_main_chain(world):
                 await access.ask("eth_call", request, "latest", {}, {"time": hex(last + 1)}, kind=str)
 
 
+@pytest.mark.long
 async def test_a_proof_outlives_its_anchor_but_never_turns_the_mirror_back(world):
     mirror, proofs = (await world.keep()).address, []
     for value in (10, 20, 30):
@@ -73,6 +74,7 @@ async def test_a_proof_outlives_its_anchor_but_never_turns_the_mirror_back(world
     await world.shop.commit(world.node)
 
 
+@pytest.mark.long
 async def test_only_this_feeds_round_in_an_anchor_counts(world):
     mirror, other = (await world.keep()).address, replace(FEED, args=b"BTC-USD")
     empty = world.proof()
@@ -101,6 +103,7 @@ async def test_only_this_feeds_round_in_an_anchor_counts(world):
     assert (await world.update(mirror, good)).logs
 
 
+@pytest.mark.long
 async def test_a_deployer_that_alters_the_definition_gets_a_mirror_of_another_address(world):
     await world.post(10)
     terms = replace(FEED.terms, decimals=6), replace(FEED.terms, max_age=9999)
@@ -113,6 +116,7 @@ async def test_a_deployer_that_alters_the_definition_gets_a_mirror_of_another_ad
             await verify_mirror(world.operator, mirror, FEED)
 
 
+@pytest.mark.long
 async def test_a_mirrors_code_from_another_constructor_is_not_a_mirror(world):
     genuine = (await world.keep()).address
     await verify_mirror(world.operator, genuine, FEED)

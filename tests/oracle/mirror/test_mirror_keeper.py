@@ -49,6 +49,7 @@ async def test_a_torn_line_and_a_deployment_that_never_ran_do_not_hide_the_mirro
     assert await world.keep() == first
 
 
+@pytest.mark.long
 async def test_a_mirror_that_the_operator_loses_returns_at_its_address(world):
     await world.post(10)
     first = await world.keep()
@@ -57,6 +58,7 @@ async def test_a_mirror_that_the_operator_loses_returns_at_its_address(world):
         assert await replace(world, operator=operator).keep() == first
 
 
+@pytest.mark.long
 async def test_a_round_waits_for_finality(world):
     keeper = world.keeper()
     world.shop.parent.finality_lag = 5
@@ -68,6 +70,7 @@ async def test_a_round_waits_for_finality(world):
     assert keeper.mirrored.latest.value == 10
 
 
+@pytest.mark.long
 async def test_an_anchor_that_moves_within_the_second_costs_one_transaction(world, monkeypatch):
     await world.keep()
     await world.post(10)
@@ -88,6 +91,7 @@ async def test_an_anchor_that_moves_within_the_second_costs_one_transaction(worl
     assert (keeper.mirrored.latest.value, await world.sent()) == (20, 3)
 
 
+@pytest.mark.long
 async def test_a_pruned_anchor_is_replaced(world):
     await world.keep()
     await world.shop.parent.post(FEED, 10, [CAROL])
@@ -100,6 +104,7 @@ async def test_a_pruned_anchor_is_replaced(world):
     assert (await world.keep()).latest.value == 10
 
 
+@pytest.mark.long
 async def test_an_operator_that_denies_updates_earns_a_bounded_amount(world, monkeypatch):
     await world.keep()
 
@@ -122,6 +127,7 @@ async def test_a_keeper_that_cannot_start_gives_the_remedy(world):
     assert await world.sent() == 0
 
 
+@pytest.mark.long
 async def test_a_running_keeper_outlasts_an_outage(world, monkeypatch):
     notes, ask, failures = [], world.main.ask, [NodeUnreachable("no answer")] * 2 * FAILURES_MAX
 
@@ -139,6 +145,7 @@ async def test_a_running_keeper_outlasts_an_outage(world, monkeypatch):
     await changes.aclose()
 
 
+@pytest.mark.long
 async def test_the_list_shows_the_age_or_the_problem(world, monkeypatch):
     monkeypatch.setattr(mirrors, "ANSWER_SECONDS", 120)
     assert await mirrors.list_mirrors(world.main) == []
@@ -163,6 +170,7 @@ async def test_the_maximum_age_must_cover_heartbeat_and_finality(world):
     assert "all of the time" in mirrors.age_warning(FEED.terms, 6000)
 
 
+@pytest.mark.long
 async def test_the_command_deploys_warns_and_adopts(world, tmp_path):
     (key := tmp_path / "key").write_text(ALICE.secret.hex())
     key.chmod(0o600)

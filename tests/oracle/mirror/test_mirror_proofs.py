@@ -144,6 +144,7 @@ BITS = st.integers(0, 255) | st.integers(0, 15)
 VALUES = st.sampled_from([1, 1, 2, 31, 32, 33, 55, 56]).flatmap(lambda n: st.binary(min_size=n, max_size=n))
 
 
+@pytest.mark.long
 @settings(max_examples=100 * CASES)
 @given(st.binary(min_size=32, max_size=32), st.dictionaries(BITS, VALUES, min_size=1, max_size=7), BITS)
 def test_shapes_that_hashed_keys_hardly_ever_give(engine, base, differences, other):

@@ -35,6 +35,7 @@ async def test_a_slow_computation_delays_no_page_and_is_never_signed(tmp_path, m
         assert ["needs more time" in each["problem"] for each in seen] == [True] * 4
 
 
+@pytest.mark.long
 @virtual
 async def test_a_reporter_that_lacks_a_program_loses_its_seat_until_it_has_it(tmp_path):
     async with panel_network(tmp_path, 5) as net:

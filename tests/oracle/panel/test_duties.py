@@ -186,6 +186,7 @@ async def test_after_300_reports_a_slow_member_has_its_seat_and_a_dropped_one_en
         assert await net.events(Dropped) == [Dropped(blocked.account.address)]
 
 
+@pytest.mark.long
 @virtual
 async def test_reporters_renew_their_seats_and_drop_those_of_absent_members(tmp_path):
     async with panel_network(tmp_path, 6) as net:
@@ -215,6 +216,7 @@ async def test_a_reporter_whose_miner_has_unbonded_loses_its_seat_and_says_why(t
         assert member.status["problems"] == []
 
 
+@pytest.mark.long
 @virtual
 async def test_when_the_fork_starts_reporters_renew_and_only_a_stranger_drops_one(tmp_path):
     start = GENESIS_TIME + 3 * 3_600 + 100

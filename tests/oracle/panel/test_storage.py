@@ -48,6 +48,7 @@ def test_a_signature_survives_kill_9_and_a_clock_that_went_back(tmp_path):
         assert (sign(guard, 100, 8), sign(guard, 101, 8)) == (7, 8)
 
 
+@pytest.mark.long
 @settings(max_examples=20 * CASES, deadline=None)
 @given(st.lists(st.lists(st.sampled_from([5, 6, 7, 8, KEEP_SECONDS + 7, 10**9]), min_size=3), max_size=3))
 def test_no_order_of_times_and_restarts_gives_two_values(runs):

@@ -80,7 +80,7 @@ def test_a_secret_is_reported_without_its_value():
     assert "hunter2" not in warning
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(json_values, json_values)
 def test_any_neighbours_give_printable_warnings(time, scale):
     found = mistakes(with_paths("$.p"), {"p": 0, "time\x1b": time, "expo": scale})

@@ -84,7 +84,7 @@ def test_a_wrong_field_is_named(fields, words):
         build_source(FIELDS | page() | fields)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @settings(max_examples=150 * CASES)
 @given(
     mutations(SOURCE.data)
@@ -143,6 +143,7 @@ def test_other_queries_are_refused(path):
         parse_path(path)
 
 
+@pytest.mark.long
 @given(st.lists(st.text(max_size=6) | st.text("'\"\\", max_size=4) | st.integers(-9, 9), max_size=4))
 def test_a_printed_path_reads_back(steps):
     path = format_path(steps)

@@ -44,7 +44,7 @@ def test_a_flaw_refuses_only_its_own_value():
         assert words in explain_error(source, observed(source, FLAWS, is_trusted=True))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_function_reads_a_large_page_with_flaws_but_no_verifier_accepts_it(sandbox):
     rows = json.dumps([{"symbol": f"S{n}", "price": n + 0.5} for n in range(20_000)]).encode()
     page = b'{"rows": %s, "rest": %s}' % (rows, FLAWS)
@@ -57,6 +57,7 @@ def test_a_function_reads_a_large_page_with_flaws_but_no_verifier_accepts_it(san
         asyncio.run(replay(reading.record, source, b"", NOW, sandbox))
 
 
+@pytest.mark.long
 @given(mutations(b'{"a": [true, "-12.50e1", 3.25, 7], "b": {"c": "\\ud83d\\ude00"}}'))
 def test_both_parsers_agree_on_what_the_panel_accepts(content):
     def parse(is_trusted):
@@ -69,7 +70,7 @@ def test_both_parsers_agree_on_what_the_panel_accepts(content):
     assert parse(False) in (None, own)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_page_may_have_16_mib(api):
     api.pages["/"] = content = b"x" * TRUSTED_CONTENT_BYTES_MAX
     api.pages["/more"] = content + b"x"

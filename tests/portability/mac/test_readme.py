@@ -107,7 +107,7 @@ def test_a_mac_runs_a_development_chain(mac):
     assert mac.faults() == set()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_doctor_asks_a_mac_for_nothing_that_only_linux_has(mac):
     checks = {check["name"]: check for check in json.loads(mac.run("noria", "doctor", "--json").stdout)}
     assert [name for name, check in checks.items() if "could not be checked" in check["detail"]] == []

@@ -119,6 +119,7 @@ async def test_an_nft_never_enters(alice):
             await tokens.deposit(alice, nft, amount, alice.address, allow_contract=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_silent", "reason"), [(False, '"the account is blocked"'), (True, "returns false")]
 )
@@ -185,6 +186,7 @@ async def test_the_last_leaver_takes_less_of_a_token_that_charges_its_sender(ali
     assert await on_main(alice, token) == before + 10 * 10**18
 
 
+@pytest.mark.long
 async def test_a_letter_of_which_less_was_taken_says_so(alice):
     token = await install(alice, "moody")
     moved = await tokens.deposit(alice, token, "101", alice.address, allow_contract=True)

@@ -150,7 +150,7 @@ async def test_an_old_child_takes_no_tokens_and_is_left_as_before(shop):  # noqa
     assert (len(departure.claims), departure.problems, arrived, staying) == (1, (), [], [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_forced_withdrawal_needs_no_money_on_the_child(alice):
     address = await deploy(alice)
     await bring(alice, address, "10")
@@ -204,7 +204,7 @@ async def test_leave_takes_every_token_past_a_dead_operator(alice):
     assert await alice.access.nonce(alice.address) == nonce
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_token_that_refuses_is_a_problem_and_holds_up_no_other(alice):
     frozen, dollar = await deploy(alice, quirky=True), await deploy(alice)
     await bring(alice, frozen, "1")
@@ -220,7 +220,7 @@ async def test_a_token_that_refuses_is_a_problem_and_holds_up_no_other(alice):
     assert (departure.problems, arrived.token.address, staying) == ((), frozen, [])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_flood_of_tokens_costs_nothing_until_some_are_chosen(alice, monkeypatch):
     monkeypatch.setattr("noria.portal.client.leaving.UNCHOSEN_MAX", 1)
     wanted, stranger = await deploy(alice), await alice.shop.user(2)
@@ -235,7 +235,7 @@ async def test_a_flood_of_tokens_costs_nothing_until_some_are_chosen(alice, monk
     assert (await on_main(alice, wanted), token.address, len(departure.problems)) == (SUPPLY, spam, 1)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_leave_withdraws_the_rest_if_the_operator_uses_up_its_nonce(alice):
     address, child = await deploy(alice), alice.shop
     await bring(alice, address, "10")

@@ -84,7 +84,7 @@ def test_a_python_without_authorities_takes_the_systems(tmp_path, monkeypatch):
     assert certificates.tls_context().cert_store_stats()["x509"] == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_comparison_needs_no_fork(monkeypatch):
     monkeypatch.delattr(os, "fork")
     calls = [SampleCall(number, 2, None, 0.0) for number in (1, 2, 0, 1)]
@@ -93,7 +93,7 @@ def test_a_comparison_needs_no_fork(monkeypatch):
     assert [each.native for each in found.differences] == ["4", "ends the interpreter (exit code 3)"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_cannot_reach_a_new_interpreter_is_no_difference():
     class Unloadable:
         def __reduce__(self):

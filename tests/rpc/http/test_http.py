@@ -184,6 +184,7 @@ def head(length: int | None, *more: str) -> bytes:
     return ("\r\n".join(lines) + "\r\n\r\n").encode()
 
 
+@pytest.mark.long
 async def test_declared_body_too_large(serve: Serve) -> None:
     async with serve(max_body_bytes=1_000) as server:
         answer = await talk(server, head(1_001), stay=True)
@@ -206,6 +207,7 @@ async def test_client_that_sends_all_before_it_reads(rpc: Rpc) -> None:
     assert response.status_code == 413
 
 
+@pytest.mark.long
 async def test_streamed_body_too_large(serve: Serve) -> None:
     chunk = b"200\r\n" + b" " * 512 + b"\r\n"
     async with serve(max_body_bytes=1_000) as server:
@@ -234,13 +236,14 @@ async def test_body_that_does_not_come(serve: Serve) -> None:
     assert b"request timed out" in answer
 
 
+@pytest.mark.long
 async def test_head_that_does_not_come(serve: Serve) -> None:
     async with serve(header_seconds=0.2) as server:
         assert await talk(server, b"POST / HTTP/1.1\r\nHost: loc", stay=True) == b""
         assert await talk(server, stay=True) == b""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_head_that_does_not_come_on_a_kept_connection(serve: Serve) -> None:
     body = CHAIN_ID.encode()
     async with serve(header_seconds=1) as server:
@@ -329,7 +332,7 @@ async def test_too_many_connections(serve: Serve) -> None:
     assert answer.startswith(b"HTTP/1.1 503 ")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_idle_connection_ends(serve: Serve) -> None:
     body = CHAIN_ID.encode()
     async with serve(idle_connection_seconds=1) as server:
@@ -401,7 +404,7 @@ async def test_stop_does_not_wait_for_idle_clients(serve: Serve) -> None:
         writer.close()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_stop_has_a_time_limit(serve: Serve) -> None:
     async with serve(shutdown_seconds=1) as server:
         _, writer = await asyncio.open_connection("127.0.0.1", server.port)

@@ -27,6 +27,7 @@ async def test_browsers_get_the_index_and_programs_an_empty_answer(server, http)
     assert (head.content, head.headers["etag"]) == (b"", page.headers["etag"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("accepted", "encoding"), [("br, gzip", "gzip"), ("gzip;q=0", None), ("", None)])
 async def test_every_file_is_served_unchanged_and_only_once(server, http, accepted, encoding):
     tag = ""

@@ -129,7 +129,7 @@ async def test_other_hosts_are_refused(server: RpcServer) -> None:
     assert refused.value.response.status_code == 400
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_client_that_does_not_read(serve: Serve, chain: DevChain) -> None:
     async with serve(max_outbox_bytes=200_000) as server:
         reader, writer = await asyncio.open_connection("127.0.0.1", server.port, limit=2**10)

@@ -125,7 +125,7 @@ def test_a_bundle_needs_no_packages():
         pack("node server.js")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("node"), reason="Node is missing")
 @pytest.mark.parametrize(
     ("name", "code"),

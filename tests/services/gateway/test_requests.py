@@ -198,6 +198,7 @@ async def test_a_spent_service_names_the_length_of_its_pause(start, ask):
     assert (response.status_code, response.headers["retry-after"]) == (429, "864")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["the host ends", "another leads", "the host is expelled"])
 async def test_events_arrive_at_once_and_a_lost_pipe_breaks_their_stream(start, monkeypatch, fault):
     monkeypatch.setattr(requests, "SERVER_SECONDS", 1.0 if fault == "another leads" else 600)
@@ -227,6 +228,7 @@ async def test_events_arrive_at_once_and_a_lost_pipe_breaks_their_stream(start, 
     writer.close()
 
 
+@pytest.mark.long
 async def test_a_stalled_visitor_blocks_no_other_and_is_dropped(start, ask, monkeypatch):
     monkeypatch.setattr(requests, "DOWNLOAD_SECONDS", 1.0)
     sent = []

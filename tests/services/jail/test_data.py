@@ -225,7 +225,7 @@ with tempfile.TemporaryDirectory(dir="/tmp") as root:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_an_ordinary_user_copies_files_without_permissions():
     command = [sys.executable, "-c", WITHOUT_PERMISSIONS]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, timeout=60)

@@ -27,6 +27,7 @@ for turn in itertools.count(1):
 """
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_flush")
 @pytest.mark.parametrize("mode", ["delete", "wal"])
 async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(
@@ -59,6 +60,7 @@ async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(
     assert journals
 
 
+@pytest.mark.long
 async def test_threads_and_new_processes_stop_and_no_parent_notices(service):
     started = await service.python("""
         import os, subprocess, threading

@@ -82,6 +82,7 @@ async def test_stop_reaches_all_descendants_and_no_other_command(service):
     await asyncio.wait_for(at_once.process.stop(600), 30)
 
 
+@pytest.mark.long
 async def test_no_process_outlives_its_command_or_its_keeper(service):
     left = await service.shell("setsid sleep 600 &")
     assert await left.wait() == 0
@@ -90,6 +91,7 @@ async def test_no_process_outlives_its_command_or_its_keeper(service):
     assert "sleep" not in await service.stdout("cat /proc/[0-9]*/comm")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["127.0.0.1", "0.0.0.0", "::1", "::"])
 async def test_ports_are_found_and_reached(service, address):
     if ":" in address and not Path("/proc/net/tcp6").exists():
@@ -116,6 +118,7 @@ time.sleep(600)
         await service.jail.connect(outside.getsockname()[1])
 
 
+@pytest.mark.long
 async def test_neither_a_full_backlog_nor_a_flood_of_output_blocks_connections(service):
     source = """
 full, free = listen("127.0.0.1", 8000, 0), listen("127.0.0.1", 8001, 1000)
@@ -140,6 +143,7 @@ while True:
     assert max(sizes) <= 64 << 10
 
 
+@pytest.mark.long
 async def test_cpu_time_counts_short_children_and_orphans_once(service):
     source = """
 for _ in range(20):
@@ -168,6 +172,7 @@ for _ in range(20):
     assert idle + 0.36 <= readings[-1] <= ticks / os.sysconf("SC_CLK_TCK") + 0.04
 
 
+@pytest.mark.long
 async def test_cpu_time_keeps_what_it_has_seen_of_children_that_nobody_waits_for(service):
     source = """
 signal.signal(signal.SIGCHLD, signal.SIG_IGN)
@@ -198,6 +203,7 @@ async def failure_of(jail) -> None:
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.long
 async def test_the_limits_cover_memory_and_the_working_folder(new_service):
     service = await new_service(memory_bytes=64 << 20)
     await service.python("import time; held = b'x' * (80 << 20); time.sleep(600)")

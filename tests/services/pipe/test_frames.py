@@ -69,7 +69,7 @@ def test_a_refusal_is_a_short_error():
         read_refusal(refusal_body(200, "fine"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(FRAMES, max_size=12), st.booleans())
 def test_any_frames_leave_no_memory_behind(frames, is_host):
     async def run():

@@ -71,7 +71,7 @@ async def test_a_pipe_answers_only_its_peer_and_its_next_numbers():
         await server.answer("one", Pull(caller.id, 2, caller.session))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_strangers_displace_only_each_other():
     wire = Wire(check_slowly)

@@ -174,7 +174,7 @@ def test_files_removed_externally_are_not_counted_for_long(
         assert again.usage().blobs == 1
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_fresh_store_opened_by_several_at_once(tmp_path: Path) -> None:
     openers = 4
     with ThreadPoolExecutor(openers) as pool:

@@ -118,7 +118,7 @@ def test_what_a_living_writer_writes_is_not_cleaned_up(tmp_path: Path) -> None:
         assert not partial.exists()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_processes_that_put_the_same_blobs_store_them_once(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     with ExitStack() as stack:
@@ -131,7 +131,7 @@ def test_processes_that_put_the_same_blobs_store_them_once(tmp_path: Path) -> No
     check(folder)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_processes_that_fight_for_space_keep_to_the_quota(tmp_path: Path) -> None:
     folder = tmp_path / "store"
     with ExitStack() as stack:

@@ -76,6 +76,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 def test_a_script_sends_its_own_functions_and_classes(guest: Guest, tmp_path: Path) -> None:
     script = tmp_path / "my script.py"
     script.write_text(SCRIPT)

@@ -217,6 +217,7 @@ def test_other_encodings_are_read_as_they_say(guest: Guest, tmp_path: Path) -> N
     assert call(guest, tmp_path / "script.py") == "é"
 
 
+@pytest.mark.long
 def test_too_much_source_is_refused(tmp_path: Path) -> None:
     script = write(tmp_path, script="import helper\ndef main(): pass\n")
     (tmp_path / "helper.py").write_bytes(b"#" * SOURCE_BYTES_MAX)
@@ -242,6 +243,7 @@ def test_a_folder_that_is_not_a_package_hides_nothing(guest: Guest, tmp_path: Pa
     assert call(guest, script) == 1
 
 
+@pytest.mark.long
 @given(
     st.binary(max_size=200) | st.text(max_size=200).map(lambda text: text.encode("utf-8", "surrogatepass"))
 )

@@ -190,6 +190,7 @@ def test_connections_are_bounded(host):
         assert receive(served[-1]).kind == messages.QUOTE
 
 
+@pytest.mark.long
 def test_the_worker_survives_damaged_frames(host, key):
     source, kinds = random.Random(1), set()
     frames = [

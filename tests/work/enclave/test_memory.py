@@ -28,6 +28,7 @@ def test_the_largest_unit_fits_in_its_share(tmp_path, compiled, monkeypatch):
     assert (1 << 30) + (192 << 20) < reserved + peak - idle[1] <= UNIT_BYTES
 
 
+@pytest.mark.long
 def test_the_fetches_of_all_connections_are_bounded(host):
     def start(channel, slot):
         channel.send(Frame(messages.FETCH, slot, 1, first=b"localhost", second=b"GET / HTTP/1.1\r\n\r\n"))

@@ -40,6 +40,7 @@ def test_programs_take_turns_in_the_same_memory(host, tmp_path):
     assert address_bytes(host, "VmSize") - before < 1 << 30
 
 
+@pytest.mark.long
 def test_a_key_serves_only_the_program_that_it_was_wrapped_for(host, key, tmp_path):
     wrapped, unit = host.wrap(key), sealed(key, script())
     for module, admission, run in ((PUPPET, "key-invalid", "key-missing"), (TRAP, "program", "program")):
@@ -50,6 +51,7 @@ def test_a_key_serves_only_the_program_that_it_was_wrapped_for(host, key, tmp_pa
             host.run(unit)
 
 
+@pytest.mark.long
 def test_a_unit_of_the_second_program_can_be_stopped(host, tmp_path):
     host.program = place(tmp_path, PUPPET)
     key = host.hire()

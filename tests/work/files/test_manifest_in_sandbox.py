@@ -32,6 +32,7 @@ def test_the_sandbox_has_the_same_limits(sandbox_accepts: Accepts) -> None:
     assert [name for name, manifest in (VALID | INVALID).items() if sandbox_accepts(manifest)] == list(VALID)
 
 
+@pytest.mark.long
 @given(damaged(manifests()))
 def test_both_parsers_agree(sandbox_accepts: Accepts, manifest: bytes) -> None:
     try:

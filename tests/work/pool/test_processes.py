@@ -52,6 +52,7 @@ def test_workers_end_although_a_forked_process_holds_their_sockets(
         os.kill(child, signal.SIGKILL)
 
 
+@pytest.mark.long
 def test_ctrl_c_in_the_terminal_does_not_reach_the_workers(tmp_path: Path, started: list[Program]) -> None:
     program = start(started, tmp_path, "interrupted")
     worker = int(program.line().split()[0])

@@ -533,6 +533,7 @@ def test_a_forked_process_has_no_pool(single: WorkerPool, folder: Path) -> None:
     assert single.stats().processes == 1
 
 
+@pytest.mark.long
 def test_the_memory_of_who_starts_a_worker_is_not_the_workers(tmp_path: Path) -> None:
     large = bytearray(handle.COMPILER_BYTES + (32 << 20))
     large[:: 4 << 10] = b"x" * len(large[:: 4 << 10])

@@ -206,7 +206,7 @@ def test_recursion_is_as_deep_as_people_are_used_to(runtime: Runtime) -> None:
     assert result(runtime, deep, 100_000) == 100_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("function", [endless, compared])
 def test_recursion_without_end_is_an_ordinary_error(
     runtime: Runtime, function: Callable[..., object]

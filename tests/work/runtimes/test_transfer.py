@@ -85,6 +85,7 @@ def test_a_bad_file_installs_nothing(exported, change, reason):
         installed()
 
 
+@pytest.mark.long
 def test_any_damage_is_refused_or_harmless(exported):
     chance, intact = random.Random(1), archive()
     for _ in range(200):

@@ -127,6 +127,7 @@ def test_a_model_fitted_with_another_version_warns_once(monkeypatch):
     assert len(caught) == 1
 
 
+@pytest.mark.long
 def test_a_changed_archive_is_parsed_or_refused():
     chance, valid, parsed = random.Random(1), capture(len).group([(np.ones(70),), (1,)], 5).archive, 0
     # Nearly all bytes are one string of patch code, which the parser does not read. A sample of it suffices.
@@ -141,6 +142,7 @@ def test_a_changed_archive_is_parsed_or_refused():
     assert 0 < parsed < len(places)
 
 
+@pytest.mark.long
 def test_plain_calls_import_no_scientific_package():
     code = "import sys; from noria.work.functions import *\n"
     code += "capture(len, SCIENCE).call((range(1),)); print(*sys.modules)"

@@ -181,7 +181,7 @@ def test_changed_bytes_give_a_value_or_a_named_error():
     assert 0 < count_accepted(changed) < len(changed)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_exchanged_parts_give_a_value_or_a_named_error():
     chance, writer = random.Random(2), Writer()
     writer.encode(VALUES, "")

@@ -148,6 +148,7 @@ async def test_an_old_chain_is_refused_and_left_for_a_current_one(world):
     assert (await (await world.laptop()).head()).number >= head.number
 
 
+@pytest.mark.long
 @in_world()
 async def test_the_folder_alone_decides_the_chain(world):
     world.network.spec = replace(world.network.spec, reward_vault=1)
@@ -177,6 +178,7 @@ async def test_a_false_rejection_does_not_make_the_user_pay_twice(world):
     assert await world.honest.balance(SHOP) == 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("withholding", [2, 3])
 @in_world()
 async def test_nodes_that_swallow_a_transaction_only_delay_it(world, withholding):

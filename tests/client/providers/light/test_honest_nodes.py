@@ -103,7 +103,7 @@ async def test_lag_and_reorganisation_are_no_lies(world):
     assert world.warnings == []
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @in_world(miners=4)
 async def test_the_blocks_of_one_miner_alone_are_never_read(world):
     world.network.partition([0], [1, 2, 3])

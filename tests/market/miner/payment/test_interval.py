@@ -89,6 +89,7 @@ async def test_the_flush_before_a_close_commits_before_the_miner_sees_the_close(
     assert await all_committed(requester) == [(12, True)]
 
 
+@pytest.mark.long
 async def test_further_flushes_wait_for_the_interval_or_the_close(requester: Requester) -> None:
     await work(requester)
     await approve_all(requester, flush=True)
@@ -110,6 +111,7 @@ async def test_a_close_without_a_flush_commits_at_once(requester: Requester) -> 
     assert await all_committed(requester) == [(3, False)]
 
 
+@pytest.mark.long
 async def test_receipts_get_their_approval_before_the_jobs_deadline(requester: Requester) -> None:
     miner = requester.miner
     miner.chain.change_job(deadline=miner.chain.times[-1] + 40)
@@ -122,6 +124,7 @@ async def test_receipts_get_their_approval_before_the_jobs_deadline(requester: R
     assert await all_committed(requester) == [(3, True)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("approves", [True, False])
 async def test_a_miner_commits_before_an_orderly_stop(requester: Requester, approves, monkeypatch) -> None:
     table = "noria.market.miner.assignment_table"

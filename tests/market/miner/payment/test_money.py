@@ -94,6 +94,7 @@ async def test_a_voucher_beyond_the_cap_is_worth_the_cap(miner: Miner, echo: Pro
     await requester.collect_all(4)
 
 
+@pytest.mark.long
 async def test_unpaid_work_is_bounded(miner: Miner, echo: ProgramId) -> None:
     requester = await working(miner, echo)
     units = [requester.unit(n, b"same") for n in range(200)]
@@ -175,6 +176,7 @@ async def test_royalties_are_part_of_the_price(miner: Miner, echo: ProgramId) ->
     await requester.collect_all(1, allow=requester.voucher(each * (PRICE + 5)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_wages", [False, True])
 async def test_public_jobs_carry_weight_but_before_the_fork_only_drawn_ones_with_replicas(
     miner: Miner, echo: ProgramId, has_wages: bool

@@ -159,6 +159,7 @@ async def test_a_forged_approval_is_ignored(miner: Miner, echo: ProgramId) -> No
     assert (await requester.collect(0)).offers == []
 
 
+@pytest.mark.long
 @before_wages
 async def test_without_approval_the_voucher_pays_later(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
@@ -171,6 +172,7 @@ async def test_without_approval_the_voucher_pays_later(miner: Miner, echo: Progr
     assert has_sent(miner, "commit", "finalize", "credit")
 
 
+@pytest.mark.long
 async def test_gas_is_not_spent_on_small_batches(miner: Miner, echo: ProgramId, has_wages: bool) -> None:
     price, chain = 10**10, miner.chain
     chain.gas_price_wei = 10**9
@@ -200,6 +202,7 @@ async def test_gas_is_not_spent_on_small_batches(miner: Miner, echo: ProgramId, 
     assert ledger.totals.earned == sum(result.fuel for result in requester.results.values()) * price
 
 
+@pytest.mark.long
 async def test_a_longer_batch_replaces_a_small_one(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo, 3)
     await offered(requester)
@@ -215,6 +218,7 @@ async def test_a_longer_batch_replaces_a_small_one(miner: Miner, echo: ProgramId
     assert len(miner.chain.state.batches) == 1
 
 
+@pytest.mark.long
 async def test_a_job_that_closes_has_everything_committed_once_it_is_worth_its_gas(
     miner: Miner, echo: ProgramId, has_wages: bool
 ) -> None:
@@ -245,6 +249,7 @@ async def test_a_job_that_closes_has_everything_committed_once_it_is_worth_its_g
     assert (await miner.service.earnings(10)).totals.paid == earned(requester)
 
 
+@pytest.mark.long
 async def test_a_batch_that_never_covers_its_gas_is_dropped_at_no_cost(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     await offered(requester)
@@ -265,6 +270,7 @@ async def test_a_batch_that_never_covers_its_gas_is_dropped_at_no_cost(miner: Mi
     )
 
 
+@pytest.mark.long
 @before_wages
 async def test_credit_is_not_paid_for_with_more_than_the_assignment_has_earned(
     miner: Miner, echo: ProgramId
@@ -285,12 +291,14 @@ async def test_credit_is_not_paid_for_with_more_than_the_assignment_has_earned(
     await miner.wait_until(lambda: has_sent(miner, "commit_approved", "credit"))
 
 
+@pytest.mark.long
 async def test_a_miner_says_that_a_reorganisation_took_its_pay(miner: Miner, echo: ProgramId) -> None:
     await done(miner, echo)
     del miner.chain.state.jobs[1]
     assert await why_unpaid(miner) == [REORGANISED]
 
 
+@pytest.mark.long
 async def test_a_job_that_is_over_before_its_miner_is_back(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     miner.chain.close()
@@ -391,6 +399,7 @@ async def test_a_journal_that_cannot_be_written_releases_nothing(miner: Miner, e
     assert requester.results == {}
 
 
+@pytest.mark.long
 async def test_a_miner_continues_when_its_full_disk_has_space_again(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -414,6 +423,7 @@ async def test_a_miner_continues_when_its_full_disk_has_space_again(
     await miner.wait_until(lambda: miner.chain.state.assignments[1, 0].committed == earned(requester))
 
 
+@pytest.mark.long
 async def test_an_assignment_that_cannot_be_settled_stops_and_goes_on_when_it_can(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -449,6 +459,7 @@ async def test_another_miners_journal_is_refused(tmp_path: Path) -> None:
 # ---------------------------------------------------------------- reorganisations
 
 
+@pytest.mark.long
 @before_wages
 async def test_reverted_commits_are_repeated(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
@@ -469,6 +480,7 @@ async def test_reverted_commits_are_repeated(miner: Miner, echo: ProgramId) -> N
     assert miner.chain.calls[4:] == ["commit_approved", "credit"]
 
 
+@pytest.mark.long
 async def test_a_job_that_reorganisations_remove_and_restore(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     await requester.order(requester.unit(50, b"50", sealed=True))
@@ -491,6 +503,7 @@ async def test_a_job_that_reorganisations_remove_and_restore(miner: Miner, echo:
     await all_paid(miner, requester)
 
 
+@pytest.mark.long
 async def test_another_job_under_the_same_number_is_another_job(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     chain = miner.chain
@@ -523,6 +536,7 @@ async def test_another_job_under_the_same_number_is_another_job(miner: Miner, ec
     assert states[PRICE + 1] == "gone"
 
 
+@pytest.mark.long
 async def test_an_assignment_that_comes_back_is_activated_once(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo)
     await requester.order(requester.unit(50, b"50", sealed=True))
@@ -547,6 +561,7 @@ async def test_an_assignment_that_comes_back_is_activated_once(miner: Miner, ech
     await all_paid(miner, requester)
 
 
+@pytest.mark.long
 async def test_after_a_restart_each_job_of_a_number_is_activated_once(miner: Miner, echo: ProgramId) -> None:
     requester = await done(miner, echo, 2)
     chain = miner.chain
@@ -572,6 +587,7 @@ async def test_after_a_restart_each_job_of_a_number_is_activated_once(miner: Min
     await all_paid(miner, requester)
 
 
+@pytest.mark.long
 async def test_an_assignment_is_not_readmitted_before_its_clean_up_ends(
     miner: Miner, echo: ProgramId, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -638,6 +654,7 @@ async def offered_rest(requester: Requester, count: int) -> None:
             pass
 
 
+@pytest.mark.long
 async def test_batches_outside_the_window_are_pruned(
     tmp_path: Path, pool: WorkerPool, pinned: dict[ProgramId, Path], echo: ProgramId
 ) -> None:

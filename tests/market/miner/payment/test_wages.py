@@ -238,6 +238,7 @@ async def test_a_batch_that_cannot_be_archived_is_paid_without_its_approval(hire
     assert (await hired.batch()).weight == 0
 
 
+@pytest.mark.long
 async def test_free_work_is_not_committed_even_if_gas_is_free(hire, monkeypatch) -> None:
     async def free(_: MinerContracts) -> int:
         return 0
@@ -263,6 +264,7 @@ async def test_credit_is_read_from_any_place_in_the_ledger(tmp_path) -> None:
     assert credits == [*range(1_000, 1_070), 0]
 
 
+@pytest.mark.long
 async def test_the_journal_keeps_a_credit_beyond_64_bits(miner: Miner, echo) -> None:
     miner.chain.open(program=echo, price=2**70, cap=2**95)
     requester = Requester(miner, echo)
@@ -329,6 +331,7 @@ async def test_the_fork_loses_no_payment(hire, approves, included, credit, resta
     assert sum(not outcome.ok for outcome in await hired.chain.outcomes()) <= 1
 
 
+@pytest.mark.long
 async def test_a_job_that_closes_just_before_the_fork_is_paid(hire) -> None:
     hired = await hire(FORK_SLOT)
     await hired.offer(approves=True)
@@ -362,6 +365,7 @@ async def test_a_reorganisation_moves_a_settled_batch_behind_the_fork(hire) -> N
     assert hired.shows_receipts()
 
 
+@pytest.mark.long
 async def test_a_reorganisation_reverts_a_commit_after_the_fork(hire) -> None:
     hired = await hire()
     await hired.offer(approves=True)

@@ -218,7 +218,7 @@ async def test_a_rerun_exposes_the_accomplice_that_confirmed_a_lie(dice, journal
     check_evidence(journal, [0, 1], "local")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_an_idle_miner_cannot_attract_the_audits(dice):
     dice.period, miners = 1, four()
@@ -230,6 +230,7 @@ async def test_an_idle_miner_cannot_attract_the_audits(dice):
     assert 0 < auditors.count(3) < len(auditors) / 2
 
 
+@pytest.mark.long
 @virtually
 async def test_miners_that_audit_each_other_at_full_fuel_do_not_deadlock(dice):
     dice.period = 1

@@ -106,6 +106,7 @@ async def test_the_warning_starts_one_wei_beyond_the_cover(wei, count, warnings)
     assert len(user.warned) == warnings
 
 
+@pytest.mark.long
 @virtually
 async def test_a_job_continues_beyond_the_cover_up_to_its_budget():
     async with covered(four()[:2], 20 * UNIT_PRICE, budget=100 * UNIT_PRICE) as user:
@@ -144,6 +145,7 @@ async def test_the_last_miner_below_the_cover_is_preferred():
     assert earned(user)[2] == 6 * UNIT_PRICE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("delay_seconds", "units"), [(2, [5, 5]), (1_000, [10, 0])])
 @virtually
 async def test_calls_wait_for_a_slow_miner_below_the_cover_but_not_for_ever(delay_seconds, units):
@@ -176,6 +178,7 @@ async def test_a_draw_that_does_not_reach_the_node_is_repeated():
     assert earned(user) == [5 * UNIT_PRICE] * 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("spare", [2, 3])
 @virtually
 async def test_a_tie_goes_to_a_further_miner_or_else_to_one_at_the_cover(spare):
@@ -200,6 +203,7 @@ async def test_miners_whose_last_units_lack_a_partner_do_not_wait_for_each_other
     assert user.endings() == {True: 2}
 
 
+@pytest.mark.long
 @virtually
 async def test_units_that_burn_more_than_expected_stay_within_the_cover():
     """Cheap units set the estimate. The later ones burn their whole fuel limit."""
@@ -234,6 +238,7 @@ def test_the_real_court_rules_out_a_miner_that_cannot_pay(tmp_path, bond, object
         assert objection in court.read(lambda _: cover.objection(address(1)))
 
 
+@pytest.mark.long
 @virtually
 async def test_a_miner_with_nothing_to_lose_gets_no_units(dice):
     miners = four()
