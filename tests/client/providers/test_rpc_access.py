@@ -107,6 +107,24 @@ async def test_heads_are_reported(node: Node, access: RpcAccess) -> None:
     assert (await access.wait_head(9, 0.05)).number == 5, "what it is when the time is up"
 
 
+async def test_an_answer_does_not_hide_a_head_that_was_announced_meanwhile(
+    node: Node, access: RpcAccess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await access.head()
+    ask = access.ask
+
+    async def ask_and_hear_of_a_block(*arguments: Any, **options: Any) -> Any:
+        answer = await ask(*arguments, **options)
+        await node.tell_head(6)
+        await access.wait_head(5, 10.0)
+        return answer
+
+    with monkeypatch.context() as patch:
+        patch.setattr(access, "ask", ask_and_hear_of_a_block)
+        assert (await access.head()).number == 5
+    assert (await access.wait_head(5, 0.05)).number == 6
+
+
 async def test_sending(node: Node, access: RpcAccess) -> None:
     node.answers["eth_sendRawTransaction"] = "0x" + "66" * 32
     assert await access.send(b"raw") == b"\x66" * 32

@@ -244,8 +244,14 @@ class RpcAccess:
 
     async def head(self) -> Head:
         """Return the head."""
-        found = await self.ask("eth_getBlockByNumber", "latest", False, kind=_Header)
-        return await self._set_head(_head(found))
+        before = self._head
+        head = _head(await self.ask("eth_getBlockByNumber", "latest", False, kind=_Header))
+        async with self._heads:
+            # A head that has arrived meanwhile may be newer, and the node would not announce it again.
+            if self._head is before:
+                self._head = head
+                self._heads.notify_all()
+        return head
 
     async def block(self, number: int) -> Head | None:
         """Return a block of the canonical chain, or None if the node does not have it."""
@@ -479,12 +485,6 @@ class RpcAccess:
             if header is not None:
                 self._head = _head(msgspec.json.decode(header, type=_Header))
             self._heads.notify_all()
-
-    async def _set_head(self, head: Head) -> Head:
-        async with self._heads:
-            self._head = head
-            self._heads.notify_all()
-        return head
 
 
 def _facts(found: _Facts) -> ChainFacts:
