@@ -5,7 +5,7 @@ import io
 import os
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
@@ -142,6 +142,10 @@ class Laptop:
             said.fields = output.json
             said.exit_code = 0
         say("exit", said.exit_code)
+        # Ctrl-C during the last write comes too late to stop the command, but is still pending.
+        if self._task.cancelling():
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)
 
     def _show(self, line: str) -> None:
         if not current().is_dead:
