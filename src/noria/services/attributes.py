@@ -190,7 +190,7 @@ def _check(path: str, attributes: Mapping[str, Attributes]) -> None:
         raise ValueError("a time is out of range")
     if path == ROOT:
         if own.kind != "folder":
-            raise ValueError("/data is no folder")
+            raise ValueError("/data is not a folder")
         return
     whole = name_bytes(FILES + path)
     name = whole.rpartition(b"/")[2]

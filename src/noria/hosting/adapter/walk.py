@@ -134,7 +134,7 @@ class Walk:
                 self._push(f"{name}()", [thing()], is_own)
         elif kind.__name__ == "Element" and kind.__module__ == XML:
             self._push(name, thing, is_own)
-        # A generator is no cache, so it counts also if a library holds it.
+        # Unlike a cache, a generator counts even if a library holds it.
         if is_generator := issubclass(kind, random.Random):
             self.generators.add(name)
         if (is_own or is_generator) and (read := reader(thing)):

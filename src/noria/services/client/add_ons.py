@@ -45,7 +45,8 @@ def add_ons(files: Mapping[str, bytes], *, brings_node: bool) -> list[Binary]:
                 for_one_system.add(package[0])
     builds: dict[str, dict[str, bytes]] = defaultdict(dict)
     for path, package in packages.items():
-        folder, name = package[0], package[1]
+        folder = package[0]
+        name = package[1]
         if name == ONLY_ON_MACOS:
             continue
         if folder in for_one_system and name in users:

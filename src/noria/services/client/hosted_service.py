@@ -208,7 +208,7 @@ class HostedService:
             allowed = await consenting(self._hosts, settings, (), named, self._report, old.hosts)
             await self._lease.quote(old.price, allowed)
             basis, last = await self._redraw(old, survey, terms, allowed, force=force)
-            # The contract knows no versions, so nobody can refuse the new draw after another update.
+            # The contract does not store versions, so it accepts the new draw even after another update.
             if last not in (None, survey.update):
                 version = self._private(version, "another command has installed a version meanwhile")
         else:

@@ -443,7 +443,7 @@ class Supervisor:
             return
         self.log.remark("this host steps down, because another can run the service")
         self.replica.step_down()
-        # Until the promises have run out, the next step would start a server whose writes nobody copies.
+        # Until the promises have run out, the next step would start a server whose writes are not copied.
         with suppress(TimeoutError):
             async with asyncio.timeout(self._intervals.last_copy):
                 while self.replica.may_serve:

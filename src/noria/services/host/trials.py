@@ -34,7 +34,7 @@ class _PackageTrial:
 
 
 class PackageTrials:
-    """The installations for which owners wait. `run` ends those that nobody asks about."""
+    """The installations for which owners wait. `run` ends one when its owner stops polling."""
 
     def __init__(self) -> None:
         self._trials: list[_PackageTrial] = []

@@ -149,7 +149,7 @@ class Hiring:
             if not kept and not any(first.unit_id in each.machine.kept for each in offers.values()):
                 require_budget(budget, first.fuel_limit * min(each.price for each in offers.values()))
         elif kept:
-            # A miner may have raised its price since, and nobody has agreed to a higher budget.
+            # A miner may have raised its price since, but the user has not raised the budget.
             limits = sum(each.unit.work.fuel_limit * offers[each.miner].price for each in kept)
             budget = min(limits, highest_budget)
         else:

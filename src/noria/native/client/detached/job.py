@@ -28,7 +28,7 @@ from noria.native.client.detached.funding import Funding
 from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.surroundings import Surroundings
 from noria.native.client.detached.waiters import Waiters
-from noria.native.client.detached.watchdog import Watchdog
+from noria.native.client.detached.watchdog import DetachedWatchdog
 from noria.native.client.job import LOOKAHEAD_UNITS, NO_MACHINE
 from noria.native.client.search import no_machine
 from noria.primitives.addresses import checksum_address
@@ -92,7 +92,7 @@ class DetachedJob:
         self._failed = 0
         self._lacks_money = False
         self._is_spent = False
-        self.watchdog = Watchdog(self.lifecycle, around, record.seconds)
+        self.watchdog = DetachedWatchdog(self.lifecycle, around, record.seconds)
         for order in self._book.orders():
             order.unit.is_over = order.is_withdrawn
             self._units[order.unit.call.nonce] = order.unit

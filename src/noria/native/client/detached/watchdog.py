@@ -12,7 +12,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 
-class Watchdog:
+class DetachedWatchdog:
     """Watches one job, whose deadline lies `job_seconds` after its opening.
 
     Attributes
