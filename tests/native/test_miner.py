@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import msgspec
 import pytest
+from structlog.testing import capture_logs
 
 from noria._core import MachineFailure
 from noria.bindings.access import ChainAccessError
+from noria.bindings.market.values import JobState
 from noria.bindings.typed_data import details_hash, terms_hash
 from noria.cli.mining.events import print_event
 from noria.inference.models.offers import OfferedModels
@@ -35,6 +37,7 @@ from noria.work.units.ids import blob_id
 from noria.work.units.receipts import FuelMismatch, Status, check_fuel
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.fake_chain import BOSS, PRICE, ROOT
+from tests.market.miner.payment.test_settlement import over
 from tests.market.miner.test_units import ENDLESS_TURNS
 from tests.market.miner.world import STRANGER, Miner, Requester, a_miner, declined
 from tests.work.modules import turns
@@ -440,6 +443,22 @@ async def test_a_full_batch_of_free_receipts_blocks_no_payment(world, monkeypatc
     await second.collect_all(3)
     await settled(world, second)
     assert int(second.last.committed) == SECOND * PRICE
+
+
+async def test_a_job_that_only_fetches_a_paid_result_is_no_unpaid_work(world):
+    chain = world.miner.chain
+    chain.gas_price_wei = RICH
+    first, second = await world.hire(1), await world.hire(2)
+    await first.order(call(first, 0), voucher=RICH)
+    (await world.run(0)).end()
+    await first.collect_all(1)
+    await second.order(call(second, 0))
+    await second.collect_all(1)
+    with capture_logs() as logs:
+        for number, job in chain.state.jobs.items():
+            chain.state.jobs[number] = replace(job, state=JobState.ENDED, closing_block=1)
+        await over(world.miner)
+    assert [line["job"] for line in logs if line["event"] == "work_unpaid"] == [1]
 
 
 @pytest.mark.long

@@ -207,7 +207,8 @@ class Settler:
         assignment = self.assignment
         record = self.assignment.record
         lost = record.next_index - assignment.on_chain.next_index
-        if lost > 0:
+        # The receipt of a result that an earlier job has paid for is free, and needs no commit.
+        if lost > 0 and record.earned > assignment.on_chain.committed:
             reason = REORGANISED if state == "gone" else self._why_uncommitted
             _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state, reason=reason)
         record.state = state
