@@ -46,6 +46,11 @@ def format_time(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
 
 
+def format_untrusted_time(seconds: int) -> str:
+    """Format Unix seconds from a peer. A huge number would raise an error, so it shows as the year 4147."""
+    return format_time(min(seconds, 1 << 36))
+
+
 def format_iso_time(seconds: float) -> str:
     """Format Unix seconds as in ISO 8601, such as ``2025-07-01T14:30:00Z``."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

@@ -15,7 +15,7 @@ from noria.native.calls import CORES_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.text import one_line
-from noria.primitives.times import format_duration, format_time
+from noria.primitives.times import format_duration, format_untrusted_time
 from noria.primitives.types import Address
 from noria.services.attributes import LOSES_ATTRIBUTES
 from noria.services.client.hosts import Standing
@@ -170,7 +170,7 @@ def service_rows(standing: Standing, expelled: list[Address]) -> list[tuple[str,
         if status.skipped:
             rows.append(("not copied", ", ".join(status.skipped)))
     if standing.stopped_until:
-        span = f"for a closing or a restore, until about {format_time(min(standing.stopped_until, 1 << 36))}"
+        span = f"for a closing or a restore, until about {format_untrusted_time(standing.stopped_until)}"
         rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))
     for host, each in sorted(standing.answers.items()):
         address = checksum_address(host)
@@ -192,7 +192,7 @@ def set_aside_rows(standing: Standing) -> list[tuple[str, str]]:
     rows = []
     for host, each in sorted(standing.answers.items()):
         if each.left_at:
-            since = format_time(min(each.left_at, 1 << 36))
+            since = format_untrusted_time(each.left_at)
             save = f"`noria app backup {standing.app.name} FILE.tar --from-host {checksum_address(host)}`"
             rows.append(("set aside", f"data of {since}, kept for a week: {save}"))
         if each.oversized_at:

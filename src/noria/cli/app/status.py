@@ -41,7 +41,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
-from noria.primitives.times import format_time
+from noria.primitives.times import format_untrusted_time
 from noria.services.client.fetching import fetch
 from noria.services.client.hosted_service import LOSS, by_kind, is_service, open_hosted
 from noria.services.client.hosts import ServiceHosts
@@ -108,7 +108,7 @@ async def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions)
         owned = await by_kind(hosted)
         entries = [(time, data.decode(errors="replace")) for time, data in await owned.logs()]
     lines = [
-        f"{format_time(min(time, 1 << 36))} {line}"
+        f"{format_untrusted_time(time)} {line}"
         for time, text in entries
         for line in printable(text).splitlines()
     ]

@@ -30,7 +30,9 @@ async def warning_of_draws(runner: Runner, position: Position, chunks: Chunks) -
     names = [name for name in first if name in second and first[name] != second[name]]
     if not names:
         return b""
-    listed = ", ".join(names[:NAMES_MAX]) + " and others" * (len(names) > NAMES_MAX)
+    listed = ", ".join(names[:NAMES_MAX])
+    if len(names) > NAMES_MAX:
+        listed += " and others"
     text = (
         f"noria: the start-up keeps a random value in {listed}, so every request gets the same one, and each "
         "later start-up draws another, which ends any login that rests on it; draw a token in the request, "

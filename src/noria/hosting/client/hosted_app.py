@@ -432,7 +432,8 @@ class HostedApp:
             if not force:
                 raise NotSaved(str(error), "With --force, the command gives up the state") from error
             if saved is None or saved.shown:
-                self.report(f"warning: no {'later ' * bool(saved)}backup: {error}")
+                missing = "later backup" if saved else "backup"
+                self.report(f"warning: no {missing}: {error}")
             return saved or survey
         return survey
 

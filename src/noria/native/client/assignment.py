@@ -155,7 +155,7 @@ class NativeAssignment:
     def slack(self) -> int:
         """The wei of the cap that are neither spent nor reserved; negative if the cap must rise."""
         # Any reservation leaves room in the cap, so the token is never added to one.
-        reserved = self.reserved or TOKEN_WEI * self.has_presumed
+        reserved = self.reserved or (TOKEN_WEI if self.has_presumed else 0)
         return self.budget.cap + self.budget.raising - self.budget.received - reserved
 
     @property

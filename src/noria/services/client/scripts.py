@@ -179,5 +179,6 @@ def _reached(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -
 
 
 def _listed(paths: Sequence[str]) -> str:
+    named = ", ".join(paths[:NAMED_MAX])
     rest = len(paths) - NAMED_MAX
-    return ", ".join(paths[:NAMED_MAX]) + f" and {rest:,} more files" * (rest > 0)
+    return f"{named} and {rest:,} more files" if rest > 0 else named

@@ -15,7 +15,7 @@ from noria.hosting.heads import Certificate, Head, Roots
 from noria.hosting.hub.views import App, read_tenure
 from noria.hosting.version import VERSION_BYTES_MAX, InvalidVersion, Update
 from noria.primitives.addresses import checksum_address
-from noria.primitives.times import format_time
+from noria.primitives.times import format_untrusted_time
 from noria.primitives.types import Address
 from noria.services.client.hosts import FAULTS, ServiceHosts, Standing, describe
 from noria.services.messages import Aside, GetLeft, Left
@@ -89,7 +89,7 @@ class SetAsideSaver:
 def describe_oversized(host: Address, moved_at: int) -> str:
     """Say how to get data that a host has set aside at a Unix time, and that no backup can hold."""
     return (
-        f"{checksum_address(host)} has data of {format_time(min(moved_at, 1 << 36))} that is too large for a "
+        f"{checksum_address(host)} has data of {format_untrusted_time(moved_at)} that is too large for a "
         "copy, so no backup has it. For a week, that machine's owner finds it in a folder `oversized` below "
         "the node's folder"
     )

@@ -138,9 +138,11 @@ class Supervisor:
         server = readiness.program.server if readiness.program else None
         left = self.data.left
         is_full = phase == "standby" and self.replica.store.is_full
+        if is_full and not reason:
+            reason = DISK_FULL
         return ServiceStatus(
             phase,
-            (reason or DISK_FULL * is_full)[:TEXT_MAX],
+            reason[:TEXT_MAX],
             version=readiness.number,
             is_ready=readiness.is_ready and not (self._problem or is_full),
             run=self._run.id if self._run and not self._run.is_closed else b"",

@@ -85,7 +85,7 @@ def walk(root: Path, names_max: int) -> Generator[Found]:
 def printable(path: str) -> str:
     """Return a hostile path in a form that is short and safe to show."""
     shown = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in path[:SHOWN_CHARACTERS_MAX])
-    return shown + "..." * (len(path) > SHOWN_CHARACTERS_MAX)
+    return f"{shown}..." if len(path) > SHOWN_CHARACTERS_MAX else shown
 
 
 def _replace(old: int, new: int) -> int:

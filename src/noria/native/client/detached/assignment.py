@@ -144,7 +144,10 @@ class PrepaidAssignment(NativeAssignment):
         pending = self.pending
         self.lacks_room = self.lacks_room and not all(each.is_accepted for each in pending)
         self.blocked_seconds = 0.0 if self.takes_calls else self.blocked_seconds + seconds * is_online
-        self.presumed_seconds = self.presumed_seconds + seconds * is_online if self.has_presumed else 0.0
+        if not self.has_presumed:
+            self.presumed_seconds = 0.0
+        elif is_online:
+            self.presumed_seconds += seconds
         for attempt in pending:
             if not attempt.is_accepted or attempt.is_released:
                 continue
