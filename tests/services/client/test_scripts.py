@@ -28,6 +28,7 @@ PROJECT = {
     "all.sh": "python fix.py",
     "main.js": "require('./lib/db')",
     "lib/db.js": "",
+    "node_modules/left/index.js": "",
     "broken.py": "def (",
 }
 
@@ -87,24 +88,19 @@ def test_a_changed_script_or_import_is_refused(check, line, changed):
         ("sh all.sh", "helper.py"),
         ("sh -c 'python fix.py > out'", "fix.py"),
         ("node main.js", "lib/db.js"),
+        ("python manage.py purge", "shop/unused.py"),
+        ("python manage.py migrate", "shop/0002_new.py"),
+        ("flask db upgrade", "app.py"),
+        ("python broken.py", "helper.py"),
+        ("python /data/fix.py", "helper.py"),
+        ("python -c", "fix.py"),
     ],
 )
-def test_a_changed_file_that_the_code_only_mentions_gets_a_warning(check, line, changed):
+def test_any_other_changed_source_gets_a_warning(check, line, changed):
     [warning] = check(line, changed)
     assert changed in warning
 
 
-@pytest.mark.parametrize(
-    ("line", "changed"),
-    [
-        ("python fix.py", "app.py"),
-        ("python fix.py", "shop/unused.py"),
-        ("python broken.py", "helper.py"),
-        ("python /data/fix.py", "helper.py"),
-        ("cat fix.py", "fix.py"),
-        ("python -m pip list", "fix.py"),
-        ("python -c", "fix.py"),
-    ],
-)
-def test_a_change_that_the_command_does_not_reach_is_no_obstacle(check, line, changed):
-    assert check(line, changed) == []
+@pytest.mark.parametrize("changed", ["notes.txt", ".hidden.py", "node_modules/left/index.js"])
+def test_other_files_give_no_warning(check, changed):
+    assert check("python fix.py", changed) == []

@@ -1,8 +1,8 @@
 """Notices a command that would run other code than its owner has at hand.
 
 A service runs the deployed files. A command is refused if its script differs in the current folder, or a
-module that Python would import from there. What else a script loads cannot be known without running it, so a
-changed source file that it only mentions gets a warning.
+module that Python would import from there. What else a program loads cannot be known without running it, as
+with Django's commands and migrations. Every other changed source file therefore gets a warning.
 """
 
 from __future__ import annotations
@@ -12,16 +12,15 @@ import posixpath
 import re
 import shlex
 import warnings
-from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from noria.hosting.client.first_version import Say
 from noria.hosting.version import FILES
 from noria.primitives.errors import BadArgument
+from noria.services.client.add_ons import MODULES
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import blob_id
 
@@ -31,19 +30,17 @@ NAMED_MAX: Final = 5
 SOURCE_SUFFIXES: Final = (".py", ".sh", ".r", ".js", ".mjs", ".cjs", ".ts", ".pl", ".pm", ".rb", ".jl")
 _PYTHON: Final = re.compile(r"python[\d.]*")
 _BEFORE_SCRIPT: Final = re.compile(r"(?s)env|\w+=.*|-.*|python[\d.]*|(ba)?sh|Rscript|node|perl|ruby|julia")
-_WORD: Final = re.compile(r"[\w./-]+")
-
-
-@dataclass(frozen=True, slots=True)
-class _References:
-    """The files that some code imports, and those whose names it contains."""
-
-    imported: frozenset[str] = frozenset()
-    mentioned: frozenset[str] = frozenset()
 
 
 def check_script(words: Sequence[str], version: Folder, report: Say) -> None:
     """Raise `BadArgument` if the current folder has a command's code in another form than `version`."""
+    _refuse_changed_imports(words, version)
+    project = _LocalCode(version, "")
+    if changed := sorted(filter(project.differs, project.sources())):
+        report(f"warning: you have changed {_listed(changed)}, but the command can only use what is deployed")
+
+
+def _refuse_changed_imports(words: Sequence[str], version: Folder) -> None:
     at = next((at for at, word in enumerate(words) if not _BEFORE_SCRIPT.fullmatch(word)), None)
     # Code for -c may itself look like a variable's assignment.
     if "-c" in words[:at][:-1]:
@@ -57,14 +54,12 @@ def check_script(words: Sequence[str], version: Folder, report: Say) -> None:
     is_file = not (option == "-c" or (is_python and option == "-m"))
     project = _LocalCode(version, posixpath.dirname(path) if is_file else "")
     if is_file:
-        start = _References(frozenset({path} & project.deployed.keys()))
+        start = {path} & project.deployed.keys()
     elif option == "-m":
-        start = _References(frozenset(project.module_files(f"{script}.__main__", "")))
+        start = set(project.module_files(f"{script}.__main__", ""))
     else:
-        start = project.search(script.encode(errors="replace"), "", is_python=is_python)
-
-    imported = _reached(start.imported, lambda file: project.references(file).imported)
-    if changed := sorted(filter(project.differs, imported)):
+        start = project.imports_in(script.encode(errors="replace"), "") if is_python else set()
+    if changed := sorted(filter(project.differs, _reached(start, project.imports_of))):
         # A module has no path to name, but code that a shell starts gets only a warning.
         through_shell = f"run the deployed code with {shlex.join(['sh', '-c', shlex.join(words)])}"
         other_way = f"name the deployed script as /data/{path}" if is_file else through_shell
@@ -72,9 +67,6 @@ def check_script(words: Sequence[str], version: Folder, report: Say) -> None:
             f"your code in {_listed(changed)} differs from the deployed code, which is what a service runs: "
             f"deploy again first, or {other_way}"
         )
-    used = _reached(imported | start.mentioned, project.all_references)
-    if changed := sorted(filter(project.differs, used)):
-        report(f"warning: you have changed {_listed(changed)}, but the command can only use what is deployed")
 
 
 class _LocalCode:
@@ -85,11 +77,14 @@ class _LocalCode:
         self.deployed = {entry.path.removeprefix(FILES): entry for entry in own}
         self._chunk_bytes = version.chunk_bytes
         self._root = root
-        self._references: dict[str, _References] = {}
-        self._sources = defaultdict[str, set[str]](set)
-        for path in self.deployed:
-            if path.lower().endswith(SOURCE_SUFFIXES):
-                self._sources[posixpath.basename(path)].add(path)
+
+    def sources(self) -> set[str]:
+        """Return the deployed source files, and the local ones beside them, such as a new migration."""
+        found = {path for path in self.deployed if _is_source(path)}
+        for folder in {posixpath.dirname(path) for path in found}:
+            with suppress(OSError):
+                found.update(filter(_is_source, map(Path.as_posix, Path(folder).iterdir())))
+        return found
 
     def differs(self, path: str) -> bool:
         """Return whether a file is here, and is not the deployed one."""
@@ -100,33 +95,23 @@ class _LocalCode:
                 return path not in self.deployed or chunks != self.deployed[path].chunks
         return False
 
-    def references(self, path: str) -> _References:
-        """Return those of a file. One that is not here has none."""
-        if path not in self._references:
-            source = b""
-            with suppress(OSError):
-                if Path(path).is_file() and Path(path).stat().st_size <= SOURCE_BYTES_MAX:
-                    source = Path(path).read_bytes()
-            is_python = path.endswith(".py") or re.match(rb"#!.*python", source) is not None
-            self._references[path] = self.search(source, posixpath.dirname(path), is_python=is_python)
-        return self._references[path]
+    def imports_of(self, path: str) -> set[str]:
+        """Return the local files that a file imports. One that is not here, or is not Python, has none."""
+        source = b""
+        with suppress(OSError):
+            if Path(path).is_file() and Path(path).stat().st_size <= SOURCE_BYTES_MAX:
+                source = Path(path).read_bytes()
+        is_python = path.endswith(".py") or re.match(rb"#!.*python", source) is not None
+        return self.imports_in(source, posixpath.dirname(path)) if is_python else set()
 
-    def all_references(self, path: str) -> frozenset[str]:
-        """Return both kinds."""
-        found = self.references(path)
-        return found.imported | found.mentioned
-
-    def search(self, source: bytes, folder: str, *, is_python: bool) -> _References:
-        """Return the references of code that lies in `folder`."""
-        if not is_python:
-            return _References(mentioned=frozenset(self._mentions(source.decode(errors="replace"), folder)))
+    def imports_in(self, source: bytes, folder: str) -> set[str]:
+        """Return the local files that Python code in `folder` imports."""
         try:
             with warnings.catch_warnings(action="ignore"):
                 tree = ast.parse(source)
         except (SyntaxError, ValueError, RecursionError, MemoryError):
-            return self.search(source, folder, is_python=False)
+            return set()
         imported = set[str]()
-        mentioned = set[str]()
         for node in ast.walk(tree):
             match node:
                 case ast.Import(names):
@@ -137,10 +122,7 @@ class _LocalCode:
                     for name in (f"{module or ''}.{each.name}" for each in names):
                         files = self.module_files(name, package) if level else self._absolute(name)
                         imported.update(files)
-                # Prose, such as a docstring, loads nothing.
-                case ast.Constant(str(text)) if "\n" not in text:
-                    mentioned.update(self._mentions(text, folder))
-        return _References(frozenset(imported), frozenset(mentioned))
+        return imported
 
     def module_files(self, name: str, folder: str) -> Iterator[str]:
         """Yield the files that Python runs to import a dotted name from a folder, as far as they exist."""
@@ -156,16 +138,11 @@ class _LocalCode:
         """Also seek in the project's folder, which a script in a subfolder often adds to its path."""
         return list(self.module_files(name, self._root)) or list(self.module_files(name, ""))
 
-    def _mentions(self, text: str, folder: str) -> Iterator[str]:
-        """Yield the deployed sources that a text names, as ``load.R``, ``./helper`` or ``site.settings``."""
-        for word in set(_WORD.findall(text)):
-            yield from self._sources.get(posixpath.basename(word), ())
-            if word.startswith(("./", "../")):
-                start = posixpath.normpath(posixpath.join(folder, word))
-                yield from self.deployed.keys() & {start + suffix for suffix in SOURCE_SUFFIXES}
-            elif "." in word:
-                module = word.replace(".", "/")
-                yield from self.deployed.keys() & {f"{module}.py", f"{module}/__init__.py"}
+
+def _is_source(path: str) -> bool:
+    """Return whether this is the owner's own code. Hidden files are not sent, and packages are not edited."""
+    is_own = not any(part.startswith(".") or part == MODULES for part in path.split("/"))
+    return is_own and path.lower().endswith(SOURCE_SUFFIXES)
 
 
 def _reached(starts: Iterable[str], following: Callable[[str], Iterable[str]]) -> set[str]:
