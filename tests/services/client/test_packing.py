@@ -144,6 +144,18 @@ def test_the_folder_travels_unchanged_without_its_hidden_files():
     [
         ({}, "python other.py", {}, "other.py does not exist"),
         ({".hidden.py": ""}, "python .hidden.py", {}, "hosts do not get .hidden.py"),
+        (
+            {".output/index.mjs": ""},
+            "node .output/index.mjs",
+            {},
+            "do not get .output.*without a dot",
+        ),
+        (
+            {"package.json": '{"scripts": {"start": "node gone.js"}}'},
+            "npm start",
+            {},
+            "gone.js does not exist",
+        ),
         ({}, "python -m absent", {}, "no module 'absent'"),
         ({}, "uvicorn main:app", {}, "main:app names no module"),
         ({}, "python app.py && ls", {}, "no shell reads"),

@@ -10,9 +10,8 @@ from contextlib import suppress
 from typing import Final
 
 from noria.services.client.add_ons import MODULES, names_in
-from noria.services.client.programs import own_path
+from noria.services.client.programs import NODE, own_path
 
-NODE: Final = ("node", "nodejs")
 MANAGERS: Final = ("npm", "pnpm", "yarn", "bun")
 _ANY_IMPORT: Final = re.compile(rb"""\b(?:require|import|from)\s*\(?\s*["']([^"'\s]+)["']""")
 _TOP_IMPORT: Final = re.compile(
@@ -26,7 +25,7 @@ _ENDINGS: Final = ("", ".js", ".json", "/index.js")
 
 def stands_alone(words: Sequence[str], own: Mapping[str, bytes]) -> bool:
     """Return whether a command runs ``node SCRIPT``, and no file that it reaches names a dependency."""
-    script = _script(_resolved(words, own), own)
+    script = _script(npm_command(words, own), own)
     return bool(script) and not _imports_dependency(script, own, _ANY_IMPORT)
 
 
@@ -35,7 +34,7 @@ def needs_packages(words: Sequence[str], own: Mapping[str, bytes]) -> bool:
 
     After any other step, such as one in a shell, the packages may have come from an archive.
     """
-    words = _resolved(words, own)
+    words = npm_command(words, own)
     if not words:
         return False
     program = words[1] if words[0] == "npx" and words[1:] else words[0]
@@ -52,7 +51,7 @@ def upwards(path: str) -> Iterator[str]:
         yield "/".join(parts[:length])
 
 
-def _resolved(words: Sequence[str], own: Mapping[str, bytes]) -> Sequence[str]:
+def npm_command(words: Sequence[str], own: Mapping[str, bytes]) -> Sequence[str]:
     """Replace ``npm start`` or ``npm run NAME`` with its script, if that is a single plain command."""
     match words:
         case [manager, name] | [manager, "run", name] if manager in MANAGERS:

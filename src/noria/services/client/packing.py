@@ -13,7 +13,7 @@ from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Sett
 from noria.native.calls import InvalidCall, check_env
 from noria.native.client.functions import PYTHON
 from noria.services.binaries import BINARIES_MAX, Binary
-from noria.services.client.node_imports import needs_packages
+from noria.services.client.node_imports import needs_packages, npm_command
 from noria.services.client.node_modules import choose_node_modules
 from noria.services.client.packages import choose_packages
 from noria.services.client.programs import Program, Programs, commands_in, gives_shell, split
@@ -101,6 +101,7 @@ def pack_service(folder: Path, wishes: Wishes, env_file: Path | None = None) -> 
     left_out = [name for name in left_out if name not in modules.folders]
     programs = Programs(own | modules.files)
     server, *scheduled = map(programs.read, written)
+    programs.check_scripts(npm_command(server.words, own))
     with warnings.catch_warnings(record=True) as remarks:
         warnings.simplefilter("always")
         chosen = choose_packages(folder, own, [server, *scheduled], wishes.packages)

@@ -19,6 +19,7 @@ from noria.services.binaries import BUILDS_MAX, ELF, GOES_ON, LINUX, Binary, bui
 from noria.work.distributions import normalised
 
 PYTHON: Final = re.compile(r"(.*/)?python[\d.]*")
+NODE: Final = ("node", "nodejs")
 SHELLS: Final = ("sh", "bash")
 OPERATORS: Final = frozenset({"&&", "||", "|", ";", ">", ">>", "<", "2>&1", "&"})
 SERVERS: Final = ("uvicorn", "gunicorn", "hypercorn", "daphne", "granian", "waitress-serve")
@@ -30,6 +31,7 @@ GIVES_SHELL: Final = re.compile(
     r"(?![\w./-])(?! (nbconvert|execute))"
 )
 _SCRIPT: Final = re.compile(r"[^-][^\s=]*\.(py|ipynb|sh)")
+_NODE_SCRIPT: Final = re.compile(r"[^-][^\s=]*\.[cm]?js")
 _TARGET: Final = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_][\w.]*(\(.*\))?")
 _DOTTED: Final = re.compile(r"([A-Za-z_]\w*)(\.\w+)+")
 _FIRST_WORDS: Final = re.compile(r"(?m)(?:^|[;&|(])\s*(?:exec\s+|\w+=\S*\s+)*([\w./-]+)([^;&|\n]*)")
@@ -189,7 +191,7 @@ class Programs:
             raise CannotHost(
                 f"{first} cannot read a compiled program; write ./{own_path(words[1]):.80} alone"
             )
-        self._check_scripts(words)
+        self.check_scripts(words)
         return tuple(words)
 
     def _check_program(self, path: str) -> None:
@@ -201,9 +203,10 @@ class Programs:
                 f"{path:.80} is not compiled, and has no #! line; put its interpreter first, such as sh"
             )
 
-    def _check_scripts(self, words: Sequence[str]) -> None:
+    def check_scripts(self, words: Sequence[str]) -> None:
         """Refuse a missing first script. A later one may be an output, and an option's value anything."""
-        script = next((word for word in words[1:] if _SCRIPT.fullmatch(word)), None)
+        pattern = _NODE_SCRIPT if PurePosixPath(words[0]).name in NODE else _SCRIPT
+        script = next((word for word in words[1:] if pattern.fullmatch(word)), None)
         if script is None or own_path(script) in self._own:
             return
         before = words[words.index(script, 1) - 1]
@@ -252,7 +255,10 @@ def own_path(path: str) -> str:
 
 def _not_sent(path: str) -> CannotHost:
     if Path(path).exists():
-        return CannotHost(f"hosts do not get {path:.200}; name a sent file, relative to this folder")
+        return CannotHost(
+            f"hosts do not get {path:.200}; name a sent file, relative to this folder. Hidden files and "
+            "folders are not sent, so copy such a one to a name without a dot"
+        )
     return CannotHost(f"{path:.200} does not exist; run the command in the application's folder")
 
 
