@@ -133,6 +133,15 @@ def test_backups_to_one_name_keep_exactly_the_last_other_file(tmp_path):
     assert Backup.load(file, OWNER.address).state == holding(b"three").state
 
 
+def test_a_backup_to_a_link_renews_its_target(file):
+    link = file.with_name("link.tar")
+    link.symlink_to(file)
+    save_backup(holding(b"new"), link, OWNER, lambda _: None)
+    assert link.is_symlink()
+    assert Backup.load(file, OWNER.address).state == holding(b"new").state
+    assert Backup.load(file.with_name("notes.previous.tar"), OWNER.address).state == STATE
+
+
 def test_a_backup_that_cannot_be_written_leaves_the_earlier_one_in_its_place(file, monkeypatch):
     def fail(_):
         raise OSError(errno.ENOSPC, "No space left on device")

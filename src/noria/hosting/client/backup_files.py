@@ -20,6 +20,8 @@ def save_backup(backup: Backup, file: Path, key: PrivateKey, report: Say) -> Non
     Both earlier files stay untouched until the new one is whole.
     """
     with writing(file):
+        if file.is_symlink() and file.is_file():
+            file = file.resolve()  # Replacing the link would leave its target out of date.
         if not os.path.lexists(file):
             backup.save(file, key)
             return
