@@ -113,6 +113,8 @@ class ServiceStatus(_Message, frozen=True):
         False for a host of release 0.4.0, whose copies have no links, times or modes.
     oversized_at
         The Unix time at which it has last set data aside that no copy can hold, or 0.
+    is_copy_failing
+        Whether it leads, and cannot confirm a copy. An update waits for one, so no new version would start.
     """
 
     phase: Phase
@@ -136,6 +138,7 @@ class ServiceStatus(_Message, frozen=True):
     keeps_attributes: bool = False
     oversized_at: Number = 0
     is_slow: bool = False
+    is_copy_failing: bool = False
 
 
 class Opening(_Message, frozen=True):

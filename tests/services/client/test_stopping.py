@@ -106,7 +106,7 @@ def test_a_lost_answer_repeats_the_same_order(scene):
     scene.close()
     assert scene.orders[0] == scene.orders[1]
     assert (scene.is_stopped, scene.warnings) == (True, [])
-    assert "If this command is killed, the server starts again by itself" in scene.lines[0]
+    assert "the server also starts again by itself" in scene.lines[0]
 
 
 @pytest.mark.parametrize("silent", [{A}, {B, C}], ids=["a silent leader", "a leader alone"])

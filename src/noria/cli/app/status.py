@@ -71,7 +71,9 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
             return await _closed_output(links, record, keys, fields)
         found = await read_status(links, record)
         rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
-    if found.working < 3:
+    if found.version is None and all(each.answers for each in found.hosts.values()):
+        warn(f"{name} has no version yet: if a `deploy` or `restore` has ended early, repeat it")
+    elif found.working < 3:
         advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
         if found.is_native and found.working == 2:
             advice = NO_SPARE

@@ -139,6 +139,7 @@ class HostedApp:
         if old := await self.lease.find_open():
             survey = await self.known_survey(old)
             await self.check_update(old, survey, is_native=False, replace_variables=replace_variables)
+            self.warn_of_empty_hosts(old, survey)
             basis = Basis.of(old, survey)
         owned = packed.obeying(self._command_key())
         await try_start(owned, show_log)
@@ -194,6 +195,14 @@ class HostedApp:
             raise BadArgument(
                 f"{self.name} would lose its variables {', '.join(names)}: pass --env-file again, or an "
                 "empty file to remove them"
+            )
+
+    def warn_of_empty_hosts(self, old: App, survey: Survey) -> None:
+        """Warn if a new version would begin without the data that earlier hosts may have had."""
+        if old.draws > 1 and survey.update is None:
+            self.report(
+                f"warning: {self.name} has new hosts without any data, as after an interrupted `restore`, so "
+                f"this version begins empty: `noria app restore {self.name} FILE` brings a backup's data back"
             )
 
     def keep_terms(self, terms: Terms) -> None:

@@ -26,7 +26,8 @@ _NUMBER_BYTES: Final = 8
 
 def has_failed(status: ServiceStatus, app: App) -> bool:
     """Return whether the running host's version has never served there, and is not just slow to start."""
-    if status.stopped_until or (app.is_frozen and not status.restarts):
+    is_held_back = app.is_frozen or status.is_copy_failing
+    if status.stopped_until or (is_held_back and not status.restarts):
         return False  # A host that starts or takes over meanwhile does not try the version.
     if status.has_served or status.phase == "running":  # A server may ignore the probe.
         return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -39,7 +40,7 @@ from noria.services.client.logs import lines_of
 from noria.services.client.packing import PackedService, with_settings
 from noria.services.client.scripts import check_script
 from noria.services.client.set_aside import SetAsideSaver, fetch_set_aside, list_set_aside, save_here
-from noria.services.client.starting import answers_promptly, await_serving, judge_check
+from noria.services.client.starting import Failure, answers_promptly, await_serving, judge_check
 from noria.services.client.stopping import Stopping, warn_of_age
 from noria.services.client.terms import check_terms, promise
 from noria.services.client.trials import try_on_members, try_on_seated
@@ -150,6 +151,7 @@ class HostedService:
                     f"{self.name} was opened for any miner, and not for members: choose another name, or "
                     f"first run `noria app close {self.name}`"
                 )
+            self._hosted.warn_of_empty_hosts(old, survey)
             basis = Basis.of(old, survey)
             previous = await self._version(old, survey.update) if survey.update else None
         new = _Version(packed.version, packed.chunks, packed.settings)
@@ -349,6 +351,8 @@ class HostedService:
         """
         standing = await self._hosts.standing() if previous else None
         status = standing.running if standing else None
+        if status and status.phase == "running" and status.is_copy_failing:
+            await self._require_copy()
         replaces_failure = False
         if standing and status and has_failed(status, standing.app):
             previous = None  # It has never served either.
@@ -359,7 +363,7 @@ class HostedService:
         owner = self._hosted.owner(await self._lease.read())
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}
         installed = await self._install(new, basis, show_log, state, replaces_failure=replaces_failure)
-        failure = await await_serving(self._hosts, installed.version, self._request, check, self._report)
+        failure = await self._await_serving(installed.version, check)
         if began and standing:
             await self._warn_of_takeover(began)
         if failure and failure.is_silent and (keeps_silent or not answers_promptly(status)):
@@ -403,6 +407,25 @@ class HostedService:
             )
         raise OperationError(f"{reason}. {outcome}")
 
+    async def _require_copy(self) -> None:
+        """Refuse to stop a working server for an update that could not start, because it needs a copy."""
+        self._report("the last copy has failed, so the update takes another first")
+        if problem := await self._hosts.take_copy():
+            raise OperationError(
+                f"an update needs a copy of the data, which fails ({problem:.500}), so nothing has changed: "
+                f"`noria app exec {self.name}` can rename or delete files"
+            )
+
+    async def _await_serving(self, number: int, check: str = "") -> Failure | None:
+        try:
+            return await await_serving(self._hosts, number, self._request, check, self._report)
+        except asyncio.CancelledError:
+            self._report(
+                f"version {number} stays installed, and is not known to serve: see `noria app status "
+                f"{self.name}`, and run `noria app rollback {self.name}` if it fails"
+            )
+            raise
+
     async def _return_to(self, previous: _Version, failed: Basis, check: str, show_log: ShowLog) -> str:
         """Install the previous code after a failure, and say what serves then."""
         see = f"see `noria app status {self.name}`"
@@ -410,7 +433,7 @@ class HostedService:
             number = (await self._install(previous, failed, show_log, replaces_failure=True)).version
         except Error as error:
             return f"It may still be installed, because the return has failed ({error}): {see}"
-        if again := await await_serving(self._hosts, number, self._request, "", self._report):
+        if again := await self._await_serving(number):
             return f"The previous code is installed again, but {again.describe(number)}: {see}"
         outcome = f"The previous code serves again as version {number}, with the present data"
         # It need not have the path, so the check only informs.
@@ -467,5 +490,7 @@ class HostedService:
             Logs(tuple(entry for entry in log.entries if entry[0] > ends.get(host, -1)))
             for host, log in answers.items()
         ]
-        lines = lines_of(new) or lines_of(answers.values())
+        if not (lines := lines_of(new)):
+            self._report("the hosts have logged nothing new, so these lines may be of earlier versions")
+            lines = lines_of(answers.values())
         show_log(b"".join(line for _, line in lines[-FAILURE_LINES:]))

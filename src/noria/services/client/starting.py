@@ -97,7 +97,7 @@ def judge(standing: Standing, number: int) -> Wait | None:
     others = (each for each in standing.answers.values() if each.is_ready or each.phase == "installing")
     if not status.is_ready and any(others):
         return Wait("waiting for another host", TAKEOVER_SECONDS, Failure(problem, True))
-    return Wait("stopped", STOPPED_SECONDS, Failure(problem, True))
+    return Wait("stopped", STOPPED_SECONDS, Failure(problem, is_own=not status.is_copy_failing))
 
 
 def answers_promptly(status: ServiceStatus | None) -> bool:

@@ -75,7 +75,8 @@ class Stopping:
         """Stop the server for a block that calls the flush, and then sends the transaction."""
         await self._saver.save()
         self._hosted.report(
-            f"stopping the server, and copying its data. If this command is killed, the server {WAY_BACK}"
+            "stopping the server, and copying its data. If this command is killed, repeat it. Unless it has "
+            f"sent its transaction, the server also {WAY_BACK}"
         )
         try:
             await self._stop()
@@ -211,10 +212,13 @@ class Stopping:
 
     async def _undo_interruption(self) -> None:
         """After Ctrl-C, start the server again unless the transaction may be under way."""
-        if self._has_ordered and (self._flushed or await self._release(INTERRUPTED_SECONDS)):
+        if self._flushed:
             self._hosted.report(
-                f"the server may still be stopped. If {self._app.name} stays open, it {WAY_BACK}"
+                "the server may still be stopped, and the transaction that dismisses its hosts may be under "
+                f"way: repeat the command, or see `noria app status {self._app.name}`"
             )
+        elif self._has_ordered and await self._release(INTERRUPTED_SECONDS):
+            self._hosted.report(f"the server may still be stopped, and then {WAY_BACK}")
 
     async def _await_blocks(self) -> None:
         """Give a transaction that was sent the time to reach a block, before a server takes writes again."""

@@ -162,6 +162,7 @@ class Supervisor:
             former_leaders=self._leaders.former,
             keeps_attributes=True,
             oversized_at=self.data.oversized_at,
+            is_copy_failing=self.seat.leads and bool(self._stuck or self.copier.problem),
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:
