@@ -68,6 +68,8 @@ export PATH := $(CURDIR)/build/rust/bin:$(PATH)
 # Crates also include tables and certificates, and a folder's time shows that a file was deleted.
 RUST_SOURCES := Cargo.toml Cargo.lock .cargo/config.toml $(shell find crates)
 PACKAGES := $(sort $(foreach file,$(wildcard tests/*/test_*.py crates/*/Cargo.toml),$(word 2,$(subst /, ,$(file)))))
+# The modules of Rust tests that `make test` leaves to `make test-long`. They take four fifths of the time.
+LONG_RUST_TESTS := engines:: profile:: properties:: random_modules:: v8::
 PYTEST := $(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) --dist worksteal
 PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r
 LOCK := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
@@ -125,13 +127,15 @@ test-%: build tools peers ## Run the tests of one Python package or Rust crate, 
 	@$(if $(wildcard crates/$*),$(CARGO) test --release --locked --manifest-path crates/$*/Cargo.toml)
 	@$(if $(wildcard tests/$*),$(PYTEST) tests/$*)
 
-test: build tools peers ## Run the Rust tests, and the Python tests that are not marked long
+test: build tools peers ## Run the Rust and Python tests that are not long
 	$(call say,Rust tests)
-	@$(CARGO) test --release --workspace --locked
+	@$(CARGO) test --release --workspace --locked -- $(addprefix --skip ,$(LONG_RUST_TESTS))
 	$(call say,Python tests)
 	@$(PYTEST) -m 'not long and not conformance and not soak' --junitxml '$(REPORTS)/$@.xml'
 
-test-long: build tools peers science newest ## Run the other Python tests: long scenarios, python-science and a real model
+test-long: build tools peers science newest ## Run the other tests: long scenarios, python-science and a real model
+	$(call say,Long Rust tests)
+	@$(CARGO) test --release --workspace --locked --quiet -- $(LONG_RUST_TESTS)
 	$(call say,Long Python tests)
 	@$(PYTEST) -m 'long and not conformance and not soak' --junitxml '$(REPORTS)/$@.xml'
 

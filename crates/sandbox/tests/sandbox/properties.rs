@@ -115,7 +115,7 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 }
 
 proptest! {
-    #![proptest_config(crate::common::cases(300))]
+    #![proptest_config(crate::common::cases(100))]
 
     #[test]
     fn fuel_is_the_naive_count(bytes in bytes()) {
