@@ -53,7 +53,9 @@ os.environ["NORIA_NICENESS"] = "0"
 
 # Two busy cores say nothing about the code under test. The examples are the same on every run, unless
 # `make soak` asks for new ones.
-settings.register_profile("noria", deadline=None, derandomize=not os.environ.get("NORIA_NEW_SEEDS"))
+settings.register_profile(
+    "noria", deadline=None, max_examples=50 * CASES, derandomize=not os.environ.get("NORIA_NEW_SEEDS")
+)
 settings.load_profile("noria")
 if settings().derandomize:
     # Hypothesis also draws constants from the modules that are loaded, which depend on the earlier tests.

@@ -19,7 +19,7 @@ def program(path: Path, body: str) -> Path:
     return path
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_the_demo_ends_well() -> None:
     result = subprocess.run([sys.executable, DEMO], capture_output=True, text=True, timeout=110)
     assert (result.returncode, result.stderr) == (0, "")

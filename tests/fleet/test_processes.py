@@ -77,6 +77,7 @@ def lab(tmp_path, monkeypatch):
         yield made
 
 
+@pytest.mark.soak
 def test_a_job_waits_for_an_agent_and_outlives_a_revoked_ticket(lab):
     with Executor(replicas=1) as executor:
         first = executor.submit(pow, 7, 2)

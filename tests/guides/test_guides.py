@@ -32,9 +32,13 @@ RUN_ELSEWHERE = {
 """Examples that are too costly to run twice, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("accounts", "applications", "confidential", "private-data")),
+    *(f"docs/guide/{name}.md" for name in ("executor", "getting-started", "hosting", "inference")),
+    *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle", "oracle-mirrors")),
+    *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output")),
     *(f"docs/operate/{name}.md" for name in ("clusters", "fast-sync", "mining", "native", "node")),
     *(f"docs/operate/{name}.md" for name in ("oracle-reporting", "several-machines", "upgrades")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),
+    *(f"examples/{name}/README.md" for name in ("oracle", "render")),
 }
 """Costly pages about a feature that another test of CI shows on a real network."""
 PAGES_WITH_MARK = {

@@ -98,6 +98,7 @@ async def test_each_drawn_value_is_named_and_no_other(
         assert not visitor.log
 
 
+@pytest.mark.soak
 async def test_a_secret_key_inside_a_framework_is_named(tmp_path: Path) -> None:
     async with visiting(write(tmp_path, {"app.py": FLASK}), tmp_path / "state") as visitor:
         await visitor.app.check_draws()

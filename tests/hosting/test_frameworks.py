@@ -61,6 +61,7 @@ async def test_django_without_a_database_follows_its_zone_and_names_its_cache(tm
         assert "DatabaseCache" in warning
 
 
+@pytest.mark.soak
 async def test_django_gets_its_cache_table_and_each_managed_database_is_migrated(tmp_path: Path) -> None:
     async with visiting(write(tmp_path, {"app.py": DATABASES + DJANGO}), tmp_path / "state") as visitor:
         assert visitor.warnings() == [

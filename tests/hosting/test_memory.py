@@ -216,6 +216,7 @@ class MemoryStorage:
 """
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("thorough", [True, False])
 async def test_flask_and_the_stores_of_libraries(tmp_path: Path, thorough: bool) -> None:
     packages = "venv/lib/python3.11/site-packages"

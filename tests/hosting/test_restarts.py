@@ -74,7 +74,7 @@ def application(habits: dict[str, str]) -> str:
     return HEAD + "".join(f"{source}\nACTIONS['{name}'] = act\n" for name, source in habits.items())
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.soak
 @pytest.mark.parametrize("thorough", [True, False])
 async def test_each_habit_answers_as_in_one_process(tmp_path: Path, thorough: bool) -> None:
     site = write(tmp_path, {"app.py": application(HABITS)})

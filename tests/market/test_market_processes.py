@@ -179,6 +179,7 @@ async def malformed_bytes(who: Requester, node: NodeEntry) -> None:
 # ---------------------------------------------------------------- a dishonest miner
 
 
+@pytest.mark.soak
 def test_a_dishonest_miner(market: Market) -> None:
     """Results are correct. The dishonest miner is banned and receives at most its voucher total."""
     node = market.network.nodes[3]

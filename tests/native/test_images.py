@@ -131,7 +131,7 @@ def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
     script(text, lab=MODEL)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
     text = """
         RATE = 1
@@ -394,7 +394,7 @@ def test_changes_to_libraries_arrive_or_are_named(script):
     script(text, setup=setup)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_the_processes_of_a_call_find_the_users_functions(script):
     text = """
         import multiprocessing, joblib, lab

@@ -34,6 +34,7 @@ def send(url, **fields):
     return wait_for("a receipt", lambda: rpc(url, "eth_getTransactionReceipt", sent), 60)
 
 
+@pytest.mark.soak
 def test_the_keyboard_reaches_a_block_and_updates_keep_focus_and_selection(tab, dev):
     head = mine(dev)
     tab.open(dev)
@@ -140,6 +141,7 @@ def deploy(url, code):
     return send(url, data=f"0x60{size}600a5f3960{size}5ff3{code}")["contractAddress"]
 
 
+@pytest.mark.soak
 def test_token_events_are_decoded_and_an_added_abi_decodes_the_rest(axe, tab, dev):
     transfer, noted = keccak256(b"Transfer(address,address,uint256)"), keccak256(b"Noted(string,int8[])")
     # It logs a transfer of 2⁶⁴ + 1 from its caller to address 7, and then its arguments.

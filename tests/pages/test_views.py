@@ -262,6 +262,7 @@ def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
     check_a_waiting_job(tab, scene)
 
 
+@pytest.mark.soak
 def test_every_page_is_accessible_in_light_and_dark_and_at_320_pixels(axe, tab, scene):
     for path in scene.paths():
         assert_accessible(tab, f"{scene.web}#/{path}", axe)

@@ -85,6 +85,7 @@ class TestEveryExecutor:
         with constructor(request.param, tmp_path_factory.mktemp("pool")) as create, create() as pool:
             yield pool
 
+    @pytest.mark.sampled(2)
     @pytest.mark.long
     @pytest.mark.parametrize("chunksize", [None, 1, 3])
     def test_maps_give_the_values_in_order(self, pool, chunksize):
@@ -362,6 +363,7 @@ def test_the_file_of_a_single_call_is_not_lost_silently(pool):
         pool.apply(save, ("result.txt",))
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.long
 @pytest.mark.parametrize(("limit", "counts"), [(None, [1, 2, 3, 4]), (1, [1, 1, 1, 1]), (2, [1, 2, 1, 2])])
 def test_maxtasksperchild_replaces_a_jails_process(limit, counts):

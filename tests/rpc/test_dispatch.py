@@ -34,6 +34,7 @@ from noria.rpc.params import (
     TextArg,
 )
 from noria.rpc.registry import Registry
+from tests.cases import CASES
 
 ADDRESS = "0x" + "11" * 20
 
@@ -527,7 +528,7 @@ near_requests = st.fixed_dictionaries(
 
 
 @pytest.mark.long
-@settings(max_examples=300)
+@settings(max_examples=100 * CASES)
 @given(
     st.binary(max_size=200)
     | (json_values | near_requests | st.lists(near_requests)).map(lambda v: json.dumps(v).encode())

@@ -40,9 +40,9 @@ def faults_of(folder, cases):
                 yield f"{tier}, {case.name}: the move changes {changed}"
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("count", [BATCH, pytest.param(10 * BATCH, marks=pytest.mark.soak)])
-def test_changed_state_is_seen_and_a_move_is_not(tmp_path, count):
+@pytest.mark.soak
+def test_changed_state_is_seen_and_a_move_is_not(tmp_path):
+    count = 10 * BATCH
     unsuitable = {"sibling", "none", "edited", "between_calls", "after_submit", "library_call"}
     cases = [case._replace(path=NO_PATH) for case in all_cases(count) if unsuitable.isdisjoint(case)][:count]
     faults = []

@@ -135,7 +135,7 @@ def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_pa
     assert (job.returncode, "7777" in job.stdout) == (0, True), job
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_path: Path) -> None:
     first, second, late, laptop = map(computer, ("first", "second", "late", "laptop"))

@@ -39,6 +39,7 @@ def test_a_local_network(computer: Computers, tmp_path: Path) -> None:
     assert not folder.exists()
 
 
+@pytest.mark.soak
 def test_a_group(computer: Computers) -> None:
     founder = computer("founder")
     laptop = computer("laptop")

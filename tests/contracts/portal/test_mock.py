@@ -80,6 +80,7 @@ def deploy(chain, code: bytes) -> bytes:
     return bytes.fromhex(chain.receipt["contractAddress"][2:])
 
 
+@pytest.mark.soak
 def test_the_library_gives_the_least_reward_that_a_relayer_accepts(world, code):
     world.start()
     library = deploy(world, code["Rewards"])

@@ -11,6 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from noria._core import Transaction
 from noria.execution.mempool.pool import Mempool, MempoolLimits, RejectedTransaction
+from tests.cases import CASES
 from tests.execution.pool_transactions import CHAIN_ID, account, transaction
 
 pytestmark = pytest.mark.long
@@ -356,4 +357,4 @@ class PoolMachine(RuleBasedStateMachine):
 
 
 TestPool = PoolMachine.TestCase
-TestPool.settings = settings(max_examples=200, stateful_step_count=50, deadline=None)
+TestPool.settings = settings(max_examples=80 * CASES, stateful_step_count=50, deadline=None)

@@ -98,7 +98,7 @@ async def hosted(tmp_path, request):
         yield Hosted(cluster, owner)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_a_command_changes_the_state_and_the_memory_but_not_the_versions(hosted):
     before = await hosted.owner.survey()
     code, terminal = await hosted.run(ADD)
@@ -180,7 +180,7 @@ async def test_a_lost_order_or_answer_never_repeats_a_run(hosted, monkeypatch):
     assert (code, terminal.output[1], await hosted.page()) == (0, b"added\n", "([1], None)")
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_repeating_an_interrupted_command_shows_its_output(hosted):
     await hosted.interrupt(ADD)
     saved = await hosted.owner.backup(await hosted.owner.survey())
@@ -195,7 +195,7 @@ async def test_repeating_an_interrupted_command_shows_its_output(hosted):
     assert await hosted.page() == "([1, 1, 1], None)"
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_of_two_equal_commands_at_once_one_reports_the_run(hosted):
     async def spoil(action, send):
         if action == "close":

@@ -75,6 +75,7 @@ async def shell():
         yield run
 
 
+@pytest.mark.soak
 async def test_a_program_has_the_streams_and_the_exit_code_of_python():
     Path("app.py").write_text(APP)
     async with shell() as run:
@@ -85,6 +86,7 @@ async def test_a_program_has_the_streams_and_the_exit_code_of_python():
             assert await run(f"python {shlex.join(words)}", given) == expected, source
 
 
+@pytest.mark.soak
 async def test_scripts_come_from_the_current_folder_or_else_from_the_version():
     Path("app.py").write_text(APP)
     Path("tool.py").write_text("print('deployed', __file__)")

@@ -143,7 +143,7 @@ def use_langchain(served, name):
     assert texts.batch(["Once", "Twice"]) == [texts.invoke("Once"), texts.invoke("Twice")]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_langchain_and_its_receipts(serve, roomy, monkeypatch):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     served = await serve(load(roomy), model=roomy)

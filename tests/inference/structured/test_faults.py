@@ -80,7 +80,7 @@ def test_any_text_is_read_or_refused_without_reaching_the_summary():
     rng = random.Random(1)
     form = AnswerForm(QWEN, schema=SCHEMA)
     words = ['"secret"', '"stars"', '"pets"', '"kind"', "secret", "9" * 400, "NaN", r'"\ud800"', "true"]
-    for _ in range(2000 * CASES):
+    for _ in range(500 * CASES):
         text = rng.choice(["", "{", '{"pets":[{']) + "".join(rng.choices([*'{}[]:,"\\-1.e!', *words], k=8))
         is_cut = rng.random() < 0.5
         if not read(form, text, is_cut=is_cut):

@@ -81,6 +81,7 @@ def test_calls_of_all_sizes_share_a_job_whose_budget_ends_the_retries(miners):
     )
 
 
+@pytest.mark.soak
 def test_the_journal_counts_only_the_last_attempt_as_a_failure(miners):
     def work(name, failures):
         state = Path("state").read_text() if Path("state").exists() else ""

@@ -72,6 +72,7 @@ def test_a_node_that_stood_still_comes_back_to_the_others(network: Network) -> N
     wait_for("it votes again", lambda: votes(sleeper) > made, SECONDS)
 
 
+@pytest.mark.soak
 def test_halves_that_do_not_talk_finalise_nothing_until_they_do(
     network: Network, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -12,7 +12,7 @@ from tests.oracle.scenarios.language import ended, output, scenario
 from tests.work.modules import ECHO
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(1500)
 async def test_a_panel_runs_python_scikit_learn_webassembly_and_a_model(tmp_path, science, tiny_model):
     python_runtime()

@@ -45,7 +45,7 @@ async def request(reporters: Reporters, sender: TransactionSender, consumer: byt
     return await eventually("the contract is called back", answered)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(1500)
 async def test_seven_reporters_serve_two_chains_although_one_dies_and_one_lies(tmp_path: Path) -> None:
     python_runtime()

@@ -61,7 +61,7 @@ def assert_simulated(mac, **least):
         assert sum(word in command for command in pythons.values()) >= count, (word, pythons)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_a_mac_runs_a_network_and_its_clients(mac):
     python_runtime()

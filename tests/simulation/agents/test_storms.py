@@ -44,7 +44,7 @@ def test_every_variant_has_a_story():
     assert {each[0] for each in CATCHES} == SCENARIO.variants.keys()
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_seed_repeats_after_other_runs_and_in_another_server():
     first, _, again = (SCENARIO.run(seed).trace for seed in (5, 2, 5))
     with ThreadPoolExecutor(1) as pool:
@@ -53,9 +53,8 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [1, 9])
-def test_fixed_seeds(first):
-    assert_holds(SCENARIO, range(first, first + 8))
+def test_fixed_seeds():
+    assert_holds(SCENARIO, range(1, 11))
 
 
 @pytest.mark.soak

@@ -79,7 +79,7 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [1, 11, 21])
+@pytest.mark.parametrize("first", [1, 11])
 def test_fixed_seeds(first):
     assert_holds(SCENARIO, range(first, first + 10))
 

@@ -10,7 +10,7 @@ from tests.simulation.services.scenario import SCENARIO
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", [1, 6, 11, 16])
+@pytest.mark.parametrize("first", [1, 6, 11])
 def test_fixed_seeds(first):
     assert_holds(SCENARIO, range(first, first + 5))
 

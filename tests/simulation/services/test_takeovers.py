@@ -1,7 +1,6 @@
 """What becomes of the server, its data and the money when hosts fail. All invariants hold meanwhile."""
 
 import asyncio
-from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock, patch
 
@@ -273,6 +272,7 @@ async def a_first_version_is_withheld_from_a_host_that_is_expelled_at_the_last_m
     assert (await stage.play(Deploy())).exit_code == 0
 
 
+@story
 async def the_stop_of_a_killed_close_ends_within_eleven_minutes(stage):
     said = await stage.play(Before("laptop", "transaction", 0, Abort()), Close())
     assert any("within 11 minutes" in line for line in said.lines)
@@ -280,15 +280,9 @@ async def the_stop_of_a_killed_close_ends_within_eleven_minutes(stage):
     assert now() > said.began + 10 * 60
 
 
-async def a_service_outlasts_a_full_disk(stage, who):
-    await stage.play(LoseHost(who, "full"), Pause(480))
+async def a_service_outlasts_a_full_standby(stage):
+    await stage.play(LoseHost("third", "full"), Pause(480))
     await next_answer(stage, 5)
-
-
-LONG_STORIES = {
-    "a killed close": the_stop_of_a_killed_close_ends_within_eleven_minutes,
-    "a full standby": partial(a_service_outlasts_a_full_disk, who="third"),
-}
 
 
 async def tell(world, function):
@@ -298,8 +292,7 @@ async def tell(world, function):
 
 
 @pytest.mark.parametrize(
-    "function",
-    STORIES + [pytest.param(each, id=name, marks=pytest.mark.long) for name, each in LONG_STORIES.items()],
+    "function", [*STORIES, pytest.param(a_service_outlasts_a_full_standby, marks=pytest.mark.soak)]
 )
 def test_that(function):
     outcome = simulate(tell, function)
