@@ -48,6 +48,7 @@ def clone(tmp_path, monkeypatch):
     git("commit", "--message", "Begin")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changed", "chosen"),
     [

@@ -152,6 +152,7 @@ def step_exists(file: str, functions: str) -> bool:
     return bool(cited) and path.is_file() and cited <= names_in(path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("heading", ["A unit", "A block", "A transaction"])
 def test_each_step_of_the_journey_exists(heading: str) -> None:
     steps = [(file, functions) for _, file, functions, _ in table_rows(section(JOURNEY, heading))]
@@ -260,7 +261,7 @@ def citations(text: str) -> set[str]:
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_protocol_citations_resolve() -> None:
     sources = source_files() - {Path(__file__).resolve()}
     cited = {path: found for path in [*DOCUMENTS, *sources] if (found := citations(read(path)))}

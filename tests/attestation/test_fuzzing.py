@@ -37,6 +37,7 @@ def error_of(function, *arguments):
     return None
 
 
+@pytest.mark.long
 @each_format
 def test_a_mutated_quote_is_rejected_or_claims_the_same(name):
     original, dice = inputs()[name], random.Random(name)
@@ -50,6 +51,7 @@ def test_a_mutated_quote_is_rejected_or_claims_the_same(name):
         assert case.quote.startswith(trim_quote(case.quote))
 
 
+@pytest.mark.long
 @each_format
 def test_mutated_collateral_is_rejected(name):
     original, dice = inputs()[name], random.Random(name)

@@ -17,6 +17,7 @@ def script(tmp_path):
     return file_with(tmp_path / "double.py", "def main(x):\n    return x * 2\n")
 
 
+@pytest.mark.long
 def test_a_callback_gets_the_records_and_nothing_is_printed(script, tmp_path, capsys):
     python_runtime("python")
     capsys.readouterr()

@@ -219,6 +219,7 @@ def test_a_list_is_bounded() -> None:
 amounts = st.integers(0, 2**96 - 1)
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**56 - 1), amounts, amounts, st.integers(1, 10_000))
 def test_a_price_is_divided_without_remainder(fuel: int, price: int, royalty: int, basis_points: int) -> None:
     split = split_price(fuel, price, royalty, basis_points)

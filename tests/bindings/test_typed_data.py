@@ -83,6 +83,7 @@ def wallet_digest(domain: Domain, name: str, types: list[tuple[str, str]], value
     return bytes(_hash_eip191_message(message))
 
 
+@pytest.mark.long
 @given(domains, jobs, assignments, st.integers(0, 2**256 - 1))
 def test_voucher_digest_matches_wallets(domain: Domain, job: int, k: int, total: int) -> None:
     types = [("uint256", "job"), ("uint32", "k"), ("uint256", "total")]
@@ -185,6 +186,7 @@ def test_terms_and_result_commitments_match_the_protocol() -> None:
     assert result_commitment(root, 9, unit, nonce, 2, output, 77, miner) == expected
 
 
+@pytest.mark.long
 @given(st.integers(0, 7), st.integers(1, 255))
 def test_a_result_commitment_covers_every_field(field: int, change: int) -> None:
     values: list[Any] = [bytes(32), 0, bytes(32), bytes(32), 0, bytes(32), 0, bytes(20)]

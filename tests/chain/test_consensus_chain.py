@@ -67,6 +67,7 @@ def test_each_epoch_becomes_final_in_the_next_but_one(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_contracts_and_consensus_agree_after_every_block(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

@@ -42,6 +42,7 @@ def counted(network):
     return reader, ConsensusState(reader, network.engine.head.hash, network.spec.parameters.leak_epochs)
 
 
+@pytest.mark.long
 def test_a_snapshot_reads_miners_in_pages(network):
     reader, state = counted(network)
     snapshot = take_snapshot(network.spec.parameters, ContractView(state, bytes(32), bytes(32)), {}, 2)

@@ -180,6 +180,7 @@ def test_two_votes_for_one_epoch_cost_the_bond(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_votes_of_strangers_forgeries_and_old_ones_are_not_kept(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

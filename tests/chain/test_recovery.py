@@ -163,6 +163,7 @@ def test_replay_from_genesis_reaches_the_same_state_at_every_block(tmp_path: Pat
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_verdicts_about_work_outlive_a_restart(tmp_path: Path) -> None:
     async def story() -> None:
         network = await running(fast_network(tmp_path))

@@ -20,6 +20,7 @@ print(*(name for name in sys.modules if name.startswith("noria.cli.")), file=sys
 """
 
 
+@pytest.mark.long
 def test_each_summary_is_the_first_paragraph_of_the_command_s_help() -> None:
     def check(group: Any) -> int:
         for name, command in getattr(group, "commands", {}).items():

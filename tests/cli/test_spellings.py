@@ -53,6 +53,7 @@ def parsed(command: Any, *words: str) -> dict[str, Any]:
     return dict(command.make_context("noria", list(words), resilient_parsing=True).params)
 
 
+@pytest.mark.long
 def test_an_old_flag_is_hidden_and_means_the_same_as_the_new_one() -> None:
     found = set()
     for path, command in tree().items():

@@ -36,7 +36,7 @@ def body_lines(command):
     return function.end_lineno - function.body[0].end_lineno
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_command_leaves_its_procedure_to_the_library(commands):
     assert [name for name, command in commands.items() if body_lines(command) > BODY_LINES_MAX] == []
 

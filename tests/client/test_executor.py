@@ -65,6 +65,7 @@ def settled(state: str) -> Future[Any]:
 # ---------------------------------------------------------------- submit
 
 
+@pytest.mark.long
 def test_callbacks_are_called_with_the_future(executor: LocalExecutor) -> None:
     called: list[Future[int]] = []
     done = threading.Event()
@@ -177,6 +178,7 @@ def test_a_buffer_takes_items_as_results_are_taken(own: LocalExecutor) -> None:
         own.map(tasks.spin, [], buffersize=0)
 
 
+@pytest.mark.long
 def test_a_function_is_captured_once_for_a_map(
     executor: LocalExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -291,6 +293,7 @@ def test_shutdown_waits_for_calls_and_for_unread_maps() -> None:
     assert executor.stats().processes == 2
 
 
+@pytest.mark.long
 def test_shutdown_without_waiting_finishes_everything(own: LocalExecutor) -> None:
     results = own.map(tasks.spin, range(50))
     own.shutdown(wait=False)

@@ -30,6 +30,7 @@ def executor() -> Iterator[LocalExecutor]:
         yield executor
 
 
+@pytest.mark.long
 def test_instances_of_ones_own_classes_go_and_come(executor: LocalExecutor) -> None:
     future = executor.submit(tasks.total, tasks.Sample("primes", [2, 3, 5]))
     assert future.result(PATIENCE) == tasks.Sample("primes", [10])
@@ -89,6 +90,7 @@ def test_the_same_call_is_the_same_unit_in_every_executor(executor: LocalExecuto
 # ---------------------------------------------------------------- calls that the sandbox ends
 
 
+@pytest.mark.long
 def test_an_endless_loop_runs_out_of_fuel(executor: LocalExecutor) -> None:
     future = executor.submit(tasks.endless)
     with pytest.raises(OutOfFuel, match=r"endless burned all of its 5,000,000,000 fuel") as raised:
@@ -99,6 +101,7 @@ def test_an_endless_loop_runs_out_of_fuel(executor: LocalExecutor) -> None:
     assert executor.submit(tasks.multiply, 1, 1).result(PATIENCE) == 1
 
 
+@pytest.mark.long
 def test_endless_printing_runs_out_of_fuel_and_keeps_the_beginning(executor: LocalExecutor) -> None:
     future = executor.submit(tasks.chatter)
     with pytest.raises(OutOfFuel) as raised:

@@ -399,6 +399,7 @@ def test_an_estimate_reports_fuel_and_money(own: World) -> None:
     assert "NOR per core-hour" in str(estimate)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "words"),
     [

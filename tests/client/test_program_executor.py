@@ -60,6 +60,7 @@ def executor(program: Any, **settings: Any) -> ProgramExecutor:
         return ProgramExecutor(program, settings.pop("budget", "4 NOR"), progress=False, **settings)
 
 
+@pytest.mark.long
 def test_a_program_is_brought_once_to_each_miner_and_run(opened: Opened, tmp_path: Path) -> None:
     with opened(ECHO) as made, executor(tmp_path / "program.wasm", miners=2) as program:
         future = program.submit_input(b"to be")
@@ -79,6 +80,7 @@ def test_a_program_is_brought_once_to_each_miner_and_run(opened: Opened, tmp_pat
     assert made.chain.calls.count("close") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [program_id(ECHO), f"0x{program_id(ECHO).hex()}", ECHO])
 def test_a_pinned_program_is_not_brought_and_carries_weight(opened: Opened, name: str | bytes) -> None:
     with opened(ECHO, is_pinned=True) as made, warnings.catch_warnings():
@@ -128,6 +130,7 @@ def test_it_warns_of_weight_only_before_the_fork(
     assert text in str(told[0].message)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("uninformed")
 @pytest.mark.filterwarnings("ignore::noria.client.job.warnings.CallRetried")
 def test_a_call_that_is_stopped_between_two_attempts_is_not_made_again(
@@ -213,6 +216,7 @@ def test_long_inputs_are_uploaded_separately(opened: Opened) -> None:
             program.submit_input(bytes(BLOB_BYTES_MAX + 1))
 
 
+@pytest.mark.long
 def test_liars_are_found_by_replicas_and_local_runs(opened: Opened) -> None:
     behaviour = [Behaviour(workers=1), Behaviour(workers=1, lie=flip_a_bit), Behaviour(workers=1)]
     with opened(ECHO, behaviour=behaviour), executor(ECHO) as program:
@@ -297,6 +301,7 @@ def test_local_features_require_the_module(opened: Opened) -> None:
                 program.submit_input("1")  # type: ignore[arg-type]
 
 
+@pytest.mark.long
 def test_an_estimate_has_the_royalty(opened: Opened) -> None:
     with opened(ECHO) as made:
         made.royalty_wei = 5_000
@@ -354,6 +359,7 @@ def test_a_module_given_as_bytes_leaves_no_file_behind() -> None:
     assert not path.exists()
 
 
+@pytest.mark.long
 def test_a_program_with_files_returns_only_its_stdout(
     opened: Opened, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

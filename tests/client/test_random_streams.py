@@ -58,6 +58,7 @@ def are_distinct(rows):
     return len(set(values)) == len(values) > 0
 
 
+@pytest.mark.long
 def test_calls_maps_and_executors_get_independent_streams():
     rows = []
     for _ in range(2):
@@ -116,6 +117,7 @@ def test_miners_draw_the_local_numbers_in_adaptive_groups(monkeypatch, tmp_path)
     assert rows == seeded(plain, 5, 100, 300)
 
 
+@pytest.mark.long
 def test_joblib_repeats_its_streams_in_any_batches():
     def run(batch_size):
         with joblib.parallel_config(backend="noria", local=True, max_workers=1, seed=3):

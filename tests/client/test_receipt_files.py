@@ -148,6 +148,7 @@ def test_invalid_files() -> None:
             verify_receipt(wrong)
 
 
+@pytest.mark.long
 @given(position=st.integers(0, len(DATA) - 1), byte=st.integers(0, 255))
 def test_any_changed_byte_is_refused_or_says_the_same(position: int, byte: int) -> None:
     changed = DATA[:position] + bytes([byte]) + DATA[position + 1 :]

@@ -205,6 +205,7 @@ def test_a_missing_runtime_is_not_built(plain, monkeypatch, tmp_path):
         LocalExecutor(runtime="science")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NetworkTrouble")
 def test_calls_fail_if_all_miners_lack_the_runtime(plain):
     for miner in plain.miners:

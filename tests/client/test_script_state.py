@@ -67,7 +67,7 @@ def test_local_executors_change_nothing(tmp_path):
     run_script(tmp_path, "-P", SCRIPT, *names)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_first_log_message_changes_nothing(tmp_path):
     run_script(tmp_path, "-P", SCRIPT, "log")
 

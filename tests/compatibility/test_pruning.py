@@ -14,7 +14,7 @@ from tests.cli.command import noria
 from tests.compatibility.stored import NETWORK
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_compaction_converts_a_released_store(tmp_path: Path) -> None:
     with tarfile.open(Path(__file__).with_name("archives") / "stored.tar.xz") as archive:
         archive.extractall(tmp_path, filter="tar")

@@ -46,6 +46,7 @@ def test_jobs_receipts_and_money_fit_together(stored: Path) -> None:
     assert state["wallet"][1] > 0
 
 
+@pytest.mark.long
 def test_each_node_opens_its_keys_journals_and_work(stored: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     network = load_network(stored / reading.NETWORK)
     assert len(reading.keys(stored)["accounts"]) == len(network.nodes)

@@ -37,6 +37,7 @@ def failures(directory: str, witness: bool) -> tuple[int, list[dict[str, Any]]]:
     return len(rows), [row for row in rows if not row["pass"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("directory", QUICK)
 def test_quick_part_of_the_state_tests(directory: str, witness: bool) -> None:
     require_fixture(f"{SUITE}/{directory}")

@@ -109,6 +109,7 @@ def test_the_bounds_of_blocks_are_named() -> None:
         decode_block(rlp.encode(fields))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("filler", [b"\xc0", b"\x80", b"\x00"])
 def test_a_block_of_the_largest_size_costs_little_more_than_itself(filler: bytes) -> None:
     size = BLOCK_BYTES_MAX - 4

@@ -136,6 +136,7 @@ def test_the_draw_maps_each_number_to_exactly_one_receipt_proportionally(
             assert abs(hits[receipt.job, receipt.index] - share) < 3
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**60), st.integers(1, 2**60), st.integers(0, 2**60), st.integers(0, 2**60), st.data())
 def test_positions_lie_in_the_window_and_rise(
     lo: int, credit: int, short: int, grant: int, data: st.DataObject
@@ -322,6 +323,7 @@ certificates = st.none() | st.builds(
 )
 
 
+@pytest.mark.long
 @given(certificates)
 def test_what_is_written_is_read(certificate: Certificate | None) -> None:
     data = encode_certificate(certificate)

@@ -77,6 +77,7 @@ def test_time_does_not_run_backwards() -> None:
         eta_for(later, 2)
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.integers(1, 200), st.integers(0, 99)), max_size=20, unique_by=lambda pair: pair[0])
 )
@@ -116,6 +117,7 @@ def test_a_real_proof_is_unique_and_verifiable() -> None:
 DENOMINATOR = 2**256
 
 
+@pytest.mark.long
 @given(proofs, st.integers(1, 2**64), st.integers(0, 2**64), st.integers(1, 50), st.integers(0, 50))
 def test_winning_is_exactly_the_share(
     y: BlsSignature, weight: int, others: int, numerator: int, more: int

@@ -64,6 +64,7 @@ def byzantine_share(plan: Plan) -> float:
 # ---------------------------------------------------------------- honest networks
 
 
+@pytest.mark.long
 def test_a_run_is_repeated_by_its_seed() -> None:
     def history(seed: int) -> tuple[object, ...]:
         plan = Plan(6, 4, seed, Weather(loss=0.1), {0: Equivocator(), 1: Forger()} if seed else {})
@@ -120,6 +121,7 @@ def test_every_checkpoint_is_final_within_three_epochs() -> None:
     assert max(behind) <= 3
 
 
+@pytest.mark.long
 def test_work_is_drawn_and_shown() -> None:
     simulation = run(Plan(4, 8, seed=4, work=dict.fromkeys(range(4), WORK)))
     assert_finalising(simulation)

@@ -137,6 +137,7 @@ def test_a_gap_frees_no_miner_from_jail():
     assert weights(miners(BOND, at=0, jailed_until_epoch=11)) == [None]
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(501, 10**9), st.integers(0, 10**12)), min_size=1, max_size=6))
 def test_the_shares_after_a_gap_are_at_most_a_fifth_of_the_weight(members):
     bonds, grants = zip(*members, strict=True)
@@ -144,6 +145,7 @@ def test_the_shares_after_a_gap_are_at_most_a_fifth_of_the_weight(members):
     assert plain // 4 - len(bonds) <= after_gap - plain <= after_gap // 5
 
 
+@pytest.mark.long
 @given(st.integers(0, 9), st.none() | st.integers(0, 9), st.integers(0, 12))
 def test_bulk_reads_give_the_rows_of_single_reads(credited, slashed, epoch):
     record = MinerRecord(MINER, bls_key(0), BOND, slashed_epoch=slashed)

@@ -286,6 +286,7 @@ batches = st.lists(st.tuples(st.integers(0, 12), st.integers(1, 1000), st.intege
 """(epoch, batch weight, fee paid)."""
 
 
+@pytest.mark.long
 @given(batches, st.integers(0, 20_000), st.integers(0, 500), st.integers(0, 16), st.integers(100, 300))
 def test_weight_is_never_more_than_paid_recent_bonded_work_and_grant(
     credited: list[tuple[int, int, int]], bond: int, grant: int, epoch: int, floor: int

@@ -35,11 +35,13 @@ def tree(data: bytes) -> RlpItem:
     return found
 
 
+@pytest.mark.long
 @given(items)
 def test_what_the_encoder_writes_is_read(item: RlpItem) -> None:
     assert tree(rlp.encode(item)) == item
 
 
+@pytest.mark.long
 @given(st.binary(max_size=40) | st.builds(lambda item: rlp.encode(item), items), st.data())
 def test_it_takes_and_refuses_what_the_decoder_does(data: bytes, more: st.DataObject) -> None:
     if data and more.draw(st.booleans()):

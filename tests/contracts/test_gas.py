@@ -178,7 +178,7 @@ def inner_credit(network: Network, miner: int, batch: int) -> int:
     return used(network.credit(miner, root(batch))) - 21_000
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_wages", [False, True])
 def test_gas_is_as_the_table_says(start: Start, tmp_path: Path, has_wages: bool) -> None:
     assert measure(start, tmp_path / "worst", has_wages) == committed("gas", has_wages)

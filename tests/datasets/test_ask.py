@@ -196,6 +196,7 @@ def test_killed_and_simultaneous_commands_pay_once(desk):
     assert (len(desk.requests()), desk.spent()) == (1, 5)
 
 
+@pytest.mark.long
 def test_a_reorganisation_neither_costs_twice_nor_hides_an_answer(desk):
     before = rpc(desk.url, "evm_snapshot")
     desk.ask()
@@ -232,6 +233,7 @@ def test_each_end_has_its_status_and_is_not_bought_again(desk, reply, code, word
     assert (len(desk.requests()), desk.spent()) == (1, spent)
 
 
+@pytest.mark.long
 def test_a_result_cannot_steer_the_terminal_and_keeps_its_digits(desk):
     text = '["é\x9b\u202e\U000e0041",\r0.12345678901234567890123]'
     desk.ask()
@@ -270,6 +272,7 @@ def test_the_deadline_refunds_and_the_list_needs_no_files(desk):
     assert "broken.json is damaged" in listed.stderr
 
 
+@pytest.mark.long
 def test_a_refund_that_an_account_could_not_receive_is_claimed(desk):
     desk.ask()
     # An account that delegates to a contract which refuses money.

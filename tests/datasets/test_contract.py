@@ -102,6 +102,7 @@ async def test_anybody_refunds_the_asker_but_only_after_the_deadline(chain, card
     assert (await views.read_request(chain.access, asked.id)).state == State.EXPIRED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(3))
 async def test_a_late_request_ends_once_in_any_of_three_ways(chain, cardio, first):
     asked, _ = await chain.ask(cardio), await chain.ask(cardio, b"its price must stay")
@@ -200,6 +201,7 @@ async def test_a_reply_cannot_land_on_the_request_that_takes_its_number(chain, c
         await views.read_question(chain.access, lost)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", [{"refuse": True}, {"to": DATA_MARKET, "data": calls.claim_call()}])
 async def test_a_recipient_that_refuses_or_re_enters_claims_its_money_once(chain, cardio, how):
     await through(chain, calls.publish_call(UNKNOWN, UNKNOWN, PRICE, ""))
@@ -233,6 +235,7 @@ async def test_only_ask_takes_money_and_no_stranger_feeds_the_pool(chain, cardio
     assert "main chain" in wrong_chain_problem(DATA_MARKET, 1, PORTAL_GENESIS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 1024, 2048, 4096, 8192, envelopes.RESULT_BYTES_MAX])
 async def test_an_answer_passes_the_mempool_within_its_gas(chain, cardio, size):
     asked, key = await chain.ask(cardio), envelopes.public_key(envelopes.new_key())

@@ -40,6 +40,7 @@ async def states(hospital, *requests) -> list[str]:
     return [hospital.entry(each).state for each in requests]
 
 
+@pytest.mark.long
 async def test_a_finding_or_an_error_of_the_check_holds_a_result_and_no_reason_leaves(tmp_path):
     async with open_hospital(tmp_path, "smallest_group = 10") as hospital:
         hospital.approve([0, 3, 40])
@@ -73,6 +74,7 @@ async def down(_):
     raise ChainAccessError("gone")
 
 
+@pytest.mark.long
 async def test_a_withheld_failure_that_is_sealed_stays_after_an_approval_of_more_fuel(tmp_path, monkeypatch):
     async def fail(_):
         return Outcome(None, "", 1)

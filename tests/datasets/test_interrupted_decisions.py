@@ -41,6 +41,7 @@ def decisions(folder: PrivateFolder) -> list[str]:
         return [row["action"] for row in decision_rows(database, None)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("step", ["open", "database"])
 @pytest.mark.parametrize(
     ("line", "action"),

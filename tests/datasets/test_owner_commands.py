@@ -165,6 +165,7 @@ async def test_a_publication_that_an_earlier_transaction_overtakes_succeeds(hosp
     assert (unseen, await hospital.transactions()) == ([], 1)
 
 
+@pytest.mark.long
 async def test_the_shared_file_survives_a_reorganisation_and_its_loss(hospital: Hospital) -> None:
     before = await hospital.chain.access.head()
     await hospital.ok(*PUBLISH)
@@ -179,6 +180,7 @@ async def test_the_shared_file_survives_a_reorganisation_and_its_loss(hospital: 
     assert (await hospital.entry()).is_open
 
 
+@pytest.mark.long
 async def test_a_name_is_never_given_to_other_data_or_rules(hospital: Hospital) -> None:
     await hospital.ok(*PUBLISH)
     Path("rules.toml").write_text(RULES + "review = true")
@@ -189,6 +191,7 @@ async def test_a_name_is_never_given_to_other_data_or_rules(hospital: Hospital) 
     assert await hospital.transactions() == 1
 
 
+@pytest.mark.long
 async def test_leak_a_careless_enclave_rule(hospital: Hospital, monkeypatch: pytest.MonkeyPatch) -> None:
     for table, message in {
         "anybody = true": "cannot have anybody",
@@ -295,6 +298,7 @@ async def test_a_revocation_needs_no_node_and_says_what_remains(hospital: Hospit
     assert "Still in force: none" in await hospital.ok("revoke", "cardio", "--all")
 
 
+@pytest.mark.long
 async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> None:
     await hospital.ok(*PUBLISH)
     script, hostile = grant(hospital, ASKER.address), "\x1b[2J\x9b\u202e\ufe0f\n"
@@ -334,6 +338,7 @@ async def test_the_log_and_the_review_show_text_as_text(hospital: Hospital) -> N
     assert text.isprintable()
 
 
+@pytest.mark.long
 async def test_rules_are_only_tightened_and_the_publication_stays(hospital: Hospital) -> None:
     assert "has no rule smallest_group" in (await hospital.run(*PUBLISH)).stderr
     shared = Path("cardio.dataset").read_bytes()

@@ -46,6 +46,7 @@ def run(folder, body, arguments=None, salt=SALT, **options):
     return run_script(script, arguments or {}, read_folder(folder, salt), **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ending", "result", "cause"),
     [

@@ -80,6 +80,7 @@ async def test_a_request_of_a_lost_branch_never_runs(hospital):
     assert [run.arguments for run in hospital.runs] == [{"age": 65}]
 
 
+@pytest.mark.long
 async def test_a_development_chain_may_undo_a_final_request(hospital):
     await hospital.ask(18)
     await hospital.step()
@@ -90,6 +91,7 @@ async def test_a_development_chain_may_undo_a_final_request(hospital):
     assert len({data_of(raw) for _, raw in hospital.sent}) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("age", [95, 1.0, True, "1", [1], None])
 async def test_leak_differences_between_close_questions(hospital, age):
     hospital.approve([1, 94], fuel=12345)
@@ -158,6 +160,7 @@ async def test_an_answer_that_has_left_is_paid_despite_a_revocation(hospital):
     assert await hospital.state(request) == "answered"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("decision", "state"), [("released", "answered"), ("withheld", "refused")])
 async def test_a_result_waits_for_its_review(tmp_path, decision, state):
     async with open_hospital(tmp_path, "review = true") as hospital:
@@ -207,6 +210,7 @@ async def test_a_later_approval_takes_up_an_ignored_request(hospital):
     assert await hospital.state(request) == "answered"
 
 
+@pytest.mark.long
 async def test_a_flood_is_bounded_and_yields_to_named_accounts(hospital, monkeypatch):
     monkeypatch.setattr(service, "CROWD_MAX", 2)
     hospital.approve(range(6), accounts=(ANYBODY,))
@@ -301,6 +305,7 @@ async def test_failure_the_service_is_offline(hospital):
     assert hospital.runs == hospital.sent == []
 
 
+@pytest.mark.long
 async def test_failure_no_enclave_is_acceptable(hospital):
     hospital.script, request = failing(NoEnclaveYet("none")), await hospital.ask()
     for _ in range(5):
@@ -373,6 +378,7 @@ async def test_a_script_that_kills_the_service_runs_three_times_but_the_owners_s
     assert (len(hospital.runs), await hospital.state(request)) == (3 + 3, "refused")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds_left", [DAY // 2, 600])
 async def test_failure_a_reorganisation_removes_an_answer(hospital, seconds_left):
     request = await hospital.ask()

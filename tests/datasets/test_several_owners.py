@@ -114,6 +114,7 @@ def test_the_results_come_by_owner_and_only_all_together(study):
     assert (study.counts(), study.spent()) == ([1, 1, 1], 15)
 
 
+@pytest.mark.long
 def test_nobody_is_paid_unless_every_file_every_price_and_the_balance_are_right(study):
     west = study.owners[2]
     study.fund(15 * NOR)
@@ -135,6 +136,7 @@ def test_the_checked_gas_covers_a_questions_transaction(study):
     assert calls.ASK_GAS // 2 < int(sent["gas"], 16) <= calls.ASK_GAS
 
 
+@pytest.mark.long
 def test_no_data_set_counts_twice_and_equal_names_stay_apart(study):
     north = study.owners[0]
     for twin in north, Owner(study, "north", north.key):
@@ -244,6 +246,7 @@ def test_a_command_that_is_killed_with_a_payment_in_the_mempool_pays_once(study)
     assert (study.counts(), study.spent()) == ([1, 1, 1], 15)
 
 
+@pytest.mark.long
 def test_python_asks_inside_a_running_event_loop_and_shares_its_requests_with_the_command(study):
     async def cell(**options):
         return study.call(**options)
@@ -292,6 +295,7 @@ def test_python_names_its_own_arguments_in_its_advice(study):
     assert "north: you have asked this before, and pay nothing; again=True pays for a new request" in lines
 
 
+@pytest.mark.long
 def test_again_does_not_pay_anew_for_an_answer_that_was_never_printed(study):
     north, south, _ = study.owners
     study.ask()

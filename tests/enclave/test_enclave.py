@@ -70,6 +70,7 @@ class Chain:
         }
 
 
+@pytest.mark.long
 async def test_the_quote_is_renewed_daily_and_after_a_reorganisation(start: Any) -> None:
     chain = Chain()
     async with start(**chain.arguments()) as enclave:

@@ -109,6 +109,7 @@ def test_a_build_never_replaces_other_files(sgx, names):
     assert all(path.read_text() == "mine" for path in paths)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "text", "reason"),
     [

@@ -140,6 +140,7 @@ def test_a_local_pccs_must_listen_unless_only_the_cache_is_used(sgx):
     assert check_pccs_setting(sgx.read()).status == "ok"
 
 
+@pytest.mark.long
 @settings(suppress_health_check=list(HealthCheck))
 @given(
     st.lists(st.sampled_from([b'{"pccs_url":', b"PCCS_URL=", b"http://[", b'"', b"/*", b"}"]) | st.binary())

@@ -73,7 +73,7 @@ async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
             yield Node(enclave, access, TransactionSender(access, key))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_registration_follows_time_the_signer_and_the_price_until_it_is_retired(node: Node) -> None:
     registration = node.registration(9)
     assert await node.step(registration) is None

@@ -58,6 +58,7 @@ def test_the_matrix_is_biopythons() -> None:
 residues = st.text(alphabet="ARNDCQEGHILKMFPSTWYVBZX", min_size=1, max_size=60)
 
 
+@pytest.mark.long
 @given(residues, residues)
 def test_scores_are_biopythons(a: str, b: str) -> None:
     assert local_score(a, b) == biopython_score(Protein("a", a), Protein("b", b)) == local_score(b, a)

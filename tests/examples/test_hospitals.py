@@ -27,6 +27,7 @@ def result_in(folder):
         return json.loads(json.dumps(totals.main()))
 
 
+@pytest.mark.long
 def test_the_pooled_figures_and_those_in_the_guide_are_the_joined_tables(folder):
     results = [result_in(folder / name) for name in NAMES]
     joined = pd.concat(pd.read_csv(folder / name / "patients.csv") for name in NAMES)

@@ -31,6 +31,7 @@ ONE = {
 }
 
 
+@pytest.mark.long
 @given(st.integers(1, 70), st.integers(1, 70), st.integers(1, 8))
 def test_tiles_cover_every_pixel_once(width: int, height: int, samples: int) -> None:
     covered = [

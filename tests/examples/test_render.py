@@ -62,6 +62,7 @@ def run(tracer: Program, data: bytes) -> Outcome:
     return tracer.run(data, 10**10)
 
 
+@pytest.mark.long
 def test_a_picture_has_the_recorded_pixels_and_fuel(sandbox: Sandbox) -> None:
     rendered = render(SMALL, sandbox, 2, quiet=True)
     assert hashlib.sha256(rendered.image.tobytes()).hexdigest() == SMALL_SHA256

@@ -47,7 +47,7 @@ def test_test_samples_are_not_used_for_training() -> None:
     assert evaluate(samples, GOOD, split) == evaluate(changed, GOOD, split)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_sandbox_comes_to_the_same_result() -> None:
     runtime = python_runtime()
     samples = read_table(WINES)

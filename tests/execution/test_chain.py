@@ -87,7 +87,7 @@ async def test_a_mined_nonce_is_too_low(chain: DevChain, dev_keys: list[DevAccou
     assert kind(again) == "nonce-too-low"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_many_at_once_keep_their_order(chain: DevChain, dev_keys: list[DevAccount]) -> None:
     raws = [transfer(account, nonce) for account in dev_keys[:5] for nonce in range(500)]
     raws.insert(1_300, b"\x02\xc0")
@@ -434,6 +434,7 @@ async def test_a_stopped_chain_says_so(engine: Engine, spec: ChainSpec, dev_keys
     assert heads.closed == "chain-stopped"
 
 
+@pytest.mark.long
 async def test_a_submission_during_shutdown_raises(
     engine: Engine, spec: ChainSpec, dev_keys: list[DevAccount]
 ) -> None:

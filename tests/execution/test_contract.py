@@ -133,6 +133,7 @@ def test_an_integer_beyond_its_stored_width_is_malformed() -> None:
     assert Court.decode("result", encode(types, [0, ROOT, 1, 256])) is None
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from([0, 1, 32, 64, 384, 2**40, 2**63, 2**64, 2**256 - 1]), max_size=16))
 def test_hostile_words_raise_nothing(words: list[int]) -> None:
     answer = b"".join(word.to_bytes(32) for word in words)

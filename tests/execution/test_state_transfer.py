@@ -60,7 +60,7 @@ def single_nodes(request):
     return rlp.encode([[kind or b"\x01", name] for kind, name in rlp.decode(request)])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("number", [1, 2, 257, 258, 300])
 def test_an_engine_continues_from_a_checkpoint(source, target, number):
     start_at(source, target, number)
@@ -92,6 +92,7 @@ def test_an_imported_store_can_be_compacted_pruned_and_served(source, target, tm
         assert third.code(source.head.hash, bytes.fromhex(created[2:])) == words(30)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(20 * CASES))
 def test_changing_the_root_at_any_moment_leaves_exactly_the_last_state(source, target, tmp_path, seed):
     chance, transfer = random.Random(seed), StateTransfer(target)
@@ -116,6 +117,7 @@ def test_changing_the_root_at_any_moment_leaves_exactly_the_last_state(source, t
     assert_follows(source, target)
 
 
+@pytest.mark.long
 def test_a_newer_checkpoint_needs_only_the_differences(tmp_path):
     spec = genesis(3_000, 5_000)
     with (

@@ -127,6 +127,7 @@ def test_arbitrary_bytes_are_refused_by_name(raw: bytes) -> None:
     assert kind(raw) in {"encoding", "signature", "blob-unsupported", "type-unsupported"}
 
 
+@pytest.mark.long
 @given(data=st.data())
 def test_spoiled_transactions_are_refused_or_someone_elses(
     dev_keys: list[DevAccount], data: st.DataObject

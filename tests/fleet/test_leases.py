@@ -179,6 +179,7 @@ async def test_a_unit_that_loses_three_agents_fails_and_its_account_attracts_no_
     assert [(each.count, each.seconds) for each in miner.attempts.snapshot().waiting] == [(2, 901)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "attempts"), [(5, 10), (0, 100)])
 async def test_a_unit_has_ten_attempts_and_more_while_agents_leave_together(miner, seconds, attempts):
     unit = miner.run()
@@ -381,6 +382,7 @@ async def test_an_output_never_fills_the_miners_disk(miner, monkeypatch):
     assert "disk has no room" in str(unit.exception())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_whatever_happens_each_unit_gets_its_own_result_and_no_agent_is_overfull(miner, seed):
     dice = random.Random(seed)
@@ -410,6 +412,7 @@ async def test_whatever_happens_each_unit_gets_its_own_result_and_no_agent_is_ov
     assert [(each.busy, each.gpus_busy) for each in miner.attempts.snapshot().agents] == [(0, 0)] * 3
 
 
+@pytest.mark.long
 async def test_damaged_requests_get_an_answer_and_never_fail_a_unit_with_an_unnamed_error(miner):
     dice = random.Random(0)
     kinds = set()

@@ -29,6 +29,7 @@ async def seed_of(chain, app) -> bytes:
     return keccak256(randao + app.id + app.draws.to_bytes(32))
 
 
+@pytest.mark.long
 async def test_the_hosts_are_the_winners_of_a_race_at_the_rates_of_their_capacities(tmp_path):
     capacities = [10**9 * each for each in (1, 1, 2, 3, 5, 8, 13)]
     async with hosting_chain(tmp_path, len(capacities), capacities=capacities) as chain:
@@ -63,6 +64,7 @@ async def test_the_caller_of_assign_chooses_nothing_and_a_loser_cannot_move_the_
             await chain.assign()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("flaw", ["off", "full", "dear", "changed", "unbonded", "not allowed", "no capacity"])
 async def test_a_miner_that_does_not_qualify_is_not_drawn(tmp_path, flaw):
     async with hosting_chain(tmp_path, 3) as chain:

@@ -41,6 +41,7 @@ def refill(seconds: int):
     return pytest.approx(BUCKET * seconds // DAY, abs=2 * PRICE, rel=0)
 
 
+@pytest.mark.long
 @both_rules
 async def test_a_host_that_was_dismissed_for_absence_gets_no_rent_for_that_time(tmp_path, is_repaired):
     """With three miners, each draw seats the absent one again."""

@@ -1,5 +1,6 @@
 """How a head records the stop of a service's server."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -40,6 +41,7 @@ def test_renewing_and_ending_a_stop_leave_the_content():
     assert content_id(renewed, b"update") == content_id(STATE, b"update") != content_id(STATE, b"another")
 
 
+@pytest.mark.long
 @given(st.binary(max_size=100), st.sampled_from([b"", b"noria/stop/1"]), st.binary(max_size=41))
 def test_no_other_salt_is_a_stop(start, tag, end):
     assert stop_in(head(0), state_of([], start + tag + end)) is None

@@ -110,6 +110,7 @@ async def test_relayed_work_is_limited_and_survives_its_relay(host, laptop):
         job.check_money()
 
 
+@pytest.mark.long
 async def test_an_input_and_an_output_may_be_larger_than_a_circuit(host, laptop):
     async def run(data, fuel_limit):
         return replace(truth(b"", fuel_limit), output=LARGE)

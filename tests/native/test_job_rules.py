@@ -326,7 +326,7 @@ async def test_a_restarted_miner_gets_its_call_again_but_not_for_ever():
     assert "restarts during the call" in str(unit.error)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtual
 async def test_a_call_moves_after_its_miner_is_away_for_as_long_as_it_has_run():
     lost, other = Miner(1, cores=2), Miner(2)

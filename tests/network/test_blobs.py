@@ -95,6 +95,7 @@ async def fetched(
 TAG = len(BlobKind.BLOB.tag)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "size",
     [
@@ -206,6 +207,7 @@ def no_values(part: int, index: int, answer: bytes) -> bytes:
     return b"" if part == 0 else answer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("corrupt", [wrong_piece, wrong_values, inner_nodes, cut_piece, no_values])
 async def test_a_dishonest_peer_is_banned_and_the_blob_arrives(
     tmp_path: Path, corrupt: Callable[[int, int, bytes], bytes]

@@ -193,6 +193,7 @@ def test_a_card_expires_and_follows_the_registered_peer() -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_floods_are_limited_per_miner_per_sender_and_in_memory() -> None:
     async def story() -> None:
         first, second, third = line(miners=400, capacity=8)

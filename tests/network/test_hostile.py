@@ -157,6 +157,7 @@ async def test_a_flood_takes_no_more_memory_than_declared() -> None:
         assert node.statistics()["messages_dropped"] > 50
 
 
+@pytest.mark.long
 async def test_a_flood_leaves_the_event_loop_its_turns() -> None:
     settings = config(peer_messages=Budget(1e6, 1e6))
     seen = at_turn = most = 0

@@ -82,6 +82,7 @@ def test_a_status_comes_back(status: PeerStatus) -> None:
     assert decode_status(encode_status(status)) == status
 
 
+@pytest.mark.long
 @given(st.integers(1, 2**64 - 1), st.integers(1, BLOCKS_MAX))
 def test_a_range_comes_back(first: int, count: int) -> None:
     assert decode_range(encode_range(RangeRequest(first, count))) == RangeRequest(first, count)
@@ -93,6 +94,7 @@ def test_a_range_beyond_its_bounds_is_refused(first: int, count: int) -> None:
         decode_range(encode_range(RangeRequest(first, count)))
 
 
+@pytest.mark.long
 @given(st.lists(roots, min_size=1, max_size=BLOCKS_MAX))
 def test_roots_come_back(wanted: list[Hash32]) -> None:
     assert decode_roots(encode_roots(wanted)) == tuple(wanted)
@@ -104,6 +106,7 @@ def test_no_roots_and_too_many_are_refused() -> None:
             decode_roots(encode_roots([Hash32(bytes(32))] * count))
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(min_size=1, max_size=100), max_size=BLOCKS_MAX))
 def test_blocks_come_back(blocks: list[bytes]) -> None:
     assert decode_blocks(encode_blocks(blocks), DEVNET) == tuple(blocks)

@@ -73,6 +73,7 @@ def info(number: int, address: str, *listens: str, **changes: Any) -> PeerInfo:
 # ---------------------------------------------------------------- lists
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(
@@ -82,7 +83,6 @@ def info(number: int, address: str, *listens: str, **changes: Any) -> PeerInfo:
         max_size=PEERS_MAX,
     )
 )
-@pytest.mark.slow
 def test_a_list_round_trips(listed: list[tuple[int, list[tuple[Any, int]]]]) -> None:
     records = [
         PeerRecord(name(number), tuple(SocketAddress(ip, port) for ip, port in addresses))
@@ -124,6 +124,7 @@ def test_any_bytes_are_a_list_or_a_named_error(data: bytes) -> None:
     assert again == data or b"\xff\xff" in data
 
 
+@pytest.mark.long
 @given(bytes_like([encode_peers_request(count) for count in (1, 16, PEERS_MAX)]))
 def test_any_bytes_are_a_request_for_peers_or_a_named_error(data: bytes) -> None:
     check_decoder(data, decode_peers_request, encode_peers_request)

@@ -42,6 +42,7 @@ async def hang(_: Request) -> bytes:
     return b""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [0, 1, 70_000, 1 << 20])
 async def test_an_answer_comes_back_whole(size: int) -> None:
     async with connected(config(), config()) as (server, client):

@@ -29,7 +29,7 @@ def schedule(*times: int, name: str = "wages") -> list[Upgrade]:
 schedules = st.sets(st.integers(1, 6), max_size=3).map(lambda times: schedule(*sorted(times)))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(schedules, schedules, st.integers(0, 7))
 def test_peers_have_split_exactly_when_their_rules_differ(own: list, other: list, now: int) -> None:
     watch, differs = ForkWatch(own, lambda: now), first_difference(own, other)

@@ -71,6 +71,7 @@ def test_members_with_equal_values_take_turns():
     assert all(80 <= turns[position] <= 120 for position in range(7))
 
 
+@pytest.mark.long
 @given(st.binary(max_size=200) | st.binary(min_size=128, max_size=128).map(lambda entry: bytes(44) + entry))
 def test_arbitrary_bytes_are_no_valid_report(data):
     with pytest.raises(InvalidReport):

@@ -107,6 +107,7 @@ class TestEveryExecutor:
         with pytest.raises(ZeroDivisionError):
             pool.map(inverse, [3, 2, 1, 0, 1, 2])
 
+    @pytest.mark.long
     def test_a_function_may_read_an_object_that_holds_the_pools_map(self, pool):
         toolbox.map = functools.partial(pool.map)
         try:
@@ -168,6 +169,7 @@ def nested():
 # ---------------------------------------------------------------- iterators
 
 
+@pytest.mark.long
 def test_imap_returns_before_its_items_exist(pool):
     items = queue.SimpleQueue()
     results = pool.imap(inverse, iter(items.get, None))
@@ -180,15 +182,18 @@ def test_imap_returns_before_its_items_exist(pool):
     assert list(results) == []
 
 
+@pytest.mark.long
 def test_imap_takes_endless_items(pool):
     assert list(itertools.islice(pool.imap(abs, itertools.count()), 3)) == [0, 1, 2]
 
 
+@pytest.mark.long
 def test_a_slow_call_holds_back_no_unordered_result(pool):
     results = pool.imap_unordered(endless_at_zero, iter([0, *[2] * 30]))
     assert [results.next(PATIENCE) for _ in range(30)] == [12] * 30
 
 
+@pytest.mark.long
 def test_a_call_cannot_end_its_iterator_early(pool):
     with pytest.raises(RuntimeError, match="raised StopIteration"):
         list(pool.imap(lambda x: next(iter(())), [1]))
@@ -197,6 +202,7 @@ def test_a_call_cannot_end_its_iterator_early(pool):
 # ---------------------------------------------------------------- callbacks
 
 
+@pytest.mark.long
 def test_callbacks_run_in_one_thread_and_may_schedule_calls(pool):
     seen = queue.SimpleQueue()
 
@@ -219,6 +225,7 @@ def test_a_callback_that_raises_or_waits_does_not_hang_the_pool(pool, monkeypatc
     assert pool.apply(abs, (-3,)) == 3
 
 
+@pytest.mark.long
 def test_a_callback_may_terminate_the_pool(executor):
     pool = Pool(executor=executor)
     endless = pool.apply_async(tasks.endless)
@@ -242,6 +249,7 @@ def test_a_failure_that_the_program_never_sees_is_a_warning(executor):
     assert values == [12]
 
 
+@pytest.mark.long
 def test_a_function_that_cannot_be_sent_raises_at_once(pool):
     lock = threading.Lock()
     with pytest.raises(CannotTravel):
@@ -251,6 +259,7 @@ def test_a_function_that_cannot_be_sent_raises_at_once(pool):
 # ---------------------------------------------------------------- the end
 
 
+@pytest.mark.long
 def test_join_waits_for_maps_that_the_program_does_not_read(executor):
     pool = Pool(executor=executor)
     results = pool.imap(abs, iter(range(20)))
@@ -261,6 +270,7 @@ def test_join_waits_for_maps_that_the_program_does_not_read(executor):
     assert executor.submit(abs, -1).result() == 1
 
 
+@pytest.mark.long
 def test_the_end_of_the_block_stops_the_calls_and_says_so(executor):
     with Pool(executor=executor) as pool:
         results = pool.imap(endless_at_zero, [0] * 50)
@@ -305,6 +315,7 @@ def test_a_paid_map_stops_at_its_first_error(tmp_path):
         pool.map_async(endless_at_zero, [1, 0], chunksize=1).get(PATIENCE)
 
 
+@pytest.mark.long
 def test_ctrl_c_stops_the_imap_that_it_waits_for(pool):
     def interrupt(*_):
         signal.raise_signal(signal.SIGINT)
@@ -319,6 +330,7 @@ def test_ctrl_c_stops_the_imap_that_it_waits_for(pool):
     assert pool.map_async(abs, [-1]).get(PATIENCE) == [1]
 
 
+@pytest.mark.long
 def test_calls_that_the_program_has_stopped_are_no_unseen_failure(pool):
     result = pool.apply_async(endless_at_zero, (0,))
     pool.executor.shutdown(stop_running=True)
@@ -358,6 +370,7 @@ def test_a_second_run_reuses_its_results(tmp_path):
     assert units == [6, 0]
 
 
+@pytest.mark.long
 def test_the_file_of_a_single_call_is_not_lost_silently(pool):
     with pytest.warns(FileNotWritten):
         pool.apply(save, ("result.txt",))
@@ -423,6 +436,7 @@ def test_a_global_that_changes_after_the_pools_start_is_a_warning(executor, monk
         assert pool.map(reads_everything, [1]) == [6]
 
 
+@pytest.mark.long
 def test_changes_that_no_call_can_see_cause_no_warning(executor, monkeypatch):
     with Pool(executor=executor) as pool, warnings.catch_warnings(action="error"):
         monkeypatch.setitem(globals(), "PATIENCE", 1)

@@ -54,6 +54,7 @@ async def test_the_least_budget_gets_an_answer_and_repays_the_relayer(farm, chil
     assert await child.access.balance(OPERATOR.address) > tips
 
 
+@pytest.mark.long
 async def test_it_is_funded_once(farm, child):
     assert await child.access.balance(child.account.address) == NOR
     assert 8.99 * NOR < await farm.access.balance(child.account.address) < 9 * NOR
@@ -235,6 +236,7 @@ async def test_it_tries_an_arriving_letter_once(farm, child):
     assert await child.access.nonce(child.account.address) == 1
 
 
+@pytest.mark.long
 async def test_a_reward_is_too_low(farm, child):
     """The message relayer claims only the letter that pays, and gains even if its callback burns all gas."""
     await farm.behave(BURN)
@@ -285,6 +287,7 @@ async def send_up(farm, child, waste):
     return withdraw
 
 
+@pytest.mark.long
 async def test_the_least_reward_repays_the_most_wasteful_token(farm, child, monkeypatch):
     async def recorded(*call, **options):
         results.append(await send_call(*call, **options))

@@ -31,6 +31,7 @@ def test_addresses_and_signatures_are_those_of_an_independent_library(secret: by
     assert int.from_bytes(signature[32:64], "big") <= ORDER // 2
 
 
+@pytest.mark.long
 @given(digests, st.binary(max_size=70) | st.binary(min_size=64, max_size=64).map(lambda data: data + b"\x01"))
 def test_any_bytes_are_refused_or_recover_to_20_bytes(digest: Hash32, signature: bytes) -> None:
     try:

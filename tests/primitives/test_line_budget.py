@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ def test_lines_after_a_burst_are_limited_and_report_the_suppressed_count() -> No
     assert budget.take("alarm", 5.0) == 0
 
 
+@pytest.mark.long
 @given(st.lists(st.floats(0, 5), max_size=300))
 def test_no_kind_has_more_lines_than_its_time_allows_and_all_are_counted(pauses: list[float]) -> None:
     budget, now = LineBudget(), 0.0

@@ -99,6 +99,7 @@ def test_a_length_of_exabytes_costs_nothing() -> None:
         rlp.decode(b"\xbf\x7f" + b"\xff" * 7 + b"\x00" * 20)
 
 
+@pytest.mark.long
 def test_many_small_items_decode() -> None:
     payload = b"\xc0" * 200_000
     item = rlp.decode(b"\xfa" + len(payload).to_bytes(3, "big") + payload)

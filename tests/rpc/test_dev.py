@@ -35,6 +35,7 @@ async def test_accounts(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     assert await rpc("eth_accounts") == [hexed(account.address) for account in dev_keys]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "method",
     [
@@ -147,6 +148,7 @@ async def test_signed_transaction_is_not_sent(
     assert await rpc("eth_getTransactionByHash", signed["tx"]["hash"]) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fields", "code", "words"),
     [
@@ -225,6 +227,7 @@ async def test_bad_signing(rpc: Rpc, method: str, params: list[Any], code: int, 
     assert failure.message.startswith(words)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "document", [{}, 5, [], "text", "{", TYPED | {"primaryType": "Letter"}, TYPED | {"message": {"to": 5}}]
 )
@@ -265,6 +268,7 @@ async def test_mine_too_many(rpc: Rpc, chain: DevChain) -> None:
     assert chain.head.number == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("option", ["soon", -1, [], {"blocks": -1}, True, 2**64])
 async def test_bad_mining_options(rpc: Rpc, chain: DevChain, option: Any) -> None:
     assert (await rpc.failure("evm_mine", option)).code == -32602

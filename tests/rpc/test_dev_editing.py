@@ -23,6 +23,7 @@ async def account(rpc, address, block="latest"):
     return [*[await rpc(method, address, block) for method in methods], slot]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("prefix", ["anvil", "hardhat"])
 async def test_edits_make_no_block_and_last_into_the_next(rpc, prefix):
     head = await rpc.chain.mine()
@@ -45,6 +46,7 @@ async def test_amounts_as_people_type_them(rpc, wei):
     assert int(await rpc("eth_getBalance", OTHER), 16) == 10**30
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wei", [-1, 2**256, "1e18", "0x", 1.5, "٣"])
 async def test_bad_amounts(rpc, wei):
     assert (await rpc.failure("anvil_setBalance", OTHER, wei)).code == -32602
@@ -109,6 +111,7 @@ async def test_dealing_tokens(rpc, alice):
     assert "is not an ERC-20 token" in (await rpc.failure("anvil_dealERC20", OTHER, alice, 1)).message
 
 
+@pytest.mark.long
 async def test_edits_survive_a_restart_and_a_reset_undoes_them(tmp_path, http):
     config = DevConfig(data_dir=tmp_path / "chain")
     async with DevNode(config) as node, serving(node, http) as rpc:
@@ -133,6 +136,7 @@ def dump_of(document):
     return hexed(gzip.compress(json.dumps(document).encode()))
 
 
+@pytest.mark.long
 async def test_a_dump_restores_the_whole_state_on_another_node(http, dev_keys):
     async with DevNode(DevConfig()) as node, serving(node, http) as rpc:
         keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
@@ -150,6 +154,7 @@ async def test_a_dump_restores_the_whole_state_on_another_node(http, dev_keys):
         assert (await rpc("eth_sendTransactionSync", {"to": keeper}))["status"] == "0x1"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dump", "words"),
     [

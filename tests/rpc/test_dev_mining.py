@@ -20,6 +20,7 @@ async def block(rpc, tag="latest"):
     }
 
 
+@pytest.mark.long
 async def test_with_automine_the_receipt_exists_when_sending_returns(rpc, dev_keys, alice):
     for number in range(1, 21):
         sent = await rpc("eth_sendTransaction", {"from": alice, "to": OTHER, "value": "0x1"})
@@ -51,6 +52,7 @@ async def test_a_transaction_behind_a_gap_returns_at_once_and_is_mined_with_the_
     assert await rpc("eth_getTransactionReceipt", later) is not None
 
 
+@pytest.mark.long
 async def test_automine_refuses_a_fee_that_would_wait_for_ever(rpc, alice):
     cheap = {"from": alice, "to": alice, "gasPrice": "0x1"}
     failure = await rpc.failure("eth_sendTransaction", cheap)
@@ -83,6 +85,7 @@ async def test_the_ways_of_mining_replace_each_other(rpc):
     assert sum(task.get_name() == "chain-production" for task in asyncio.all_tasks()) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 3, 300])
 async def test_bulk_mining_with_an_interval(rpc, count):
     await rpc("evm_mine", rpc.chain.now + 10_000)
@@ -208,6 +211,7 @@ async def test_another_chain_id(rpc: Rpc, dev_keys, alice):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "params", "words"),
     [

@@ -94,6 +94,7 @@ async def test_a_reorganisation_replaces_blocks_and_reports_removed_logs(rpc, de
     assert (rpc.chain.head.number, rpc.chain.automine) == (4, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "params"),
     [

@@ -216,6 +216,7 @@ async def test_nested_too_deeply(opening: bytes) -> None:
     assert (code, message) == (-32700, "parse error: nested too deeply")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("opening", [b"[", b'{"a":', b'{"jsonrpc":"2.0","id":1,"method":"echo","params":['])
 async def test_nesting_under_a_raised_recursion_limit(opening: bytes) -> None:
     limit = sys.getrecursionlimit()

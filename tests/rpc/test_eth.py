@@ -252,6 +252,7 @@ async def test_finality_can_be_plugged_in(rpc: Rpc, chain: DevChain, serve: Any,
     assert [block["number"] for block in blocks] == ["0x2", "0x1", "0x0"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "params"),
     [
@@ -445,6 +446,7 @@ async def test_bad_signature(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     assert await refused(rpc, bytes(raw)) == "invalid transaction v, r, s values"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("raw", [b"", b"\x02", b"\xc0", b"\xff" * 40, b"\x02" + b"\xc0", b"\x00" * 200])
 async def test_bad_encoding(rpc: Rpc, raw: bytes) -> None:
     assert await refused(rpc, raw)

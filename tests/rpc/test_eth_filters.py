@@ -67,6 +67,7 @@ async def test_logs_by_everything(rpc: Rpc, dev_keys: list[DevAccount], loggers:
     assert await rpc("eth_getLogs", {"blockHash": second["blockHash"], "address": a}) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("wanted", "code", "words"),
     [

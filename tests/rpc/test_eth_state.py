@@ -143,6 +143,7 @@ async def test_batch_of_calls(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     assert answers[24] == "0x"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("output", "message"),
     [
@@ -172,6 +173,7 @@ async def test_failed_calls(rpc: Rpc, dev_keys: list[DevAccount], alice: str) ->
     assert failure.message.startswith("insufficient funds for gas * price + value")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("call", "code", "words"),
     [
@@ -232,6 +234,7 @@ async def test_block_overrides(rpc: Rpc) -> None:
     assert int(await rpc("eth_call", call, "latest"), 16) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("overrides", "words"),
     [
@@ -250,6 +253,7 @@ async def test_bad_overrides(rpc: Rpc, overrides: list[Any], words: str) -> None
 # ---------------------------------------------------------------- estimates and access lists
 
 
+@pytest.mark.long
 async def test_estimate(rpc: Rpc, dev_keys: list[DevAccount], alice: str, bob: str) -> None:
     assert await rpc("eth_estimateGas", {"from": alice, "to": bob, "value": "0x1"}) == "0x5208"
     assert await rpc("eth_estimateGas", {"from": alice, "to": bob}, "earliest") == "0x5208"
@@ -262,6 +266,7 @@ async def test_estimate(rpc: Rpc, dev_keys: list[DevAccount], alice: str, bob: s
     assert int(used["gasUsed"], 16) <= estimated <= int(used["gasUsed"], 16) * 1.02
 
 
+@pytest.mark.long
 async def test_estimate_that_cannot_succeed(
     rpc: Rpc, dev_keys: list[DevAccount], alice: str, bob: str
 ) -> None:
@@ -275,6 +280,7 @@ async def test_estimate_that_cannot_succeed(
     assert (await rpc.failure("eth_estimateGas", {"data": "0xfe"})).message == "invalid opcode: INVALID"
 
 
+@pytest.mark.long
 async def test_access_list(rpc: Rpc, dev_keys: list[DevAccount], alice: str) -> None:
     keeper = await rpc.deploy(dev_keys[0], evm.KEEPER)
     found = await rpc("eth_createAccessList", {"from": alice, "to": keeper, "data": hexed(evm.word(5))})

@@ -74,6 +74,7 @@ async def fork(origin, http):
         yield rpc
 
 
+@pytest.mark.long
 async def test_a_fork_starts_as_its_origin_and_then_goes_its_own_way(origin, fork, alice):
     for call in (
         ("eth_chainId",),
@@ -195,6 +196,7 @@ async def test_the_disk_cache_of_a_given_block(origin, http, asked, cache, numbe
     assert ({"eth_getStorageAt", "eth_getCode"}.isdisjoint(asked), cache.exists()) == (is_cached, is_cached)
 
 
+@pytest.mark.long
 async def test_two_forks_share_a_cache_and_survive_a_damaged_one(origin, http, cache):
     async def read():
         async with (
@@ -238,6 +240,7 @@ async def test_a_dump_of_a_fork_loads_into_another(origin, fork, http):
         )
 
 
+@pytest.mark.long
 async def test_a_lost_origin_is_named_and_can_be_replaced(origin, serve, http):
     async with DevNode(DevConfig()) as node, serving(node, http) as fork:
         async with serve() as doomed:
@@ -278,6 +281,7 @@ async def test_a_fee_history_crosses_the_fork(origin, fork, count, newest):
         assert await fork(*call) == await origin(*call)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("suffix", "number", "head"), [("@2", None, 2), ("/?k=a@0x1", None, 1), ("@latest", None, 3), ("", -1, 2)]
 )

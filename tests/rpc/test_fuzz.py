@@ -92,6 +92,7 @@ def mutated(random_source: random.Random, data: bytes) -> bytes:
     return bytes(changed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_random_bytes_to_the_port(serve: Serve, chain: DevChain, http: Any, seed: int) -> None:
     source = random.Random(seed)

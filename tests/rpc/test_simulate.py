@@ -114,6 +114,7 @@ PAID = {"from": A, "to": B, "maxFeePerGas": hex(10**10), "gas": "0x5208"}
 RICH = {A: {"balance": hex(10**18), "nonce": "0x1"}}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("blocks", "validation", "code"),
     [

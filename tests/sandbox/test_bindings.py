@@ -39,7 +39,7 @@ ENDLESS = command(b"\x03\x40\x0c\x00\x0b")
 RECURSION = command(b"\x10\x00")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_every_engine_gives_the_same_outcomes(tmp_path: Path, engine: str) -> None:
     sandbox = _core.Sandbox(tmp_path / "cache", engine)

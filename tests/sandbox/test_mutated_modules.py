@@ -47,8 +47,8 @@ def changed(module: bytes, source: random.Random) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.long
 @given(st.integers(0, 2**64))
-@pytest.mark.slow
 def test_the_instrumenter_refuses_by_name(seed: int) -> None:
     source = random.Random(seed)
     for _ in range(10):
@@ -66,6 +66,7 @@ def sandboxes(tmp_path_factory: pytest.TempPathFactory) -> list[_core.Sandbox]:
     return [_core.Sandbox(tmp_path_factory.mktemp(engine), engine) for engine in ("wasmtime", "pulley")]
 
 
+@pytest.mark.long
 @given(seed=st.integers(0, 2**64))
 def test_an_accepted_module_has_one_result(sandboxes: list[_core.Sandbox], seed: int) -> None:
     source = random.Random(seed)

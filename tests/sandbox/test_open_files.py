@@ -61,6 +61,7 @@ def check(value, files):
     assert files == {"matplotlib/table.csv": b"1,2\r\n", "run.log": b"held\n", "last.txt": b"bye"}
 
 
+@pytest.mark.long
 def test_open_files_return_whole():
     check(*run(load(python_runtime()), leaves_files_open, Folder([]), None))
 

@@ -64,7 +64,7 @@ def test_the_fuel_is_exactly_that_on_entering_the_write(sandboxes):
     assert parts == [(0, bytes(3), fuel)]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_number_of_parts_is_limited(sandboxes):
     program, offsets = sandboxes[0].load(FLOOD), []
     # With a worker's stack, the calls need no new Python thread state each, and are much faster.

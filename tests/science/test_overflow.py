@@ -331,6 +331,7 @@ def test_results_without_ambiguous_integers_are_native_and_quiet(science, functi
         assert repr(executor.submit(function, values).result()) == repr(function(values))
 
 
+@pytest.mark.long
 @given(st.binary(max_size=60), st.sampled_from([b"A\x03<f8FPtb\x01", b"\x01Pld", b"A\x03|u1TPti"]))
 def test_any_bytes_have_marks(rest, start):
     assert intent.marks(b"argsort" + start + rest, [rest])[2]
@@ -367,6 +368,7 @@ def test_the_compiled_modules_match_their_source():
     assert stale == [], "run: python -m noria.work.preludes.patch_code"
 
 
+@pytest.mark.long
 @given(st.integers(0, 40) | st.integers(0, 2**32 - 1), st.binary(max_size=40))
 def test_hostile_warnings_are_refused_or_printable(length, rest):
     with warnings.catch_warnings(record=True, action="always") as heard:

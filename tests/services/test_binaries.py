@@ -48,6 +48,7 @@ def test_files_for_other_machines_are_known(data, build):
     assert build_of(data) == build
 
 
+@pytest.mark.long
 @given(st.dictionaries(st.integers(4, 63) | st.integers(-2_000, 2_000), st.integers(0, 255)), st.integers(0))
 def test_a_damaged_program_gives_a_build_that_a_message_can_hold(changes, cut):
     data = bytearray(PROGRAM.read_bytes())

@@ -64,7 +64,7 @@ def test_partitions_suspends_crashes_and_reorganisations_never_leave_two_servers
     assert takeovers >= 4 * CASES
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_without_the_promise_two_hosts_serve():
     with pytest.raises(TwoServers):  # noqa: PT012
         for seed in range(20):

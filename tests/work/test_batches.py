@@ -69,6 +69,7 @@ def full() -> Batch:
 # ---------------------------------------------------------------- valid proofs
 
 
+@pytest.mark.long
 @given(fuel_lists, first_indices)
 def test_every_receipt_proves_itself(fuels: list[tuple[int, bool]], first_index: int) -> None:
     batch = build_batch(claims(fuels, first_index))
@@ -169,6 +170,7 @@ def shape(position: int, count: int) -> str:
     return sides
 
 
+@pytest.mark.long
 @given(st.integers(1, LEAVES_MAX), st.data())
 def test_position_and_count_fix_the_length_of_a_path(count: int, data: st.DataObject) -> None:
     position = data.draw(st.integers(0, count - 1))

@@ -295,8 +295,8 @@ def intact() -> bytes:
     return capture(mixture.everything).call((1,)).archive
 
 
+@pytest.mark.long
 @given(data=st.data())
-@pytest.mark.slow
 def test_damaged_archives_are_refused_or_still_archives(intact: bytes, data: Any) -> None:
     whole = bytearray(intact)
     for _ in range(data.draw(st.integers(1, 3))):

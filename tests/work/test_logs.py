@@ -46,6 +46,7 @@ def test_a_sealed_unit_gets_no_hook(tmp_path):
         UnitFuture(None, b"", 1, print, job=1, on_log=print)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.integers(0, 60), st.integers(1, 30)), min_size=1), st.integers(0, 99))
 def test_a_buffer_returns_only_true_bytes_and_always_the_newest(writes, position):
     whole = bytes(range(99))

@@ -67,6 +67,7 @@ def test_units_have_one_name_each(one: tuple[bytes, bytes, int], other: tuple[by
     assert (names[0] == names[1]) == (one == other)
 
 
+@pytest.mark.long
 @given(receipts())
 def test_a_receipt_goes_both_ways(claim: Any) -> None:
     data = claim.encode()
@@ -86,6 +87,7 @@ def test_any_bytes_are_refused_or_are_a_receipts_own_encoding(data: bytes) -> No
     assert claim.encode() == data
 
 
+@pytest.mark.long
 @given(receipts(), st.data())
 def test_every_bit_of_a_receipt_counts(claim: Any, data: st.DataObject) -> None:
     encoding = bytearray(claim.encode())

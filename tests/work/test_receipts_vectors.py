@@ -247,6 +247,7 @@ def test_derived_batches_plainly(vector: dict[str, Any]) -> None:
     check_plainly(vector, derived_rows(vector["commitment"]["count"]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("vector", DERIVED, ids=count_of)
 def test_derived_batches(vector: dict[str, Any]) -> None:
     check_code(vector, batch_of(vector, derived_rows(vector["commitment"]["count"])))

@@ -93,6 +93,7 @@ EXTRA_DATA = 12
 STATE_ROOT = 3
 
 
+@pytest.mark.long
 def test_a_body_that_is_not_the_headers_does_not_lock_out_the_true_one(tmp_path: Path) -> None:
     async def story() -> None:
         node, [data, *_] = await observer_of(tmp_path, 20)
@@ -221,6 +222,7 @@ def test_inputs_that_are_missing_wrong_or_uncalled_for(tmp_path: Path) -> None:
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_block_with_a_wrong_state_root_is_cached_as_invalid(tmp_path: Path) -> None:
     async def story() -> None:
         node, [data, next_data, _] = await observer_of(tmp_path, 20)
@@ -244,6 +246,7 @@ def test_a_block_with_a_wrong_state_root_is_cached_as_invalid(tmp_path: Path) ->
     run_virtually(story())
 
 
+@pytest.mark.long
 def test_a_root_that_is_forgotten_by_what_follows_it_is_still_a_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

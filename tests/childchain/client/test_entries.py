@@ -54,6 +54,7 @@ async def test_forcing_pays_the_surcharge_unless_it_exceeds_the_balance(shop, al
     assert "forcing costs 0.002 NOR" in problem
 
 
+@pytest.mark.long
 async def test_a_signer_without_a_balance_gets_gas_money_although_the_operator_has_left(shop, alice):
     await shop.parent.transact(shop.parent.keys[0], calls.halt_call(1))
     bob, carol = await shop.user(2), await shop.user(3)
@@ -66,6 +67,7 @@ async def test_a_signer_without_a_balance_gets_gas_money_although_the_operator_h
     assert fees == [0, force_fee(DEPOSIT_ROOM, 0)]
 
 
+@pytest.mark.long
 async def test_a_chain_without_safeguards_gets_only_the_first_calls(tmp_path, monkeypatch):
     monkeypatch.setattr("noria.childchain.client.session.Follower", PromptFollower)
     async with (

@@ -25,6 +25,7 @@ async def pool(shop, alice):
     return alice.contract(0)
 
 
+@pytest.mark.long
 async def test_money_in_a_pool_is_recovered_even_after_leaving(shop, alice, pool):
     shop.turn = None
     await leave(alice)
@@ -33,6 +34,7 @@ async def test_money_in_a_pool_is_recovered_even_after_leaving(shop, alice, pool
     assert paid.message.value == pytest.approx(3 * NOR, abs=RESERVE_WEI)
 
 
+@pytest.mark.long
 async def test_a_call_that_reverts(alice, pool):
     with pytest.raises(ChildError, match="Pool: too few shares"):
         sign_forced(alice, pool, 0, sell(4 * NOR))
@@ -40,6 +42,7 @@ async def test_a_call_that_reverts(alice, pool):
         await force(alice, sign_forced(alice, pool, 0, sell(4 * NOR), gas=100_000))
 
 
+@pytest.mark.long
 async def test_too_little_room_is_reported_or_raised(shop, alice, pool):
     call = sign_forced(alice, pool, 0, sell(NOR))
     with pytest.raises(LeftOut, match="room"):
@@ -50,6 +53,7 @@ async def test_too_little_room_is_reported_or_raised(shop, alice, pool):
     assert await shop.balance(pool) == 2 * NOR
 
 
+@pytest.mark.long
 async def test_leaving_takes_more_room_after_a_transaction_was_left_out(alice, pool):
     await enqueue(alice, sign_forced(alice, pool, 0, sell(NOR)), room=10_000)
     assert len((await leave(alice)).claims) == 1
@@ -64,6 +68,7 @@ async def test_a_waiting_payment_is_not_repeated_and_another_follows_it(shop, al
     assert await shop.balance(FRIEND) == 3 * NOR
 
 
+@pytest.mark.long
 async def test_the_operator_runs_the_transaction_ahead_of_its_entry(shop, alice):
     payment = sign_forced(alice, FRIEND, NOR, b"")
 

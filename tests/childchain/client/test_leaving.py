@@ -33,6 +33,7 @@ async def assert_leaves_with(user: User, amount: int):
     return left
 
 
+@pytest.mark.long
 async def test_an_honest_operator_stays_and_repeating_costs_nothing(shop, alice):
     (paid,) = (await assert_leaves_with(alice, 5 * NOR)).claims
     assert paid.message.value == 5 * NOR - RESERVE_WEI
@@ -42,6 +43,7 @@ async def test_an_honest_operator_stays_and_repeating_costs_nothing(shop, alice)
     assert await alice.main_balance() == before
 
 
+@pytest.mark.long
 async def test_a_dead_operator_with_a_waiting_deposit_and_an_unclaimed_withdrawal(shop, alice):
     await shop.serve(alice.sign(0, GATEWAY, NOR, send_call(0, alice.address)))
     shop.turn = None
@@ -50,12 +52,14 @@ async def test_a_dead_operator_with_a_waiting_deposit_and_an_unclaimed_withdrawa
     assert alice.history.operator is None
 
 
+@pytest.mark.long
 async def test_a_child_that_never_had_a_batch(shop):
     shop.turn, bob = None, await shop.user(2)
     await shop.fund(bob.address, NOR)
     await assert_leaves_with(bob, NOR)
 
 
+@pytest.mark.long
 async def test_the_owner_of_a_dead_operator_gets_the_whole_bond_back(shop):
     owner, shop.turn = await shop.user(0, 5 * NOR), None
     await assert_leaves_with(owner, 5 * NOR + BOND)
@@ -87,6 +91,7 @@ async def test_an_operator_that_ignores_the_inbox_but_keeps_committing(shop, ali
     assert alice.history.operator is None
 
 
+@pytest.mark.long
 async def test_a_new_operator_takes_over_midway(shop, alice):
     parent = shop.parent
     await shop.serve(alice.sign(0, GATEWAY, NOR, send_call(0, alice.address)))
@@ -135,6 +140,7 @@ async def test_each_wait_can_be_interrupted_and_continued_on_a_fresh_machine(sho
     assert await alice.main_balance() - before == pytest.approx(5 * NOR, abs=FEES)
 
 
+@pytest.mark.long
 async def test_a_reorganisation_drops_the_forced_withdrawal(shop, alice):
     fork = shop.parent.chain.head.hash
 

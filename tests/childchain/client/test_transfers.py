@@ -76,6 +76,7 @@ async def test_a_confirmed_withdrawal_arrives_even_if_the_receipt_was_a_lie(shop
     assert len(alice.holdings.forced()) == (0 if is_honest else 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("lie", "value", "words"),
     [("chain_id", 1, "serves chain 1"), ("price", 10**13, "fee limit"), ("next_nonce", 2**200, "nonce")],
@@ -101,6 +102,7 @@ async def test_unsafe_withdrawals_send_nothing(shop, alice):
     assert shop.pending == []
 
 
+@pytest.mark.long
 async def test_money_moves_to_another_child(shop, alice):
     await shop.parent.transact(shop.parent.keys[5], create_call(), BOND)
     await await_withdrawal(alice, await withdraw(alice, NOR, FRIEND, replace(shop.child, number=2)))
@@ -108,6 +110,7 @@ async def test_money_moves_to_another_child(shop, alice):
     assert (till.locked, till.entries) == (NOR, 1)
 
 
+@pytest.mark.long
 async def test_a_claim_too_early_in_time_and_twice(shop, alice):
     await withdraw(alice, NOR, FRIEND)
     with pytest.raises(ClaimRefused, match="next batch"):
@@ -133,6 +136,7 @@ async def test_a_claim_waits_for_the_batch_of_a_new_withdrawal(shop, alice, inde
     assert "waiting for a batch: the operator must commit a new withdrawal" in alice.log
 
 
+@pytest.mark.long
 async def test_an_older_withdrawal_does_not_hide_a_new_one(shop, alice):
     await shop.serve(alice.sign(0, GATEWAY, NOR, send_call(0, FRIEND)))
     shop.rpc.next_nonce = 1

@@ -230,6 +230,7 @@ def test_a_gas_limit_must_fit_into_the_work_that_is_left(child):
     assert (child.succeeded(shorter), shorter.executed.rejected) == ([False], [])
 
 
+@pytest.mark.long
 def test_neither_full_nor_empty_blocks_move_the_base_fee(child, history):
     full = child.build([], [burn(8_500_000)])
     assert full.work == 8_500_000

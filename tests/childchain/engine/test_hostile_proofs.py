@@ -137,7 +137,7 @@ def test_a_trie_cannot_be_deeper_than_hashing_can_make_it(empty, kind, depth):
         writing(state, empty, state.full_trie(depth)).run()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize("link", ["extension", "storage"])
 def test_a_long_chain_of_nodes_does_not_overflow_the_stack(empty, link, order):

@@ -67,7 +67,7 @@ async def watch(parent, folder, key=None):
         await Follower(replica, parent.sender(key or parent.keys[1]), WATCHER_DUTIES).settle()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "fields", "index"),
     [

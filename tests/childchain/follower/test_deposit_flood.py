@@ -1,5 +1,7 @@
 """Deposits pay no fee, so their own gas must outweigh the escapes that they cause."""
 
+import pytest
+
 from noria.childchain.follower.escape import next_escape_call
 from noria.childchain.hub import calls
 from noria.primitives.hashes import keccak256
@@ -10,6 +12,7 @@ NEW_SLOTS_GAS = 2 * 22_100
 """What a deposit costs even if a contract sends many in one transaction."""
 
 
+@pytest.mark.long
 async def test_tiny_deposits_cost_more_gas_than_their_escape_from_a_small_child(world):
     parent, replica = world.parent, world.operator.replica
     for i in range(DEPOSITS_PER_BLOCK + 1):

@@ -169,6 +169,7 @@ async def test_the_operator_proves_at_once_in_the_order_of_deadlines(world, coun
     assert await world.sent(OPERATOR) == sent + count
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", [answer_half, answer_end])
 async def test_a_watcher_proves_in_the_second_half_and_never_slashes_a_true_block(world, moment):
     challenge = await world.challenge(world.first)
@@ -284,6 +285,7 @@ async def test_a_thief_that_challenges_its_own_false_block_is_slashed(world):
     assert (await read_child(world.access, CHILD)).batches == await world.sent(WATCHER) == 1
 
 
+@pytest.mark.long
 async def test_a_watcher_keeps_its_last_deposit_for_a_false_block(world):
     poor = PrivateKey(b"\x09" * 32)
     await world.parent.transact(ALICE, b"", 2 * NOR, to=poor.address)

@@ -71,7 +71,7 @@ async def test_a_node_that_serves_no_logs_is_reported(node, history):
         await history.sync()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("finality_lag", [0, 100])
 @pytest.mark.parametrize("length", [0, 3, 5])
 async def test_another_branch_of_any_length_replaces_the_old_one(world, history, length, finality_lag):

@@ -44,6 +44,7 @@ async def node(world):
         yield access
 
 
+@pytest.mark.long
 async def test_logs_are_read_within_the_limits_of_range_count_and_size(world, node):
     for length in [1] * 12 + [16_000] * 4:
         await world.force(bytes(length))

@@ -36,6 +36,7 @@ async def tip_generously(world, node):
     assert (await node.asked_tip(), await node.tip()) == (GENEROUS, DEFAULT_TIP)
 
 
+@pytest.mark.long
 async def test_a_watcher_challenges_despite_a_strangers_tip(world, node):
     await world.parent.transact(ALICE, b"", 5 * NOR, WATCHER.address)
     await world.operator.steal("mint", PAYEE, 10 * NOR)

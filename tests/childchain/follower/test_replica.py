@@ -138,6 +138,7 @@ async def test_the_operator_does_not_execute_its_blocks_again(world):
     assert (replica.safe_count, len(replica.messages())) == (2, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("field", "value"),
     [(0, bytes(32)), (1, b"\x01"), (1, b"\xff" * 8), (2, PAYEE), (4, [b""]), (4, [[[b"nested"]]])],

@@ -67,6 +67,7 @@ def test_the_hub_fills_in_who_committed_and_when(world, child):
         child.commit(draft)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("field", "change", "reason"),
     [
@@ -218,6 +219,7 @@ def test_each_final_batch_earns_the_fees_of_its_entries(world, child):
         world.send(OPERATOR, calls.collect_call())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("move", ["finalize", "slash", "halt"])
 def test_no_period_ends_while_the_main_chain_halts(tmp_path, move):
     hub = replace(LOCAL_HUB, block_seconds=3)

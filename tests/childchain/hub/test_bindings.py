@@ -25,6 +25,7 @@ def root_from_path(node, index, path):
     return node
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(min_size=32, max_size=32), max_size=16), st.integers(0, 16))
 def test_a_tree_of_any_size_has_the_root_and_paths_of_a_padded_one(leaves, count):
     count = min(count, len(leaves))
@@ -45,6 +46,7 @@ def test_positions_outside_a_tree_are_refused(method, argument):
         getattr(MerkleTree(1, [FALSE, FALSE]), method)(argument)
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from([0, 1, 2, 352, 576, 2**64, 2**256 - 1]), max_size=24), st.integers(0, 3))
 def test_any_log_decodes_or_is_ignored(words, indexed):
     data = b"".join(word.to_bytes(32) for word in words)

@@ -31,6 +31,7 @@ def send_at_the_limit(world, make_call, proof, overhead):
     assert 15_000_000 < world.engine.head.gas_used < 16_500_000
 
 
+@pytest.mark.long
 def test_a_transfer_in_a_full_batch_costs_at_most_5000_gas(world, child):
     child.commit()
     raws = [

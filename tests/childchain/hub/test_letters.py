@@ -22,6 +22,7 @@ BEFORE = FORKS_AT_GENESIS[: FORKS_AT_GENESIS.index((APPLICATIONS, 0))]
 LATER = (*BEFORE, (APPLICATIONS, GENESIS_TIME + 100))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "count"), [(0, 15), (MESSAGE_BYTES_MAX, 12)])
 def test_a_full_block_of_letters_is_proven_and_escaped(tmp_path, size, count):
     with portal.World(tmp_path) as world:

@@ -50,6 +50,7 @@ async def create_until_killed(access, file, *, sends):
             await create(access, file)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sends", [False, True])
 @pytest.mark.parametrize("pays_meanwhile", [False, True])
 async def test_an_interrupted_creation_pays_one_bond(parent, access, tmp_path, sends, pays_meanwhile):

@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 import msgspec
+import pytest
 from eth_account import Account
 
 from noria.childchain.hub import calls
@@ -22,6 +23,7 @@ async def tags(rpc):
     return [int(block["number"], 16) for block in blocks]
 
 
+@pytest.mark.long
 async def test_a_withdrawal_passes_through_the_tags(shop):
     async with shop.node() as node, serving(node) as rpc:
         assert await rpc("noria_messageProof", 0) is None
@@ -85,6 +87,7 @@ async def test_a_transaction_without_a_proof_is_refused(shop):
         await shop.pay(node, ALICE, 17)
 
 
+@pytest.mark.long
 async def test_the_anchor_moves_on_request_but_at_a_limited_rate(shop):
     async with shop.node() as node, serving(node) as rpc:
         await shop.parent.advance(60)
@@ -133,6 +136,7 @@ async def test_a_follower_forwards_and_shows_signed_blocks_until_they_expire(sho
         assert await tags(rpc) == [1, 1, 0]
 
 
+@pytest.mark.long
 async def test_a_follower_accepts_no_forged_block(shop):
     async with shop.node() as node, shop.follower() as follower:
         await shop.pay(node, ALICE, 0)

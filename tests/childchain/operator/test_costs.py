@@ -74,6 +74,7 @@ async def test_a_client_repeats_with_the_named_tip_up_to_its_limit(shop):
         assert (balance(node, BOB), await operator.nonce(ALICE.address)) == (5, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("price", [1, 5 * DEFAULT_TIP])
 async def test_a_fixed_price_is_paid_as_it_is(shop, price):
     async with (
@@ -152,6 +153,7 @@ async def test_the_bond_of_a_resigned_operator_counts_among_its_keys_holdings(sh
     assert any("1000 NOR that the children's hub owes" in line.replace(",", "") for line in found), found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("error", "operator"), [(CallReverted, None), (ChainAccessError, OWNER.address)])
 async def test_only_a_refused_commit_leads_to_resigning(shop, monkeypatch, error, operator):
     access = shop.parent.access
@@ -173,6 +175,7 @@ async def test_only_a_refused_commit_leads_to_resigning(shop, monkeypatch, error
         assert await operator_of(shop) == operator
 
 
+@pytest.mark.long
 async def test_an_operator_that_returns_late_commits_instead_of_resigning(shop):
     async with shop.node():
         await shop.deposit(BOB, 1)

@@ -103,6 +103,7 @@ async def test_pruning_keeps_proofs_messages_and_receipts(shop, monkeypatch):
             await node.step()
 
 
+@pytest.mark.long
 async def test_a_follower_warns_long_before_its_disk_is_full(shop, monkeypatch):
     set_free_bytes(monkeypatch, capacity.SPARE_BYTES + 5_000_000)
     async with shop.node() as node, shop.follower() as follower:
@@ -137,6 +138,7 @@ async def test_a_follower_warns_while_it_is_far_behind(shop, monkeypatch):
         assert view.status(follower)["warning"] is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("patience_seconds", "errors"), [(3_600, 0), (0, 1)])
 async def test_a_late_follower_logs_only_a_delay_that_lasts(shop, monkeypatch, patience_seconds, errors):
     set_free_bytes(monkeypatch, 10**12)

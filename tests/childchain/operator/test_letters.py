@@ -56,6 +56,7 @@ def has_arrived(node, letter) -> bool:
     return any(node.chain.engine.storage(node.chain.head.hash, PORTAL, keccak256(bytes(32) + letter.hash)))
 
 
+@pytest.mark.long
 async def test_a_letter_waits_for_ten_blocks_and_takes_only_earlier_deposits_along(farm):
     async with farm.node() as node:
         await farm.deposit(BOB)

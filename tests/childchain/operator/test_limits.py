@@ -48,7 +48,7 @@ async def test_300_full_entries_do_not_stop_a_child_with_the_lowest_rate(rated):
         await rated.commit(node)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_transactions_pause_at_half_of_the_allowance_and_entries_go_on(rated):
     async with rated.node() as node:
         nonce = 0
@@ -109,6 +109,7 @@ def test_the_policy_pauses_at_half_of_the_age():
         Policy.of(MAIN_HUB.force_seconds, 1_801, lag_seconds=lag)
 
 
+@pytest.mark.long
 async def test_a_running_operator_crosses_the_fork(tmp_path):
     forks = (*BEFORE_SAFEGUARDS, (SAFEGUARDS, GENESIS_TIME + 1_000))
     async with local_parent(tmp_path / "parent", HUB, forks=forks) as parent:

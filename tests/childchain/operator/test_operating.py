@@ -16,6 +16,7 @@ from tests.childchain.operator.shop import ALICE, BOB, CAROL, HUB, OWNER, POLICY
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_entries_are_committed_at_once_and_payments_after_the_interval(shop):
     async with shop.node() as node:
         assert (balance(node, ALICE), node.replica.safe.number) == (100 * NOR, 1)
@@ -44,6 +45,7 @@ async def test_a_deposit_waits_for_finality_but_not_for_ever(shop):
         assert node.replica.history.inbox_taken == 2
 
 
+@pytest.mark.long
 async def test_overdue_entries_come_first_and_share_one_batch(shop):
     async with shop.node() as node:
         for _ in range(35):
@@ -55,6 +57,7 @@ async def test_overdue_entries_come_first_and_share_one_batch(shop):
         assert (balance(node, CAROL), balance(node, BOB)) == (35, NOR)
 
 
+@pytest.mark.long
 async def test_full_batches_are_sent_together(shop):
     async with shop.node() as node:
         for nonce in range(4):
@@ -82,6 +85,7 @@ async def test_a_restart_keeps_every_announced_block(shop, step):
         assert node.safe() == last.block_hash
 
 
+@pytest.mark.long
 async def test_a_new_machine_continues_from_the_last_commit(shop):
     async with shop.node() as node:
         await shop.pay(node, ALICE, 0, value=1)
@@ -94,6 +98,7 @@ async def test_a_new_machine_continues_from_the_last_commit(shop):
         assert balance(node, BOB) == 101
 
 
+@pytest.mark.long
 async def test_two_machines_with_one_key_merge_their_transactions(shop):
     await shop.deposit(CAROL)
     async with shop.node() as first, shop.node("second") as second:
@@ -115,6 +120,7 @@ async def test_a_dropped_commit_is_posted_again(shop):
         assert node.safe() == paid.block_hash
 
 
+@pytest.mark.long
 async def test_a_dropped_deposit_is_undone_and_other_payments_stay(shop):
     async with shop.node() as node:
         before = shop.parent.chain.head.hash

@@ -174,6 +174,7 @@ def test_confidential_jobs_survive_crashes_and_leave_no_plaintext(
     assert_absent(secret, tmp_path / "miners")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "words"),
     [

@@ -359,6 +359,7 @@ def test_a_corrupt_journal(path: Path, run: Run) -> None:
 # ---------------------------------------------------------------- programs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "code", "words"),
     [

@@ -65,6 +65,7 @@ def test_a_scripts_seed_gives_the_same_numbers_here_and_on_miners(noria, job):
     assert_one_line_error(job(*words, "--seed", "2"), 1, "another --seed")
 
 
+@pytest.mark.long
 def test_a_programs_seed_gives_the_same_numbers_here_and_on_miners(noria, job, tmp_path):
     program = place(tmp_path, DRAW)
     words = (program.path, "--output", "out", *FUEL)
@@ -76,6 +77,7 @@ def test_a_programs_seed_gives_the_same_numbers_here_and_on_miners(noria, job, t
     assert_one_line_error(noria("run", *words, "--seed", "0.5"), 2, "--seed")
 
 
+@pytest.mark.long
 def test_equal_inputs_of_a_program_differ_or_are_refused(job, tmp_path):
     program, names = place(tmp_path, DRAW), "abc"
     for name in names:

@@ -29,6 +29,7 @@ def listens(home: MineFolder, listen: list[str] | None = None) -> tuple[str, ...
     return node_config(home, target, home.identity(), options, listen, None, 0, "info").listen
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("peers", "expected"),
     [
@@ -65,6 +66,7 @@ def published(tmp_path, monkeypatch):
     return folder
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("flag", "chain"), [("--network", "lab"), ("--chain", "~/published")])
 def test_network_takes_a_folder_or_the_saved_name(flag, chain, published, capsys, monkeypatch):
     started = []
@@ -101,6 +103,7 @@ def test_the_options_for_sharing_reach_the_node(published, capsys, monkeypatch, 
     assert share.availability.when_idle
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [

@@ -41,6 +41,7 @@ async def run(chain, tmp_path, monkeypatch, capsys):
         yield run_on
 
 
+@pytest.mark.long
 async def test_the_command_lists_who_leaves_and_returns_and_asks_first(chain, run, capsys):
     for founder, account, yes in (2, OWNER, True), (2, STRANGER, False), (0, STRANGER, True):
         await vouch(chain.sender(miner_key(founder)), account.address, yes)

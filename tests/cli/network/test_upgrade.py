@@ -67,6 +67,7 @@ def test_a_doubtful_time_is_refused(text: str, words: str) -> None:
         parse_time(text, NOW)
 
 
+@pytest.mark.long
 @given(
     st.text() | st.from_regex(r"[0-9]{4}-?[01][0-9]-?[0-3][0-9]T[0-9:]{2,8}[-+Z][0-9:]{0,5}", fullmatch=True)
 )
@@ -191,6 +192,7 @@ def test_a_folder_without_a_chain_stays_empty(tmp_path: Path) -> None:
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("answer", "is_kept"), [("\n", True), ("y\n", False)])
 def test_a_terminal_is_asked_before_blocks_are_deleted(
     node: Path, monkeypatch: pytest.MonkeyPatch, answer: str, is_kept: bool
@@ -209,6 +211,7 @@ def test_a_copy_beside_the_blocks_is_not_deleted(node: Path) -> None:
     assert stores(node) == [copy]
 
 
+@pytest.mark.long
 def test_of_two_commands_the_slower_one_changes_nothing(node: Path) -> None:
     slower = StoredChain(node)
     upgrade_folder(node, slower.newest_seconds + 1, print, confirm_resync)

@@ -114,6 +114,7 @@ async def test_a_node_starts_at_the_printed_checkpoint_and_later_has_all_history
     assert len([each async for each in verify_chain(own.data_dir, programs=[tmp_path])]) == SLOTS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command", [["node", "--data-dir"], ["mine", "--dir"], ["network", "join", "x", "--dir"]]
 )

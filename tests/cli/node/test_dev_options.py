@@ -22,6 +22,7 @@ def deploy(url, size, **fields):
     return rpc(url, "eth_sendTransactionSync", {"data": data, **fields})
 
 
+@pytest.mark.long
 def test_a_command_line_of_anvil():
     line = "-a 2 --balance 5 --timestamp 1000 --hardfork Prague --auto-impersonate --base-fee 0 --gas-price 0"
     with noria_dev(*line.split(), "--gas-limit", "1000000", "--steps-tracing", "--silent") as node:

@@ -161,6 +161,7 @@ def test_lines_run_again_for_files_that_were_discarded_or_deleted(here):
     assert (saved(), records()) == (PARTS, first)
 
 
+@pytest.mark.long
 def test_scratch_space_needs_no_option_and_the_map_resumes(run):
     assert run("script.py", "-f", "scratch", *MAP).returncode == 0
     assert [each["result"] for each in records()] == [1, 2, 3]
@@ -253,6 +254,7 @@ def test_a_script_that_uses_times_or_a_folder_named_tmp_gets_a_warning(capsys, n
     assert [line[: len(words or "")] for line in found] == ([words] if words else [])
 
 
+@pytest.mark.long
 def test_returned_files_replace_no_results_and_plant_no_code(run):
     calls = [["out.jsonl", "{}"], ["json.py", "code"], ["a", "1"], ["a", "2"]]
     put({"lines": "\n".join(map(json.dumps, calls))})
@@ -277,6 +279,7 @@ def test_a_programs_files_lie_apart_from_its_outputs(run, tmp_path):
     assert (done.stdout, saved("alone")) == ("shared", {"one.out": ""})
 
 
+@pytest.mark.long
 def test_each_input_of_a_program_gets_a_folder_of_its_own(job, tmp_path):
     program = place(tmp_path, copier())
     put({"data": "", "a": "1", "b": "2"})
@@ -291,6 +294,7 @@ def test_a_file_that_changes_during_the_run_is_named(run, monkeypatch):
     assert records() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["run", "job run"])
 @pytest.mark.parametrize(
     ("words", "message"),

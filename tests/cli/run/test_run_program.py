@@ -74,6 +74,7 @@ def test_standard_input_is_read_only_if_asked(folder: Path, environment: Mapping
     assert raw(folder / "echo.wasm", stdin=DATA, environment=environment).stdout == b""
 
 
+@pytest.mark.long
 def test_output_goes_to_a_file_whole(folder: Path, tmp_path: Path, environment: Mapping[str, str]) -> None:
     target = tmp_path / "out"
     target.write_bytes(b"before, and longer than what comes" * 100)

@@ -40,6 +40,7 @@ def empty_keystore(tmp_path: Path) -> list[str]:
     return ["--keystore", str(tmp_path / "none")]
 
 
+@pytest.mark.long
 def test_from_an_account_that_the_node_holds(node: DevProcess, empty_keystore: list[str]) -> None:
     before = balance(node, RECEIVER)
     outcome = noria(

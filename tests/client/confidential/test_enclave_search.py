@@ -94,6 +94,7 @@ def test_a_bad_quote_gets_no_key_and_no_money(world, changes, reason):
     assert reason in refusal(world)
 
 
+@pytest.mark.long
 def test_altered_and_old_attestations_are_refused(world):
     good, altered = world.attestation(0), msgspec.structs.replace
     for attestation, reason in [

@@ -74,6 +74,7 @@ class TestCalls:
             yield executor
             executor.shutdown(stop_running=True)
 
+    @pytest.mark.long
     def test_submit(self, executor):
         assert isinstance(executor, Executor)
         future = executor.submit(pow, 2, 8)
@@ -117,6 +118,7 @@ class TestCalls:
         with pytest.raises(CancelledError):
             future.result()
 
+    @pytest.mark.long
     @any_chunks
     @pytest.mark.parametrize("buffersize", [None, 2])
     def test_a_map_keeps_the_order_and_ends_with_the_shortest_iterable(self, executor, chunksize, buffersize):
@@ -124,6 +126,7 @@ class TestCalls:
         assert list(mapped(pow, range(20), range(10))) == [number**number for number in range(10)]
         assert list(mapped(pow, [], [])) == []
 
+    @pytest.mark.long
     @any_chunks
     @pytest.mark.parametrize(
         ("item", "error"),
@@ -138,12 +141,14 @@ class TestCalls:
             next(results)
         assert list(results) == []
 
+    @pytest.mark.long
     @any_chunks
     def test_a_map_that_times_out_frees_its_workers(self, executor, chunksize):
         with pytest.raises(TimeoutError):
             next(executor.map(tasks.spin, [10**12] * 6, timeout=0.01, chunksize=chunksize))
         assert executor.submit(abs, -1).result(PATIENCE) == 1
 
+    @pytest.mark.long
     def test_only_a_local_map_copies_its_function_before_it_reads_the_items(self, executor):
         table = {"a": "before"}
 

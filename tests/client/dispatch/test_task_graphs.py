@@ -117,6 +117,7 @@ def test_futures_stand_for_their_values(executor: Any) -> None:
     assert (three.cancel(), three.stop(), three.running()) == (False, False, False)
 
 
+@pytest.mark.long
 def test_submit_returns_at_once_and_copies_everything_else(local: Any) -> None:
     first, numbers, box = gate(local), [1], Box(1)
     plain = local.submit(tasks.collect, {"numbers": numbers, "first": first})
@@ -160,6 +161,7 @@ def test_changing_a_result_does_not_change_what_dependants_get(local: Any) -> No
     assert joined.result(PATIENCE) == list("abcd")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("make", "look", "seen"),
     [
@@ -187,6 +189,7 @@ def test_a_copy_keeps_the_structure_and_shares_nothing_that_can_change() -> None
     assert cyclic.left.content[1] is cyclic is not value
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*will not find .*private")
 def test_a_dependant_gets_its_own_paths_but_none_that_a_future_returns(local: Any, tmp_path: Path) -> None:
     def look(own: Path, returned: object, _: object) -> tuple[str, bool]:
@@ -237,6 +240,7 @@ def test_only_the_first_call_of_a_chain_repeats_for_scratch_space() -> None:
         assert (last.result(PATIENCE), executor.stats().units) == (3, 4)
 
 
+@pytest.mark.long
 def test_only_the_first_dependant_repeats_for_an_object() -> None:
     def make(number: int, box: Box) -> object:
         return random.Random(number + box.content).sample

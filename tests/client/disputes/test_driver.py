@@ -59,6 +59,7 @@ def test_the_terms_warn_of_a_unit_that_a_juror_cannot_run_twice_in_a_phase(world
     assert "took 13.0 s, and jurors give up after 24.0 s" in told(replace(dispute, evidence=longest))
 
 
+@pytest.mark.long
 def test_a_client_that_dies_around_every_step_reaches_the_same_end(world):
     class Killed(BaseException):
         pass
@@ -117,6 +118,7 @@ def test_an_acquittal_costs_the_fees_and_ends_the_dispute(world):
     assert "confirmed this miner's result" in told(dispute)
 
 
+@pytest.mark.long
 def test_one_case_decides_between_miners_that_differ(world):
     for data, honest in (b"one", HONEST), (b"two", 3):
         world.accuse(data, miner=honest, answer=TRUE, basis=UNDECIDED)
@@ -162,6 +164,7 @@ def test_a_refund_beyond_the_limit_of_penalties_follows_in_the_next_period(world
     assert world.gain - FIXED // 2 == COVER
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("excess", [0, 7 * NOR])
 def test_a_charge_beyond_the_cover_is_named_before_and_after_the_case(world, excess):
     world.accuse()
@@ -174,6 +177,7 @@ def test_a_charge_beyond_the_cover_is_named_before_and_after_the_case(world, exc
     assert [words in told(offer), words in told(outcome)] == [bool(excess)] * 2
 
 
+@pytest.mark.long
 def test_a_result_that_others_have_used_up_needs_a_new_case(world):
     court, unit = world.court, world.accuse()
     court.decide(sender=STRANGER)
@@ -202,6 +206,7 @@ def test_a_step_that_a_reorganisation_reverts_is_repeated(world, stage):
     assert (world.gain, world.cases, len(world.asked)) == (full_gain(dispute), 1, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
@@ -251,6 +256,7 @@ def test_a_deposit_that_doubles_needs_new_consent(world, monkeypatch):
     assert (len(world.asked), world.cases) == (2, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", ["become final", "made no block", "is away", "pool is full", "send money"])
 def test_every_wait_ends_with_its_reason_and_the_command(world, reason):
     world.accuse()

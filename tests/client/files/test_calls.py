@@ -169,6 +169,7 @@ def test_submit_says_once_where_written_files_are(capsys):
     assert f"'{lost}' does not exist, and lies in the call's scratch space" in second
 
 
+@pytest.mark.long
 def test_a_returned_path_cannot_cause_an_upload():
     def names_a_file(path):
         raise FileNotFoundError(2, "missing", path.with_name("b é.txt"))

@@ -148,7 +148,7 @@ def test_a_native_call_reports_what_it_has_missed(define):
         assert not told(lambda: [executor.submit(work, 1).result() for work in works])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_watched_functions_of_a_jail_behave_as_before():
     def work():
         import os

@@ -173,6 +173,7 @@ def lists(name):
     return list(Path(name).parent.glob("*.txt"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [reads, probes, lists])
 def test_a_spelling_that_works_only_here_is_refused(disk, function):
     files = ExecutorFiles(["data"])

@@ -62,6 +62,7 @@ def local(shared: LocalExecutor) -> Iterator[LocalExecutor]:
         yield shared
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [{}, {"n_jobs": -2}, {"n_jobs": 3}, {"backend": "noria"}])
 def test_tasks_run_in_the_sandbox_even_with_one_worker(local: LocalExecutor, settings: Any) -> None:
     assert effective_n_jobs(None) == 2
@@ -110,7 +111,7 @@ def test_a_task_that_cannot_be_sent_raises(local: LocalExecutor, before: int) ->
         Parallel()([*doubles(before), delayed(str)(threading.Lock())])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_timeout_stops_only_its_own_tasks(local: LocalExecutor) -> None:
     endless = Parallel(return_as="generator", timeout=0.01)([delayed(tasks.endless)()])
     queued = Parallel(return_as="generator_unordered")(doubles(3))
@@ -119,6 +120,7 @@ def test_a_timeout_stops_only_its_own_tasks(local: LocalExecutor) -> None:
     assert sorted(queued) == [0, 2, 4]
 
 
+@pytest.mark.long
 def test_nothing_runs_after_the_block(shared: LocalExecutor) -> None:
     with parallel_config(backend="noria", executor=shared):
         unused = Parallel()
@@ -139,6 +141,7 @@ def test_a_local_block_ignores_the_budget_and_keeps_the_fuel_limit(block: Any) -
         Parallel()([delayed(tasks.endless)()])
 
 
+@pytest.mark.long
 def test_a_full_queue_drains(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("noria.client.local_executor.WorkerPool", partial(WorkerPool, queue_limit=1))
     with parallel_config(backend="noria", local=True, max_workers=1, runtime=python_runtime()):

@@ -288,6 +288,7 @@ def test_a_program_writes_only_corrected_outputs(run, monkeypatch, tmp_path, sec
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("share", ["5", "0%", "nan", "five", "101 %", ""])
 def test_a_malformed_share_is_refused(run, share):
     assert_one_line_error(run(1, "--audit", share), 2, "write 5% or 0.05")

@@ -39,6 +39,7 @@ def test_only_checked_jobs_with_a_court_are_limited(monkeypatch, tmp_path, setti
     assert not any(each.category is BudgetExceedsCover for each in warned)
 
 
+@pytest.mark.long
 def test_calls_dearer_than_the_cover_finish_with_one_warning(monkeypatch, tmp_path):
     with world(monkeypatch, tmp_path) as network:
         network.court = cover_of(1)

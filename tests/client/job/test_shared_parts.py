@@ -6,6 +6,7 @@ import weakref
 from unittest.mock import Mock
 
 import numpy as np
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -23,6 +24,7 @@ SIZES = (0, 1, 1, 2000, 2000, LEAF - len(BLOB_TAG), LEAF, LEAF, 2 * LEAF + 1)
 PIECES = [random.Random(seed).randbytes(size) for seed, size in enumerate(SIZES)]
 
 
+@pytest.mark.long
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.lists(st.integers(0, len(SIZES) - 1), min_size=2, max_size=24), min_size=1, max_size=3))
 def test_parts_keep_the_input_and_its_id(calls):
@@ -36,6 +38,7 @@ def test_parts_keep_the_input_and_its_id(calls):
             assert input_hash.input_id(parts) == blob_id(WorkUnit.join(parts)) == blob_id(b"".join(pieces))
 
 
+@pytest.mark.long
 def test_calls_add_neither_copies_nor_hashes_of_an_array(monkeypatch):
     data, shared, hashed = np.arange(2.0**19), SharedParts(), []
     function, leaf = PreparedFunction(max, RuntimeChoice(None, ())), input_hash.blake3_leaf

@@ -99,6 +99,7 @@ def latest(world):
     return world.journal.jobs()[0]
 
 
+@pytest.mark.long
 async def test_money_from_elsewhere_does_not_raise_an_adopters_budget(world):
     await world.kind.next()
     await world.contract.top_up(1, BUDGET)

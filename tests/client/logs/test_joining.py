@@ -57,6 +57,7 @@ def test_replicas_and_the_result_give_each_line_once(lines, steps):
     assert shown + all_lines(log) == lines
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.tuples(

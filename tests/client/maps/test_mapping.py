@@ -44,8 +44,8 @@ class Calls:
         return MapRun(self.submit, items, window, self.dropped.extend, is_lazy=is_lazy)
 
 
+@pytest.mark.long
 @given(st.integers(0, 30), st.integers(1, 5), st.booleans(), st.lists(st.integers(0, 9), max_size=60))
-@pytest.mark.slow
 def test_results_come_in_order_and_few_calls_wait(
     count: int, window: int, is_lazy: bool, choices: list[int]
 ) -> None:

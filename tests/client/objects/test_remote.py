@@ -68,6 +68,7 @@ def test_attributes_calls_and_protocols_run_in_the_sandbox(ledger: Any) -> None:
         ledger + 1
 
 
+@pytest.mark.long
 def test_texts_are_safe_to_print(ledger: Any, capsys: pytest.CaptureFixture[str]) -> None:
     assert str(ledger) == f"{ledger}" == r"\x1b[2Ja ledger"
     ledger.show()
@@ -85,6 +86,7 @@ def test_equality_is_right_or_refused(ledger: Any) -> None:
         hash(ledger)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "change",
     [
@@ -104,6 +106,7 @@ def test_a_written_file_is_not_lost_silently(ledger: Any) -> None:
         ledger.save()
 
 
+@pytest.mark.long
 def test_only_load_unpickles(executor: LocalExecutor, tmp_path: Path) -> None:
     folder = tmp_path / "opened"
     trap = executor.submit(tasks.trap, str(folder)).result()
@@ -134,6 +137,7 @@ def test_load_explains_a_failure(data: bytes, text: str) -> None:
         Remote(Pickle("Model", data, (), "python", ())).load()
 
 
+@pytest.mark.long
 def test_it_travels_as_an_argument_a_global_and_a_method(executor: LocalExecutor, ledger: Any) -> None:
     assert executor.submit(lambda given: type(given["a"][0]) is Ledger, {"a": [ledger]}).result()
     assert executor.submit(lambda: ledger.take()).result() == 3
@@ -158,6 +162,7 @@ def test_cycles_subclasses_and_closures_return_whole(executor: LocalExecutor) ->
     assert (adder(1), adder.load()(1, times=3)) == (8, 12)
 
 
+@pytest.mark.long
 def test_a_path_is_only_a_name(executor: LocalExecutor, ledger: Any) -> None:
     assert type(ledger.home()) is PurePosixPath
     assert [*map(type, executor.submit(lambda: [Path("a"), PurePosixPath("b")]).result())] == [
@@ -212,6 +217,7 @@ class Listed(list[Ledger]):
         self.append(self.ledger)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Slotted, Listed])
 def test_an_object_with_slots_or_a_builtin_base_gets_a_second_attempt(
     executor: LocalExecutor, kind: Any

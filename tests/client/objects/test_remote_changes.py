@@ -109,6 +109,7 @@ def test_a_closure_cannot_change(executor: LocalExecutor, restless: Any) -> None
         executor.submit(counter).result()()
 
 
+@pytest.mark.long
 def test_a_changed_argument_is_refused_or_written_back(restless: Any) -> None:
     with pytest.raises(TypeError, match="changes an argument"):
         restless.fill([])

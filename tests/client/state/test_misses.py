@@ -107,6 +107,7 @@ def test_a_map_warns_if_the_state_of_its_items_changes(sandbox, load):
         assert list(results) == [1, 5, 5]
 
 
+@pytest.mark.long
 def test_state_that_is_new_in_each_walk_is_refused(load):
     study = load("""
         import threading

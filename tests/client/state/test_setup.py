@@ -65,6 +65,7 @@ def test_a_returned_object_keeps_the_setup_but_does_not_save_it(study):
     assert b"fast" not in pickle.dumps(function)
 
 
+@pytest.mark.long
 def test_joblib_passes_the_setup_on(study):
     with joblib.parallel_config(backend="noria", local=True, max_workers=1, **options(study)):
         assert joblib.Parallel()(joblib.delayed(study.call)(x) for x in range(3)) == wanted(0, 1, 2)

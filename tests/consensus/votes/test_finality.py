@@ -164,6 +164,7 @@ def test_a_slashed_miner_stays_in_the_total() -> None:
     assert votes(entered(1, parent=1), 1, 0b011, voters(1, 1, 1)).justified.epoch == 0
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(1, 100), min_size=1, max_size=8),
     st.lists(st.integers(1, 255), min_size=1, max_size=6),

@@ -137,6 +137,7 @@ def test_real_votes_join_and_only_their_voters_are_in_it(scheme: SignatureScheme
         check_aggregate(scheme, OTHER, REAL, joined)
 
 
+@pytest.mark.long
 @given(st.sets(st.sampled_from(sorted(NUMBERS)), min_size=1), st.data())
 def test_any_votes_join_in_any_order(miners: set[Address], data: st.DataObject) -> None:
     votes = [fake_vote(miner) for miner in data.draw(st.permutations(sorted(miners)))]
@@ -178,6 +179,7 @@ def test_bits_without_rows_are_unknown_voters(bits: int) -> None:
         voters(REAL, aggregate(bits))
 
 
+@pytest.mark.long
 @given(st.sets(st.integers(0, 3000)))
 def test_bits_and_positions_are_the_same(positions: set[int]) -> None:
     assert positions_of(bits_of(positions)) == sorted(positions)
@@ -201,6 +203,7 @@ aggregates = st.builds(AggregatedVote, votes, st.integers(1, 2**200 - 1), signat
 signed_votes = st.builds(SignedVote, votes, st.binary(min_size=20, max_size=20).map(Address), signatures)
 
 
+@pytest.mark.long
 @given(signed_votes)
 def test_signed_votes_are_read_as_written(vote: SignedVote) -> None:
     assert decode_signed_vote(encode_signed_vote(vote)) == vote
@@ -217,6 +220,7 @@ SAMPLE_AGGREGATES = [encode_votes([]), encode_votes([aggregate(5), aggregate(2**
 SAMPLE_ALARM = Alarm(ROOT, address(0), SECRETS[address(0)].sign(alarm_message(ROOT, ROOT)))
 
 
+@pytest.mark.long
 @given(bytes_like(SAMPLE_VOTES))
 def test_any_bytes_are_a_vote_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_signed_vote, encode_signed_vote)
@@ -228,6 +232,7 @@ def test_any_bytes_are_votes_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_votes, encode_votes)
 
 
+@pytest.mark.long
 @given(bytes_like([encode_alarm(SAMPLE_ALARM)]))
 def test_any_bytes_are_an_alarm_or_a_named_rejection(data: bytes) -> None:
     check_decoder(data, decode_alarm, encode_alarm)

@@ -188,6 +188,7 @@ def test_one_block_a_slot() -> None:
     assert record_vote(record, vote(0, 1)).proposed_slot == 7
 
 
+@pytest.mark.long
 @given(
     st.lists(st.tuples(st.integers(0, 8), st.integers(1, 5), st.integers(0, 2), st.booleans()), max_size=25)
 )

@@ -56,6 +56,7 @@ def decide_together(court, numbers):
     return list(juries)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "cases", [8, pytest.param(1_000, marks=[pytest.mark.soak, pytest.mark.timeout(1800)])]
 )
@@ -96,6 +97,7 @@ def test_an_asker_that_refuses_money_blocks_nothing_and_cannot_claim_twice(court
 WORDS = st.lists(st.sampled_from([0, 1, 6, 32, 2**40, 2**255]).map(lambda n: n.to_bytes(32)), max_size=20)
 
 
+@pytest.mark.long
 @given(WORDS.map(b"".join) | st.binary())
 def test_any_answer_of_a_node_decodes_or_has_a_named_error(returned):
     async def call(*_):

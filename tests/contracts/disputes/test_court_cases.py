@@ -39,6 +39,7 @@ def test_ask_takes_exactly_the_deposit_and_publishes_the_largest_input(court):
     assert court.read(views.read_case, 2) is None
 
 
+@pytest.mark.long
 def test_ask_refuses_what_no_jury_should_run(court, wages):
     with refused("not pinned"):
         court.ask(program=PROGRAM)
@@ -76,6 +77,7 @@ def test_the_jury_follows_from_a_later_block(court):
         court.send(STRANGER, calls.draw_call(unit))
 
 
+@pytest.mark.long
 def test_each_epoch_restarts_the_wait_and_a_missing_draw_burns_the_deposit(court):
     unit = court.ask()
     case = court.case(unit)
@@ -156,6 +158,7 @@ def test_an_impossible_answer_is_refused(court):
             court.send(juror, calls.reveal_call(unit, answer, NONCE))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("court", [lambda: court_spec(10)], indirect=True)
 @pytest.mark.parametrize("agreeing", [63, 64])
 def test_a_result_needs_64_seats_and_only_the_leading_answer_is_paid(court, agreeing, wages):

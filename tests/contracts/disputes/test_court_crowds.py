@@ -23,6 +23,7 @@ def test_the_fees_cover_the_gas_of_127_different_jurors(tmp_path, miners):
     assert sum(map(sum, gas.values())) < 40_000_000
 
 
+@pytest.mark.long
 def test_the_simulated_draw_is_the_contracts(tmp_path):
     # A small total makes seats fall on the borders between miners.
     capacities = crowds.split(np.random.default_rng(0), 5_000, 1_000)

@@ -58,6 +58,7 @@ def test_a_scheduled_court_changes_no_earlier_block_and_judges_only_later_jobs(t
         assert [court.convict(job, 0, unit).job for job in jobs] == [2, 3]
 
 
+@pytest.mark.long
 def test_a_fork_that_changes_results_voids_the_evidence_and_returns_deposits(tmp_path, monkeypatch):
     monkeypatch.setitem(FORKS, "next", Fork({COURT: "Court.wages"}, changes_results=True))
     spec = court_spec()

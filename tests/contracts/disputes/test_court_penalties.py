@@ -47,6 +47,7 @@ def changes(court, before):
     return [now - then for now, then in zip(money(court), before, strict=True)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "claimed", [FALSE, replace(TRUE, status=Status.FAILED), replace(TRUE, fuel=TRUE.fuel - 1)]
 )
@@ -64,6 +65,7 @@ def test_a_conviction_refunds_the_requester_and_repays_the_asker(court, claimed,
     assert court.convict(second, 0, unit).penalty == FIXED
 
 
+@pytest.mark.long
 def test_a_liar_that_convicts_itself_first_still_rewards_its_victim(court, wages):
     job = court.hire(0)
     before = money(court)
@@ -113,6 +115,7 @@ def test_a_majority_convicts_only_after_the_last_reveal_block(court):
     assert court.convict(job, 0, unit).case == 1
 
 
+@pytest.mark.long
 def test_a_result_expires_after_four_convictions(court):
     unit = court.decide()
     for miner in range(4):

@@ -50,6 +50,7 @@ def test_one_period_repays_the_requester_and_the_asker_of_the_longest_unit(court
     assert court.network.balance(address(asker)) - before == court.case(unit).deposit
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fuel_limit", "paid"),
     [(0, FUEL_LIMIT), (FUEL_LIMIT - 1, FUEL_LIMIT), (FUEL_LIMIT + 1, FUEL_LIMIT + 1), (U_COURT, U_COURT)],
@@ -68,6 +69,7 @@ def test_a_seat_is_paid_for_the_fuel_limit_and_for_at_least_u_max(court, fuel_li
     assert court.network.balance(COURT) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("court", [lambda: with_wages(court_spec(), FORK_SLOT)], indirect=True)
 def test_older_cases_keep_their_fee_and_their_results(court):
     job, short = court.hire(0, NOR), {"fuel_limit": 2 * TRUE.fuel}

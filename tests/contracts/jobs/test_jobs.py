@@ -120,6 +120,7 @@ def test_a_job_is_kept_as_it_was_opened(market: Market, royal: dict[str, Any]) -
     assert job_of(market, 2)["royalty"] == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fields", "reason"),
     [
@@ -301,6 +302,7 @@ def test_named_miners_are_there_at_once(market: Market) -> None:
     assert record["free"] == 800_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("named", "fields", "reason"),
     [

@@ -160,7 +160,7 @@ def per_unit(batch: int) -> dict[int, tuple[int, str]]:
     return costs
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("has_wages", [False, True])
 def test_gas_is_as_the_table_says(tmp_path: Path, has_wages: bool) -> None:
     market = start(tmp_path / "usual", has_wages)

@@ -78,6 +78,7 @@ def change(network, call):
     network.send_data(sender, MINER_REGISTRY, data, value=SMALL.bond_min_wei * (call == "register"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["register", "update", "unbond", "suspend"])
 @pytest.mark.parametrize(
     ("slots", "seconds", "first_late"), [(8, 1, 6), (9, 1, 7), (10, 3, 8), (1024, 2, 768)]

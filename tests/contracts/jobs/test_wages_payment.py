@@ -107,6 +107,7 @@ def test_an_approval_pays_nothing_beyond_the_voucher(court):
     assert court.read(read_assignment, job, 0).committed == voucher
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("public", [False, True])
 @pytest.mark.parametrize("given", ["no argument", "empty", "session key", "requester"])
 def test_only_an_approved_batch_of_a_public_job_has_weight(court, public, given):

@@ -402,6 +402,7 @@ async def test_a_node_cannot_make_the_list_endless() -> None:
         registry.decode_offers(encode(["address[]"], [[SIGNER] * 257]))
 
 
+@pytest.mark.long
 @given(st.lists(st.sampled_from([0, 1, 32, 384, 2**40, 2**63, 2**256 - 1]), max_size=16))
 def test_any_answer_decodes_or_has_a_named_error(words: list[int]) -> None:
     answer = b"".join(word.to_bytes(32) for word in [32, *words])

@@ -57,6 +57,7 @@ async def test_only_the_founders_are_members_at_first(group: Group) -> None:
     assert not await is_member(group, ZERO_ADDRESS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("founder", range(3))
 async def test_one_founders_yes_admits_only_that_account(group: Group, founder: int) -> None:
     group.network.register(7)

@@ -69,6 +69,7 @@ def test_a_newcomer_is_registered_with_what_it_sends(network: Network) -> None:
     assert capacity_of_all(network) == 4 * 100 + 150
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("sender", "change", "reason"),
     [

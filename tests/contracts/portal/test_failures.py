@@ -52,6 +52,7 @@ def results(chain) -> list[tuple[bytes, bytes]]:
     return [(answer, error) for _, _, answer, error, _ in chain.callbacks]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", [REVERT, HUNGRY])
 def test_the_callback_reverts_or_runs_out_of_gas(world, chain, mode):
     client = chain.install("client")

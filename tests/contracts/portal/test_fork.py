@@ -128,6 +128,7 @@ def test_the_code_fits(name):
     assert len(artifact(name).deployed_code(Counter())) <= MAX_CODE_BYTES
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "pages", "fuel", "before", "after"),
     [

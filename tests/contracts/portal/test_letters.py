@@ -139,6 +139,7 @@ def test_a_callback_can_deliver_a_letter_that_is_older(way):
     assert [data for _, _, data, _, _ in chain.callbacks] == [b"2", b"1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", [REVERT, BURN])
 def test_a_failed_letter_stays_until_it_succeeds(way, mode):
     chain, send = way
@@ -155,6 +156,7 @@ def test_a_failed_letter_stays_until_it_succeeds(way, mode):
     assert one(chain.deliver(letter), Delivered).success
 
 
+@pytest.mark.long
 def test_the_first_attempt_gives_the_declared_gas_or_reverts(way):
     chain, send = way
     client = chain.install("client")

@@ -58,6 +58,7 @@ def leave(child, local, amount=30, to=REFUND):
     return letter
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("mode", "arrives"), [(SILENT, 100), (TAX, 90), (GREEDY, 100)])
 def test_portal_locks_what_arrives_and_releases_it(world, child, token, mode, arrives):
     world.order(token, mode)
@@ -92,6 +93,7 @@ def test_the_main_chain_refuses_what_it_cannot_lock(world, child, token):
         world.send_token(1, token, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("output", "text", "word", "decimals"),
     [
@@ -251,6 +253,7 @@ def test_the_second_deposit_has_the_true_metadata_if_it_is_delivered_first(world
     assert child.tokens(local, ALICE.address) == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("character", ["x", "é", "円", "🌾"])
 def test_a_long_name_is_cut_between_two_characters(world, child, token, character):
     width = len(character.encode())

@@ -22,6 +22,7 @@ def ward(hospital: Hospital) -> Hospital:  # noqa: F811
     return hospital
 
 
+@pytest.mark.long
 async def test_a_written_sample_is_published_and_replaces_no_file(ward: Hospital) -> None:
     assert "sex: F | M" in await ward.ok("sample", "patients.csv", "--rows", "40")
     content = Path("sample-patients.csv").read_bytes()

@@ -68,6 +68,7 @@ EXPORTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("export", EXPORTS)
 def test_records_are_refused_as_copies_whatever_an_export_does(check, export):
     data = table(patients, 1, 300)

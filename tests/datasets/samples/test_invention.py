@@ -61,6 +61,7 @@ def test_ten_records_lie_beyond_each_end_of_a_range(invent, kind):
             assert real[9] <= invented[0] < invented[-1] <= real[-10], name
 
 
+@pytest.mark.long
 def test_a_person_with_many_rows_is_no_group(invent):
     data = table(visits, 1, 600)
     data += [
@@ -89,6 +90,7 @@ def test_names_stay_secret_if_everybody_has_many_rows(invent):
     assert not set(names) & set(invented_columns(invent, data)["who"])
 
 
+@pytest.mark.long
 def test_headers_that_may_tell_of_a_person_get_a_warning(invent):
     names = [row[2] for row in ROWS[:30]]
     genes = [["gene", *names], *([f"G{row}", *(row * 31 + each for each in range(30))] for row in range(40))]
@@ -98,6 +100,7 @@ def test_headers_that_may_tell_of_a_person_get_a_warning(invent):
     assert invent(to_csv([HEADER, *ROWS])).warnings == []
 
 
+@pytest.mark.long
 def test_codes_and_missing_values_are_kept(invent):
     chance = random.Random(1)
     rows = []
@@ -187,6 +190,7 @@ def test_quotes_zeros_and_any_code_page_are_kept_but_no_title(invent):
     }
 
 
+@pytest.mark.long
 def test_the_tables_of_a_folder_can_be_joined(tmp_path):
     data = table(visits, 1, 900)
     people = dict.fromkeys(tuple(row[:3]) for row in data)
@@ -197,6 +201,7 @@ def test_the_tables_of_a_folder_can_be_joined(tmp_path):
     assert not set(first["patient_id"]) & {row[0] for row in data}
 
 
+@pytest.mark.long
 def test_the_preview_lists_what_comes_from_the_data_and_hides_nothing(invent):
     rows = [[*HEADER, "ward"], *([*row, "A\x1b[2J"] for row in ROWS)]
     lines = preview(invent(to_csv(rows)))

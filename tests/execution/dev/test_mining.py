@@ -40,6 +40,7 @@ async def test_an_idle_chain_makes_no_blocks(automining: DevChain, dev_keys: lis
     assert {tx.hash for tx in automining.mempool} == {tx_hash(waiting), tx_hash(below)}
 
 
+@pytest.mark.long
 async def test_what_arrives_meanwhile_goes_into_the_next_block(
     automining: DevChain, dev_keys: list[DevAccount]
 ) -> None:

@@ -195,6 +195,7 @@ def test_load_names_the_file(tmp_path: Path) -> None:
         ChainSpec.load(tmp_path)
 
 
+@pytest.mark.long
 @given(data=st.binary(max_size=300) | st.text(max_size=300).map(str.encode))
 def test_random_input_is_refused_by_name(data: bytes) -> None:
     with pytest.raises(SpecError):

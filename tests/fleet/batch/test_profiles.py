@@ -69,6 +69,7 @@ def test_a_missing_file_and_a_missing_extra_are_named(tmp_path, monkeypatch):
         profiles.require_parsl()
 
 
+@pytest.mark.long
 @given(
     st.sampled_from([*TABLE, *GPUS, "options", "setup", "folder", "wait", "hours_per_day"]),
     st.integers() | st.floats() | st.booleans() | st.text() | st.lists(st.text().map("-{}".format)),

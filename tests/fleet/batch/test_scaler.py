@@ -137,6 +137,7 @@ def test_preempted_jobs_are_replaced_without_a_pause(world):
     assert not world.refused
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("joins", [False, True])
 def test_three_jobs_without_a_working_agent_pause_and_show_the_log(world, joins):
     world.run(10)
@@ -162,6 +163,7 @@ def test_a_refused_submission_pauses_and_leaves_no_ticket(world):
     assert (len(world.submitted), world.tickets.all(), world.refused) == (1, [], {UNIT})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("failure", [NoAnswer("silence"), SystemExit()])
 @pytest.mark.parametrize("joins", [False, True])
 def test_an_interrupted_submission_counts_as_long_as_its_ticket_is_valid(world, failure, joins):

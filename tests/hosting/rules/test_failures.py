@@ -39,6 +39,7 @@ def log_of(world):
     return world.logs[world.judge.newest.roots.state]
 
 
+@pytest.mark.long
 def test_without_faults_no_read_is_stale_and_no_member_fails():
     world = serving()
     world.counts.clear()
@@ -58,6 +59,7 @@ def test_an_idle_leader_confirms_empty_writes():
     assert (after.counter, after.roots, after.members) == (before.counter + 3, before.roots, (A, B, C))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", [A, C], ids=["leader", "follower"])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_death_pauses_writes_for_the_timeout_and_at_most_two_blocks(victim, seed):
@@ -219,6 +221,7 @@ def is_caught(world, host):
         other.handle(e.Caught(host.address))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "victim", "start"),
     [

@@ -83,7 +83,7 @@ def test_these_plots_also_fail_if_the_application_is_not_wary(plot):
     assert Usurper(0, plot=plot, is_wary=False).play() == "one seat"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "plot"),
     [

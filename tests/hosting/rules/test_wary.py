@@ -135,6 +135,7 @@ def rival_changes(rules, *, is_wary=True):
     return world, *(next(c for term, c in liar.changes.items() if host in term.members) for host in (B, C))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "is_third_blind", "fails"),
     [
@@ -262,6 +263,7 @@ def test_a_reset_that_names_the_hosts_ends_no_wait_before_it_is_final():
 # ---------------------------------------------------------------- the third seat
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rules", "away", "stays", "rounds"),
     [
@@ -419,6 +421,7 @@ def test_a_member_gains_no_draw_by_sending_a_state_slowly_that_only_it_has_kept(
     assert world.ledger.seats.draws == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [Member, broken.BlamesRushedHosts])
 def test_a_leader_gains_no_draw_by_listing_a_host_that_still_copies(rules):
     class Hasty(ThirdSeat):

@@ -94,6 +94,7 @@ def test_an_instruction_extends_the_system_message(name):
         )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["llama3_2", "qwen3", "smollm2"])
 def test_random_conversations_add_no_control_token_or_are_refused(name):
     model, outcomes = model_of(name), set()

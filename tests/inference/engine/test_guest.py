@@ -95,6 +95,7 @@ def test_an_end_token_ends_the_answer_and_invalidates_later_tokens(miner):
     )
 
 
+@pytest.mark.long
 def test_guest_and_client_stop_at_the_same_string(respell):
     miner, chance = respell("a", "b", "aa", "aab", "aba", ""), random.Random(0)
     for seed in range(50 * CASES):
@@ -174,6 +175,7 @@ def test_the_fuel_bound_holds_with_a_margin_and_is_close(miner, prompt, new, sto
         assert 0.2 < (fuel - steps) / (bound - steps) < 0.8
 
 
+@pytest.mark.long
 def test_the_fuel_bound_covers_the_costliest_stop_strings(respell):
     miner = respell(("a" * 254 + "c") * 4)
     answer, outcome = miner.answer(miner.request(stop=["a" * 255] * 16))

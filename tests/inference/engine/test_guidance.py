@@ -135,7 +135,7 @@ def allowance_used(miner, request):
     return max(shares)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_fuel_bound_covers_the_costliest_requests(miner, respell):
     nesting = Automaton((Edge(1, A, A, 1, 1), Edge(1, B, B, RETURN)))
     states = Automaton(tuple(Edge(state, 0, MARKER, 1) for state in range(1, STATES_MAX + 1)))
@@ -179,6 +179,7 @@ def test_other_engines_give_the_same_result(miner, load, engine):
     assert (found.output, found.fuel) == (expected.output, expected.fuel)
 
 
+@pytest.mark.long
 def test_a_damaged_input_is_refused_or_runs(miner):
     chance = random.Random(0)
     data = encode_input(

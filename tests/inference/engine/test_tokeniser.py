@@ -97,7 +97,7 @@ def greedy():
     return description
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["gpt-2", "smollm", "llama-bpe", "qwen2"])
 def test_each_pre_tokeniser_equals_the_reference(greedy, name):
     description = copy.deepcopy(greedy)
@@ -123,6 +123,7 @@ def test_decoding_restores_the_text(greedy):
         assert tokeniser.decode(tokeniser.encode(text, control=True), control=True) == text
 
 
+@pytest.mark.long
 def test_a_long_word_takes_a_linear_number_of_heap_operations(monkeypatch):
     popped = []
     monkeypatch.setattr(module, "heappop", lambda queue: popped.append(1) or heapq.heappop(queue))

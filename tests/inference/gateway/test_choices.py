@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
 TOOLS = {"tools": [{"type": "function", "function": {"name": "now"}}], "extra_body": {}}
 
 
+@pytest.mark.long
 async def test_each_choice_has_its_seed_and_receipt(serve, honest, monkeypatch):
     monkeypatch.setattr(gateway, "REQUESTS_MAX", 3)
     monkeypatch.setattr(gateway, "QUEUE_SECONDS", 0)
@@ -40,6 +41,7 @@ async def test_a_failed_choice_cancels_the_rest(serve, honest):
     assert len(served.pools[0].inputs) == 1
 
 
+@pytest.mark.long
 async def test_a_reader_that_leaves_cancels_all_choices(serve, honest):
     served = await serve(hanging(honest, 10), concurrency=1)
     await (await served.stream(n=3)).close()
@@ -66,6 +68,7 @@ async def test_old_miners_get_only_what_they_can_run(serve, honest):
     assert (len(served.pools[0].inputs), served.banned) == (2, [])
 
 
+@pytest.mark.long
 async def test_old_miners_neither_continue_nor_check_a_guided_answer(serve, honest):
     served = await serve(hanging(honest, 10), honest)
     stream = await served.stream(presence_penalty=1)

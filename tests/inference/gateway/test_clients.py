@@ -43,6 +43,7 @@ def last_prompt(served):
     return served.world.model.tokeniser.decode(served.completions[-1].answer.request.prompt)
 
 
+@pytest.mark.long
 async def test_structured_output(serve, honest):
     served = await serve(honest, honest)
     whole, streamed = await whole_and_streamed(served, response_format=Lamp, n=2)

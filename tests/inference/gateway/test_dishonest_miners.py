@@ -135,6 +135,7 @@ async def test_ten_answers_are_checked_and_later_any_without_a_receipt(serve, ho
         await read(stream)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("mode", "kind", "caught"),
     [

@@ -19,6 +19,7 @@ from tests.inference.streaming.world import PRICE, until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_equal_requests_have_equal_text_and_nothing_in_common_on_chain(serve, honest):
     served = await serve(honest, honest)
     whole, (text, usage) = await served.ask(), await read(await served.stream())
@@ -63,6 +64,7 @@ async def test_models_completions_and_the_stream_helper(serve, honest):
     assert (message.role, message.content) == ("assistant", served.truth)
 
 
+@pytest.mark.long
 async def test_legacy_functions_get_text_and_one_notice(serve, honest):
     served = await serve(honest)
     for _ in range(2):
@@ -187,6 +189,7 @@ async def test_an_unwritable_receipt_does_not_lose_the_answer(serve, honest):
     assert "cannot save the receipt" in served.lines[-2]
 
 
+@pytest.mark.long
 async def test_allowed_pages_and_other_hosts_need_the_key(serve, honest):
     page = "http://localhost:3000"
     # The test's server listens on loopback, whatever the application is told.

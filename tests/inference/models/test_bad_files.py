@@ -72,6 +72,7 @@ def test_a_folder_s_unsupported_feature_is_named(folder, name, changes, reason):
         read_source(folder)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "reason"),
     [

@@ -62,6 +62,7 @@ def numpy_losses(folder, tokens):
     return -np.log(softmax(linear(norm(x, "model.norm"), output))[range(count - 1), tokens[1:]])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "changes",
     [
@@ -104,7 +105,7 @@ def test_a_gguf_file_has_the_id_of_the_weights_that_the_gguf_package_decodes(fol
     assert import_model(folder, store).program_id == from_gguf.program_id
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("encoding", "units"), [("Q4_K", [1, 3]), ("Q5_K", [1, 3]), ("Q6_K", [209])])
 def test_random_blocks_of_256_weights_decode_as_in_the_gguf_package(tmp_path, encoding, units):
     folder, kind = write_folder(tmp_path, intermediate_size=512), gguf.GGMLQuantizationType[encoding]

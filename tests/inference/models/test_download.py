@@ -66,6 +66,7 @@ def hub(folder, tmp_path, monkeypatch):
         server.shutdown()
 
 
+@pytest.mark.long
 def test_the_first_use_of_a_name_downloads_each_file_once(hub, store, tiny_model):
     stages = []
     model = resolve_model("Small", store, progress=lambda stage, fraction: stages.append(stage))
@@ -89,6 +90,7 @@ def test_a_broken_download_continues(hub, store, tiny_model, has_ranges):
     assert (WEIGHTS, 100_000) in hub.requests
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ending", [b"", b"1234", b"12345"])
 def test_a_changed_file_is_refused_and_deleted(hub, store, ending):
     hub.files[WEIGHTS] = hub.files[WEIGHTS][:-4] + ending
@@ -98,6 +100,7 @@ def test_a_changed_file_is_refused_and_deleted(hub, store, ending):
     assert not store.installed()
 
 
+@pytest.mark.long
 def test_a_missing_file_and_a_slow_or_silent_hub_are_named(hub, store, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr("noria.inference.models.download.LIMIT_SECONDS", -1)

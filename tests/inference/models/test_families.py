@@ -55,6 +55,7 @@ def test_both_file_formats_give_the_recorded_logits_and_one_tokeniser(tmp_path, 
     assert (model.has_chat, model.can_think) == (True, family != "llama")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", ["q_proj.bias", "k_proj.bias", "v_proj.bias", "q_norm", "k_norm"])
 def test_the_comparison_notices_a_missing_tensor(tmp_path, store, part):
     family, neutral = ("qwen2", 0) if "bias" in part else ("qwen3", 1)
@@ -72,6 +73,7 @@ def test_the_rotary_divisors_equal_the_recorded_ones():
     assert LlamaScaling(32, 1, 4, 8192).divisors(500_000, 32) == pytest.approx(DIVISORS, rel=1e-5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("family", "start"),
     [("llama", "19675fba4d8689ea"), ("qwen2", "f6f6abe328269d1c"), ("qwen3", "2f49c69df48180c0")],
@@ -91,6 +93,7 @@ def test_a_model_that_a_release_could_import_keeps_its_tokeniser(tmp_path, templ
     assert blob_id(source.tokeniser).hex()[:16] == start
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("divisors", [DIVISORS[1:], DIVISORS / 2, DIVISORS * np.nan, DIVISORS.astype("f2")])
 def test_invalid_divisors_are_refused(tmp_path, divisors):
     with pytest.raises(ModelProblem, match=r"rotary scaling|rope_freqs"):

@@ -18,6 +18,7 @@ from tests.inference.streaming.world import PROMPT, ask, new_answer
 from tests.tiny_model import install_tiny
 
 
+@pytest.mark.long
 async def test_the_remedy_of_a_guided_receipt_installs_its_model(world, tmp_path, monkeypatch):
     await world.miner()
     (job, notes), answer = await world.hire(guided=True), new_answer(world.model, 10, presence_penalty=1)
@@ -54,6 +55,7 @@ async def test_a_job_is_guided_unless_that_costs_it_miners(world):
     assert (job.is_guided, await job.choose(0, wait_seconds=60), notes) == (True, current.address, [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("world", "is_guided"), [([with_wages], True), ([without_wages], False)], indirect=["world"]
 )

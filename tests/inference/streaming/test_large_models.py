@@ -116,6 +116,7 @@ async def test_dear_tokens_get_a_short_lead_and_long_inputs_leave_no_blob(world)
     stream.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("fuel", "cap", "warnings"), [(1, 4 * NOR, 0), (10**20, NOR, 1)])
 async def test_a_budget_for_few_requests_stays_free(world, monkeypatch, fuel, cap, warnings):
     monkeypatch.setattr("noria.inference.gateway.hiring.step_fuel", lambda *_: fuel)

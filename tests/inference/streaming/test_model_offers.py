@@ -24,6 +24,7 @@ async def offering(world, *, install=False, **terms):
     return {offer.miner for offer in await search.draw(4, **terms)}
 
 
+@pytest.mark.long
 async def test_a_running_miner_offers_exactly_its_installed_models(world, tmp_path):
     source, late = await world.miner(), await world.miner(ModelStore(tmp_path / "late"))
     assert await offering(world) == {source.address}

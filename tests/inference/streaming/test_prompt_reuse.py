@@ -40,6 +40,7 @@ async def turn(tiny_model):
         yield submit
 
 
+@pytest.mark.long
 async def test_a_miner_reuses_prompts_only_for_the_paying_account(world):
     with WorkerPool(1, cache=compiled_folder()) as world.pool:
         miner, counts = await world.miner(), []
@@ -54,6 +55,7 @@ async def test_a_miner_reuses_prompts_only_for_the_paying_account(world):
         assert (counts, world.pool.stats().processes) == ([0, known, known], 1)
 
 
+@pytest.mark.long
 def test_each_conversation_returns_to_its_worker(turn):
     # All three run at once, so none has waited for a busy worker's cache.
     begun, release, texts = (
@@ -111,6 +113,7 @@ async def test_a_job_prefers_a_miner_only_while_it_is_free(world):
     await asyncio.wait_for(stream.result(), 60)
 
 
+@pytest.mark.long
 @given(st.binary(max_size=200))
 def test_two_requesters_share_no_mark_of_any_input(data):
     offered = OfferedModels(ModelStore(), 0)

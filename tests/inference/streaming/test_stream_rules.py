@@ -14,6 +14,7 @@ from noria.market.miner.streams import OutputStream
 from tests.virtual_time import run_virtually
 
 
+@pytest.mark.long
 @given(
     st.lists(st.integers(1, PARTIAL_BYTES_MAX), max_size=12),
     st.lists(st.tuples(st.integers(0, 30_000), st.integers(0, 100_000)), max_size=20),
@@ -66,6 +67,7 @@ SAMPLES = [
 ]
 
 
+@pytest.mark.long
 @given(st.sampled_from(SAMPLES), st.integers(0, 200), st.binary(max_size=4))
 def test_a_damaged_message_is_decoded_or_rejected_by_name(sample, position, noise):
     decode, message = sample

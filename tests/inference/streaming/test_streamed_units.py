@@ -34,6 +34,7 @@ def limit_output(monkeypatch, tokens):
     monkeypatch.setattr(streams, "STREAM_BYTES_MAX", tokens * RECORD.size)
 
 
+@pytest.mark.long
 async def test_an_answer_streams_against_the_voucher_and_is_paid_without_weight_or_input_on_chain(world):
     miner, checker = await world.miner(), await world.miner()
     job, answer, seen = await world.job(), new_answer(world.model), []
@@ -84,6 +85,7 @@ async def test_with_wages_an_answer_earns_credit_that_no_block_shows(world):
     assert (await read_batch(world.chain, miner.address, entry.batch_root)).weight == 0
 
 
+@pytest.mark.long
 async def test_cancelling_after_ten_tokens_pays_for_ten_with_a_true_receipt(world, monkeypatch):
     limit_output(monkeypatch, 10)
     miner, job, answer = await world.miner(), await world.job(), new_answer(world.model)
@@ -113,6 +115,7 @@ async def test_cancelling_after_ten_tokens_pays_for_ten_with_a_true_receipt(worl
     assert (await ask(job, miner.address, new_answer(world.model, 3)).result()).status is Status.OK
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_ordered", [False, True])
 async def test_cancelling_before_any_output_is_free(world, monkeypatch, is_ordered):
     limit_output(monkeypatch, 0)
@@ -190,6 +193,7 @@ async def test_another_miner_continues_an_answer(world, monkeypatch, fault):
     assert job.miners == [first.address, second.address]
 
 
+@pytest.mark.long
 async def test_output_that_was_charged_but_lost_arrives_with_the_receipt(world):
     miner, job, answer = await world.miner(), await world.job(), new_answer(world.model)
 
@@ -245,6 +249,7 @@ async def test_a_false_partial_bans_the_miner(world, change, reason):
     await expect_ban(world, job, miner, reason)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", ["other output", "less output", "fuel without output"])
 async def test_a_signed_result_must_match_the_stream(world, monkeypatch, lie):
     finish = Assignment.finish
@@ -293,6 +298,7 @@ async def test_an_error_of_the_reader_cancels_the_unit_and_a_ban_fails_the_other
             await stream.result()
 
 
+@pytest.mark.long
 async def test_concurrent_answers_share_a_voucher(world):
     miner, job = await world.miner(), await world.job()
     answers = [new_answer(world.model, 60) for _ in range(6)]

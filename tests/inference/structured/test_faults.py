@@ -69,6 +69,7 @@ def test_a_fault_is_named(text, is_cut, message, summary):
     assert error.summary == (summary or message)
 
 
+@pytest.mark.long
 def test_a_fault_in_a_call_names_its_tool():
     form = AnswerForm(QWEN, tools=[Tool("rate", "", SCHEMA)])
     error = refusal(form, '<tool_call>{"name": "rate", "arguments": {"stars": 6}}</tool_call>')

@@ -56,7 +56,7 @@ def test_a_run_of_digits_is_whole_or_fails(schema, start, end):
     assert refusal(form, stopped + STOP).fault is not None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("count", [5, 40])
 def test_many_tools_have_bounded_numbers(count):
     tools = [Tool(f"t{n}", "", {"properties": {"a": {"type": "number"}}}) for n in range(count)]
@@ -82,6 +82,7 @@ def test_the_grammar_neither_forces_a_time_zone_nor_drops_one(name, time, fracti
     assert refusal(local, whole).fault.keyword == "format"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pattern", [r"\d", "^.+@.+$", r"^[a-z]+\.txt$", "^(aa)+b$", "https?://"])
 def test_a_loop_in_a_pattern_forbids_the_end_only_for_a_while(pattern):
     form = form_of(string(pattern=pattern))
@@ -106,7 +107,7 @@ def test_a_format_that_never_reaches_its_separator_is_stopped(name, rest):
     assert refusal(form, f"{start}a{STOP}").fault.keyword == "format"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_patterns_and_lengths_are_enforced_together():
     rng = random.Random(1)
     atoms = ["a", "b", "é", "[ab]", "(a|bé)", "(ab)"]

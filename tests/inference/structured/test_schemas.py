@@ -126,6 +126,7 @@ def test_patterns_allow_all_that_they_match():
             assert not found or allows(form, json.dumps(text)), (pattern, text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", sorted(FORMATS.keys() - {"email", "uri"}))
 def test_formats_are_enforced(name):
     form = form_of({"type": "string", "format": name})
@@ -164,6 +165,7 @@ def test_a_recursive_pydantic_model():
         assert not read(form, text.replace(*mistake))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("optional", ["abc", "abcdefg"])
 def test_optional_properties_fit_anywhere(optional):
     form = form_of(closed(optional, **dict.fromkeys(optional + "r", True)))
@@ -214,6 +216,7 @@ def test_the_grammar_allows_only_json(start):
     assert not form_of({}).grammar.allows(start)
 
 
+@pytest.mark.long
 def test_references_are_never_fetched(tmp_path):
     (file := tmp_path / "schema.json").write_text("false")
     with socket.create_server(("127.0.0.1", 0)) as server:

@@ -138,6 +138,7 @@ async def test_a_flood_is_served_in_order_and_within_bounds(bench, monkeypatch):
     assert set(bench.engines.inputs[:3]) == {turns(1), turns(2), turns(3)}
 
 
+@pytest.mark.long
 async def test_a_compilation_holds_up_no_other_case(bench):
     bench.engines.compiling.add(PINNED)
     slow, quick = bench.ask(program=PINNED), bench.ask()
@@ -145,6 +146,7 @@ async def test_a_compilation_holds_up_no_other_case(bench):
     assert await bench.until_over(slow) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["switched off", "newer release", "costly gas"])
 async def test_a_juror_abstains(bench, monkeypatch, cause):
     bench.court.draw(unit := bench.ask())

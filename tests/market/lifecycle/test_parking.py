@@ -27,6 +27,7 @@ async def world(tmp_path, pool, modules, patience):  # noqa: F811
         yield made
 
 
+@pytest.mark.long
 async def test_an_adopter_continues_the_receipts_and_the_row(world):
     first = await world.call()
     await world.kind.close()

@@ -62,6 +62,7 @@ async def test_closing_during_a_reverted_opening_leaves_the_job_to_recovery(worl
     await world.settle(cost)
 
 
+@pytest.mark.long
 async def test_a_job_neither_funds_nor_closes_another_job_of_its_account_that_took_its_number(world):
     await world.open()
     world.fork(world.before_opening)
@@ -76,6 +77,7 @@ async def test_a_job_neither_funds_nor_closes_another_job_of_its_account_that_to
 # ---------------------------------------------------------------- reverted funding
 
 
+@pytest.mark.long
 async def test_a_job_whose_account_can_no_longer_pay_the_opening_ends(world):
     await world.open()
     await world.call()
@@ -139,6 +141,7 @@ async def test_a_renumbered_job_pays_only_under_its_new_number(world):
     assert await world.committed(1) == 0
 
 
+@pytest.mark.long
 async def test_closing_at_once_after_a_new_number(world):
     await world.open()
     await world.call()

@@ -119,6 +119,7 @@ async def test_revoking_fails_the_unsigned_results_of_that_ticket_alone(lab, tic
     assert lab.requester.failures == {1: "machine"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", [StreamContradicted, MachineFailure, None])
 async def test_a_contradicted_or_distrusted_stream_gets_no_receipt(lab, echo, tickets, monkeypatch, error):
     model = OfferedModel(lab.miner.uploads.program(echo), 1, 1)

@@ -80,6 +80,7 @@ async def test_a_signed_result_outlives_its_enclave_and_its_node(miner: Miner, e
         assert before.weight == 0
 
 
+@pytest.mark.long
 async def test_a_confidential_job_is_paid_and_credited(miner: Miner, echo: ProgramId) -> None:
     async with hired(miner, echo) as client:
         await client.send_key()
@@ -119,6 +120,7 @@ async def test_a_crash_is_free_and_does_not_touch_ordinary_jobs(miner: Miner, sp
         assert client.signer(5) == miner.enclave.signer
 
 
+@pytest.mark.long
 async def test_bad_terms_and_keys_are_declined(miner: Miner, echo: ProgramId) -> None:
     assert await declined(miner.ask(Attest())) == "no-enclave"
     assert await declined(Client(miner, echo).open()) == "no-enclave"

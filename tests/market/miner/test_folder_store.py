@@ -249,7 +249,7 @@ async def test_manifests_without_units_make_room_in_memory(uploads: Uploads, mon
     assert uploads._folders.of(JOB).memory_bytes == first.memory_bytes
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "size"), [("", 0), ("", 1), ("\U0001f600" + "x" * 240, 0)], ids=range(3))
 async def test_the_estimate_covers_a_manifests_memory(uploads: Uploads, name: str, size: int) -> None:
     entries = [Entry(f"{name}{n}", size, (blob_id(b"%d" % n),) * size) for n in range(500)]

@@ -178,6 +178,7 @@ async def test_cancelling_and_the_end_of_the_job_end_the_pins(miner, spin, files
     assert pinned_bytes(miner) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", [None, b"", bytes(SMALL_CHUNK)], ids=["lost", "truncated", "changed"])
 async def test_a_damaged_chunk_is_a_free_failure_and_can_be_uploaded_again(miner, files, damage) -> None:
     requester = await working(miner, CAT)
@@ -225,6 +226,7 @@ def test_a_unit_without_a_folder_keeps_the_digest_that_journals_hold() -> None:
     assert unit_digest(Unit(1, 9, [BytesPart(b"x")])) == blake3(encoded)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["none", "machine", "evicted chunk"])
 async def test_the_self_check_uses_the_folder_and_blames_only_the_machine(miner, files, monkeypatch, fault):
     settle, runs = UnitFuture.settle, itertools.count()
@@ -252,6 +254,7 @@ async def refusals(requester: Requester, folder: Folder = EMPTY_FOLDER) -> tuple
     return await declined(requester.put(folder.id, folder.manifest, "folder")), reason
 
 
+@pytest.mark.long
 async def test_a_confidential_job_has_no_folders(miner: Miner, echo: ProgramId) -> None:
     async with hired(miner, echo) as client:
         await client.send_key()

@@ -139,6 +139,7 @@ def test_the_wait_begins_again_only_after_a_pause():
     assert [time for time in times if load.is_overdue(assignment)] == [600, 650]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seconds", "voucher", "expected"), [(5, 10**15, 114), (0, 10**15, 64), (5, None, 54)]
 )

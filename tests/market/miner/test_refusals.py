@@ -203,6 +203,7 @@ def raw(data: bytes) -> Request:
     return Request(PROTOCOL, PeerId("boss"), data)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "data",
     [

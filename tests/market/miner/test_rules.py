@@ -157,12 +157,14 @@ def batching_states(draw: st.DrawFn) -> BatchingState:
     )
 
 
+@pytest.mark.long
 @given(batching_states())
 def test_no_batch_is_committed_that_brings_less_than_its_gas(at: BatchingState) -> None:
     gas = COMMIT_GAS if at.has_wages else EARLIER_COMMIT_GAS if at.approved else UNAPPROVED_GAS
     assert next_action(at) is not BatchAction.COMMIT or at.offered_wei >= gas * at.gas_price_wei
 
 
+@pytest.mark.long
 @given(batching_states())
 def test_a_job_that_closes_never_waits_for_more_than_cheaper_gas(at: BatchingState) -> None:
     at = replace(at, closing=True, gas_price_wei=0)
@@ -172,6 +174,7 @@ def test_a_job_that_closes_never_waits_for_more_than_cheaper_gas(at: BatchingSta
 # ---------------------------------------------------------------- numbers
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 40)))
 def test_an_interval_set_behaves_like_a_set(values: list[int]) -> None:
     found, expected = IntervalSet(), set()

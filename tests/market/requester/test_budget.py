@@ -93,6 +93,7 @@ def test_a_banned_assignment_gets_nothing_more() -> None:
     assert assignment.allow(500) is None
 
 
+@pytest.mark.long
 @given(
     cap=st.integers(0, 10**15),
     totals=st.lists(st.integers(0, 10**16), max_size=30),

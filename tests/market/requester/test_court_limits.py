@@ -53,6 +53,7 @@ async def test_the_limit_of_the_court_keeps_a_units_own_random_numbers():
     assert [COURT.fuel_limit_max - unit.future.result().fuel_limit for unit in user.units] == [0, 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("court", "settings", "reason"),
     [
@@ -81,6 +82,7 @@ async def test_a_job_with_audits_runs_an_uncovered_unit_twice(court, settings, r
     assert ("6 ran on two miners, because the court does not cover them" in lines) == (reason is not None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("local_runs", [None, TruthfulRuns()], ids=["miners decide", "this machine decides"])
 @virtually
 async def test_no_lie_about_an_uncovered_unit_is_returned(local_runs):

@@ -91,7 +91,7 @@ def wrong_file(outcome, data):
 # ------------------------------------------------------------ uploads
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_hundred_calls_upload_a_folder_once_to_each_miner(make):
     source, miners = make(), [miner(number) for number in range(3)]
@@ -100,6 +100,7 @@ async def test_a_hundred_calls_upload_a_folder_once_to_each_miner(make):
     assert [sorted(each.uploads) for each in miners] == [sorted(source.folder.chunks)] * 3
 
 
+@pytest.mark.long
 @virtually
 async def test_a_later_job_sends_and_reads_no_chunk_that_the_miner_has(make, tmp_path):
     source, only = make(chunks=600), miner(0)
@@ -123,6 +124,7 @@ async def test_the_empty_folder_is_a_folder_too():
     assert units[0].unit.unit_id != units[1].unit.unit_id
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("chunk_seconds", "usual"), [(0.1, 4), (2.0, 1)], ids=["fast", "slow"])
 @virtually
 async def test_a_few_chunks_are_in_flight_and_only_one_on_a_slow_line(
@@ -156,7 +158,7 @@ async def test_an_upload_resumes_after_a_lost_connection(make):
     assert 60 <= len(only.uploads) <= 60 + folder_sender.IN_FLIGHT_MAX
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_slow_upload_is_progress_for_every_timeout(make):
     miners, told = [miner(number, chunk_seconds=4.0, workers=1) for number in range(2)], []
@@ -165,6 +167,7 @@ async def test_a_slow_upload_is_progress_for_every_timeout(make):
         assert (told, job.runner.scheduler.counts.replaced, "extend" in job.chain.calls) == ([], 0, False)
 
 
+@pytest.mark.long
 @virtually
 async def test_a_slow_upload_does_not_make_its_unit_a_straggler(make):
     miners = [miner(number, chunk_seconds=4.0) for number in range(2)]

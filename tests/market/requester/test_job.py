@@ -122,6 +122,7 @@ def collude(outcome: Outcome, data: bytes) -> Outcome:
     return replace(outcome, output=blake3(b"a plausible lie" + data))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", [flip_a_bit, inflate, collude])
 async def test_a_local_run_exposes_and_bans_a_dishonest_miner(lie: object) -> None:
     runs = TruthfulRuns()
@@ -156,6 +157,7 @@ async def test_two_miners_that_disagree_without_a_tie_breaker() -> None:
         assert wanted.completions == 1
 
 
+@pytest.mark.long
 async def test_colluding_liars_are_caught_by_the_sample() -> None:
     runs = TruthfulRuns()
     miners = [FakeMiner(number, Behaviour(lie=collude)) for number in range(2)]
@@ -168,6 +170,7 @@ async def test_colluding_liars_are_caught_by_the_sample() -> None:
         assert job.chain.calls.count("extend") >= 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("behaviour", "why"),
     [
@@ -235,6 +238,7 @@ def more_fuel(offer: BatchOffer) -> BatchOffer:
     return msgspec.structs.replace(offer, fuel=offer.fuel + 1, weight=offer.weight + 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", [other_root, more_fuel])
 async def test_a_batch_of_something_else_is_not_approved(change: object) -> None:
     miners = [FakeMiner(0, Behaviour(change_offer=change)), FakeMiner(1), FakeMiner(2)]  # type: ignore[arg-type]

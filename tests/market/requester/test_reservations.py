@@ -64,6 +64,7 @@ async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> N
         assert "executor.top_up" in error
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("paid", "accepted", "expected"),
     [

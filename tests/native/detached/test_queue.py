@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
 world = test_miner.world
 
 
+@pytest.mark.long
 async def test_a_native_queue_takes_2048_calls(world):
     boss = await world.hire()
     for first in range(0, NATIVE_WINDOW, UNITS_MAX):

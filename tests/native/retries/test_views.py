@@ -70,6 +70,7 @@ def test_an_interrupt_in_that_block_stops_only_the_calls_of_the_view(executor):
     other.stop()
 
 
+@pytest.mark.long
 def test_a_view_keeps_its_dropped_executor_open():
     require_jail()
     view = NativeExecutor.local().options(retries=1)

@@ -56,6 +56,7 @@ async def test_a_chain_goes_on_after_a_restart(tmp_path: Path) -> None:
         assert node.chain.head.number == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("change", "message"),
     [

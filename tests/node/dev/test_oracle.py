@@ -142,6 +142,7 @@ async def dev(start):
         yield running
 
 
+@pytest.mark.long
 async def test_a_send_returns_after_the_block_with_the_answer(dev):
     asked = await dev.mined(await dev.ask())
     assert await dev.results() == [(number(21), b"")]
@@ -189,6 +190,7 @@ async def test_callbacks_can_ask_again_but_not_without_end(dev):
     assert len(await dev.results()) == ROUNDS_MAX + 3
 
 
+@pytest.mark.long
 async def test_without_automine_the_answer_is_in_the_next_block(dev):
     await dev("evm_setAutomine", False)
     await dev.ask()
@@ -220,6 +222,7 @@ async def test_requests_that_arrive_together_are_each_answered_once(dev):
     assert (len(await dev.results()), await dev.failed_transactions()) == (20, [])
 
 
+@pytest.mark.long
 async def test_a_revert_forgets_an_answer_that_waits(dev, site):
     await dev("evm_setAutomine", False)
     time = dev.chain.now + DAY
@@ -239,6 +242,7 @@ async def test_a_revert_forgets_an_answer_that_waits(dev, site):
     assert (await dev.results(), await dev.failed_transactions()) == ([(number(3), b"")], [])
 
 
+@pytest.mark.long
 async def test_the_panel_outlasts_time_jumps_rollbacks_and_resets(dev):
     await dev("evm_increaseTime", 400 * DAY)
     await dev.fix(RAIN, None, number(5))

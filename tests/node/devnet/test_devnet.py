@@ -40,6 +40,7 @@ def test_inputs_of_a_miner_differ_from_each_other_and_from_others() -> None:
     assert len(set(both)) == 128
 
 
+@pytest.mark.long
 def test_a_network_is_made_of_work_that_was_run(tmp_path: Path) -> None:
     said: list[str] = []
     network = make_network(

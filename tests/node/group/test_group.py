@@ -111,6 +111,7 @@ async def room(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[
         yield Room(opened, Invitation(HOST, listener.getsockname()[1], CODE), lines, stack, stored)
 
 
+@pytest.mark.long
 @given(st.text() | st.from_regex(r"[a-z0-9.]{0,9}(:\d{1,6})?/[a-zA-Z2-9]{15,17}", fullmatch=True))
 def test_any_line_is_refused_or_survives_printing(line: str) -> None:
     try:
@@ -143,6 +144,7 @@ def test_a_reply_is_valid_only_for_its_request_and_its_code() -> None:
             keys.unseal(message, request)
 
 
+@pytest.mark.long
 @given(st.integers(0, 700), st.integers(0, 9), st.binary(max_size=9))
 def test_damaged_messages_cause_only_named_errors(at: int, cut: int, new: bytes) -> None:
     def damaged(message: object) -> bytes:

@@ -120,6 +120,7 @@ def changed(**changes: Any) -> dict[str, Any]:
     return document
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("document", "words"),
     [

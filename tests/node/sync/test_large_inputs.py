@@ -228,6 +228,7 @@ def test_each_sender_has_one_download_for_old_blocks(tmp_path: Path, monkeypatch
     run_virtually(story())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, 3600], ids=["false chunks", "silence"])
 def test_a_relay_cannot_suppress_a_block(tmp_path: Path, seconds: int) -> None:
     async def false_chunk(request: Request) -> bytes:

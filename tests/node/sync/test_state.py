@@ -105,6 +105,7 @@ class World:
         return run_virtually(timed())
 
 
+@pytest.mark.long
 def test_a_download_uses_several_peers_and_reports_progress(world):
     for name in "abc":
         world.add(name)
@@ -151,6 +152,7 @@ def test_a_slow_peer_is_waited_for(world):
     assert world.engine.head.number == 90
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("behave", "reason"),
     [

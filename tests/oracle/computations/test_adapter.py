@@ -29,7 +29,7 @@ CALLS = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(CALLS)
 def test_arguments_and_results_follow_the_abi(call):
     kinds, values = map(list, zip(*call, strict=True))

@@ -92,7 +92,7 @@ def test_only_a_text_with_fuel_has_no_pages():
             SourceTerms(kind, pages, 0, fuel)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.sampled_from(VALID), st.sampled_from([*PYTHON, *MODEL, "owner", "fee"]), JSON, st.data())
 def test_hostile_documents_are_valid_or_refused_by_name(valid, name, value, data):
     fields, code = valid

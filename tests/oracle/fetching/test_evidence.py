@@ -68,6 +68,7 @@ def moved(page, enclave, machine):
     return edited(page, attestation=attestation)
 
 
+@pytest.mark.long
 async def test_concurrent_pages_have_evidence(site, fetcher, enclave):
     site.pages["/price"] = lambda request: request.query["n"] * 32768
     pages = await asyncio.gather(

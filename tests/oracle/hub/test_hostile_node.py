@@ -3,6 +3,7 @@
 from contextlib import suppress
 from dataclasses import replace
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ from tests.cases import CASES
 from tests.oracle.hub.world import ALICE
 
 
+@pytest.mark.long
 def test_a_damaged_answer_is_a_named_error_and_never_another_source_or_feed(world):
     feed = world.feed()
     world.ask()

@@ -85,6 +85,7 @@ def test_seats_lapse_only_in_the_first_half_of_a_term(world):
     assert [world.calendar.allows_lapse(time) for time in (middle - 1, middle)] == [True, False]
 
 
+@pytest.mark.long
 def test_only_the_signer_of_a_seat_renews_it(world):
     world.accuse(SIGNERS[0])
     for key in (MINERS[1], STRANGER, SIGNERS[0]):

@@ -136,7 +136,7 @@ def test_credit_is_claimed_once_and_money_goes_to_no_dead_end(world):
         world.send(OWNER, call_data("feed()"), 1, REWARD_POOL)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_calls_meet_their_gas_targets(tmp_path):
     gas = measure_gas(tmp_path)
     targets = {

@@ -53,7 +53,7 @@ def received(world, request):
     return decode(["uint256", "bytes", "bytes"], data) if data else None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_contract_reads_a_feed_through_the_interface(world):
     feed = world.named()
     world.post(feed, -7)

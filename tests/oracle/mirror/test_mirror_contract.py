@@ -41,6 +41,7 @@ async def test_every_read_gives_what_the_feed_gives(world):
         await assert_reads_match(world, mirror)
 
 
+@pytest.mark.long
 async def test_the_longest_description_is_mirrored(world):
     feed = replace(FEED, args=b"x" * ARGS_BYTES_MAX, terms=replace(FEED.terms, decimals=18))
     await world.shop.parent.open(feed)

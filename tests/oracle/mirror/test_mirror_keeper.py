@@ -21,6 +21,7 @@ from tests.oracle.mirror.world import FEED, until_waiting
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_a_restart_finds_the_mirror_and_an_unchanged_feed_costs_nothing(world):
     await world.post(10)
     first = await world.keep()

@@ -84,6 +84,7 @@ def test_accounts_match_eth_get_proof(engine, accounts):
         assert proven == (None if address in strangers else account)
 
 
+@pytest.mark.long
 def test_slots_match_eth_get_proof(engine, accounts):
     for address, storage in accounts[:7]:
         for slot in [*itertools.islice(storage, 300 * CASES), *range(5000, 5030)]:
@@ -93,6 +94,7 @@ def test_slots_match_eth_get_proof(engine, accounts):
     assert len(slot_proof(engine, address, min(twins))[2]) == 2, "an extension, and a branch with its leaves"
 
 
+@pytest.mark.long
 def test_altered_proofs_are_refused(engine, accounts):
     draw = random.Random(2)
     for _ in range(100 * CASES):

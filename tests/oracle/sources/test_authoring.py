@@ -63,6 +63,7 @@ def test_new_asks_nothing_of_a_script_and_keeps_a_tiny_price(oracle):
     assert (result["value"], result["decimals"]) == ("150000000000", 18)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("words", "answers", "code", "message"),
     [

@@ -30,6 +30,7 @@ def assert_the_sandbox_agrees(source, reading, sandbox):
     assert found == [reading.number, reading.text, reading.error and reading.error.decode()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "number"),
     [
@@ -58,6 +59,7 @@ def test_numbers_agree_with_the_decimal_module(numeral, decimals):
     assert observed(with_paths("$", decimals=decimals), numeral.encode()).number == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("content", "words"),
     [

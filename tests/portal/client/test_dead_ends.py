@@ -65,6 +65,7 @@ def test_only_an_instruction_that_can_run_sends(code, expected):
     assert can_send(bytes.fromhex(code)) == expected
 
 
+@pytest.mark.long
 async def test_a_deposit_to_a_dead_end_sends_nothing(alice):
     dollar, other = await deploy(alice), await deploy(alice)
     await bring(alice, other, "1")
@@ -111,6 +112,7 @@ async def test_a_program_still_funds_its_application_but_a_terminal_is_asked(ali
         await deposits.deposit(alice, NOR, application)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_fork", [True, False])
 async def test_an_nft_never_enters(alice):
     nft = await install(alice, "nft")

@@ -108,7 +108,7 @@ def test_a_misleading_symbol_is_not_shown(symbol):
     assert Token.named(DOLLAR.address, symbol, 6).symbol == "tokens"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_deposit_approves_exactly_and_is_not_repeated(alice):
     address = await deploy(alice)
     await alice.call_main("approving too little", address, ERC20.encode("approve", PORTAL, 5))
@@ -264,7 +264,7 @@ async def test_a_wasteful_token_gets_only_the_gas_that_the_user_names(alice):
     assert await on_main(alice, gift) == 10**18
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_leave_pays_only_for_the_largest_transfers_of_strangers(alice, monkeypatch):
     monkeypatch.setattr("noria.portal.client.leaving.UNCHOSEN_MAX", 1)
     stranger = await alice.shop.user(2)

@@ -19,6 +19,7 @@ def values(connection: sqlite3.Connection) -> list[int]:
     return [value for (value,) in connection.execute("SELECT value FROM entry ORDER BY value")]
 
 
+@pytest.mark.long
 def test_a_new_file_can_be_opened_by_many_at_once(tmp_path: Path) -> None:
     together = threading.Barrier(8)
 

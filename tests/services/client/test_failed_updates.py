@@ -74,6 +74,7 @@ async def test_a_server_that_ignores_the_probe_is_silent_unless_it_passes_the_ch
     assert not (await outcome([NO_ANSWER] * 45, is_slow=True)).is_silent
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "failures", "back", "words"),
     [
@@ -116,6 +117,7 @@ async def test_a_silent_version_that_may_only_be_slow_stays_with_a_warning(befor
     assert "version 2 has opened its port, but is not known to serve" in hosted.report.call_args[0][0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("leader", [LEADER, bytes([1]) * 20], ids=["the same leader", "another"])
 async def test_an_update_warns_of_a_takeover_that_happens_meanwhile(leader, monkeypatch):
     monkeypatch.setattr(hosted_service.HostedService, "_warn_of_hidden", AsyncMock())

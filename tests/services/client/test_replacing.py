@@ -102,6 +102,7 @@ def warnings(hosted):
     return [line for line in hosted.lines if line.startswith("warning")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answering", [(), (C,)], ids=["silence", "a lone host"])
 @pytest.mark.parametrize(
     "command",
@@ -192,6 +193,7 @@ async def test_a_restore_keeps_the_named_miners_and_does_not_guess_the_visitors(
     assert any("only you may visit" in line for line in hosted.lines) == (visitors == "owner")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize(("later", "saved"), [(5, [5]), (6, [5, 6]), (4, [5])])
 async def test_what_was_written_during_the_backup_is_saved_too(hosted, closes, later, saved):
@@ -215,6 +217,7 @@ async def test_what_was_written_during_the_backup_is_saved_too(hosted, closes, l
     transaction.assert_awaited_once()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("answers", "files", "warning"),
     [

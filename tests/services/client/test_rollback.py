@@ -86,6 +86,7 @@ def hosts(monkeypatch):
     return hosts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("visitors", [None, "owner"])
 async def test_a_rollback_passes_over_a_failed_version_and_a_second_one_undoes_the_first(hosts, visitors):
     await hosts.deploy("first")

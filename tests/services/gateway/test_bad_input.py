@@ -38,6 +38,7 @@ async def test_text_after_a_ticket_does_not_reach_the_cookie(start, ask):
         assert (await ask(scene.port, f"/.noria/login?ticket={quote(ticket + rest)}")).status_code == status
 
 
+@pytest.mark.long
 async def test_an_expelled_member_gets_the_rate_limit_of_a_public_service(start, ask, monkeypatch):
     monkeypatch.setattr(services, "VERDICT_SECONDS", 0)
     monkeypatch.setattr(front, "BURST_SECONDS", 10)

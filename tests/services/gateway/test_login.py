@@ -119,6 +119,7 @@ async def test_a_shared_domain_takes_logins_only_over_https(start, ask, page):
     assert f"noria app open dash --via https://{host}\n" in visits[1].text
 
 
+@pytest.mark.long
 async def test_only_an_accepted_login_lifts_the_rate_limit(start, ask, page, monkeypatch):
     monkeypatch.setattr(front, "BURST_SECONDS", 10)
     scene = await start(running_uvicorn(page), rate=1)

@@ -30,7 +30,7 @@ START = 10**9
 DONE, BUSY, FULL = Copied(True), Copied(False), Copied(False, "the disk is full")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from(["work", "wait", "confirm", "takeover"]), st.integers(1, 200))))
 def test_leaders_together_charge_a_day_the_refill_and_little_for_each_takeover(steps):
     step, now, confirmed, charged, takeovers = SIZE // 200, START, 0, 0, 0

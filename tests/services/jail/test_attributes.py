@@ -122,6 +122,7 @@ def test_a_version_writes_nothing_through_a_link_and_takes_no_link_away(tmp_path
     assert list(outside.iterdir()) == []
 
 
+@pytest.mark.long
 def test_a_small_change_among_many_files_sends_little(tmp_path):
     store = Store()
     version = store.version({f"static/{number}.css": b"" for number in range(640)})
@@ -236,7 +237,7 @@ values = st.sampled_from(["file", "folder", "link"]) | st.none() | st.integers()
 records = st.sampled_from([FOLDER, link("x")]) | st.lists(values, max_size=6) | values
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.dictionaries(names, records, max_size=4))
 def test_any_attributes_are_refused_by_name_or_stay_inside(attributes):
     store = Store()

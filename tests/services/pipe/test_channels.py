@@ -98,6 +98,7 @@ async def test_a_small_channel_waits_for_only_a_few_batches_of_a_download():
     reading.cancel()
 
 
+@pytest.mark.long
 @virtually
 async def test_readers_that_have_stalled_leave_a_new_download_a_large_window():
     async def seconds_of(channel, count):
@@ -274,7 +275,7 @@ async def test_the_host_stops_serving_a_channel_that_nobody_wants(act, seconds):
         await channel.read()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_a_full_pipe_refuses_further_channels_and_keeps_the_others():
     wire = Wire()

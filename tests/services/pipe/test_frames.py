@@ -34,7 +34,7 @@ FRAMES = st.one_of(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(st.lists(FRAMES, max_size=5), st.integers(0, 60), st.integers(0, 9), st.binary(max_size=12))
 def test_a_damaged_batch_is_refused_or_means_what_it_says(frames, place, cut, noise):
     batch = encode_frames(frames)

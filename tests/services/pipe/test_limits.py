@@ -102,7 +102,7 @@ async def test_a_full_server_refuses_channels_but_keeps_a_few_for_each_pipe(monk
         assert refused == dict.fromkeys(range(admitted + 1, 31), 503)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @virtually
 async def test_credit_without_pulls_does_not_fill_the_host():
     written = [0]

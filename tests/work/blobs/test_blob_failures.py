@@ -226,6 +226,7 @@ def test_a_closed_store_says_so(folder: Path) -> None:
     assert list((folder / "partial").iterdir()) == []
 
 
+@pytest.mark.long
 def test_many_threads_share_a_store(store: BlobStore) -> None:
     start = threading.Barrier(8)
 

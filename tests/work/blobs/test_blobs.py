@@ -212,6 +212,7 @@ def test_what_is_pinned_stays(store: BlobStore, clock: Clock) -> None:
     assert store.usage().pinned_bytes == 0
 
 
+@pytest.mark.long
 def test_a_blob_above_the_quota_removes_nothing(folder: Path) -> None:
     with BlobStore(folder, quota_bytes=2 * BLOCK_BYTES, durable=False) as store:
         blob = store.put(b"data")

@@ -24,6 +24,7 @@ def captured_here() -> str:
     return printed.getvalue()
 
 
+@pytest.mark.long
 def test_a_function_captured_twice_is_the_same_bytes() -> None:
     assert captured_here() == captured_here()
 

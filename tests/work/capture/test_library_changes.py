@@ -52,6 +52,7 @@ def load(tmp_path, monkeypatch):
         sys.modules.pop(name, None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "name"),
     [

@@ -52,6 +52,7 @@ def chosen(values):
     return random.Random(1).choice(tuple({(number, 1) for number, _ in enumerate(values)}))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "function",
     [
@@ -248,6 +249,7 @@ def caught(read, action=lambda: os.stat("/no/such")):  # noqa: PTH116
         return read(error)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "read",
     [

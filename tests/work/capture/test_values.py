@@ -281,7 +281,7 @@ def at_depth(frames: int, action: Any) -> Any:
     return action() if not frames else at_depth(frames - 1, action)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_what_is_left_of_the_stack_is_a_limit_with_a_name() -> None:
     data = encode(deep(190))
     frames = sys.getrecursionlimit() - len(inspect.stack(0)) - 120

@@ -67,6 +67,7 @@ def test_the_reference_opens_a_wrapped_key():
     assert reference.hpke_open(private, reference.key_info(**RECIPIENT), wrapped) == KEY.secret
 
 
+@pytest.mark.long
 @given(st.binary(min_size=32, max_size=32), st.binary(), st.binary())
 def test_hpke_agrees_with_the_reference(secret, info, text):
     private, public = X25519PrivateKey.from_private_bytes(secret), hpke_public(secret)

@@ -35,6 +35,7 @@ def test_the_empty_folder_and_its_program_id_are_fixed() -> None:
     assert folder_program(program, EMPTY_FOLDER.id) == blake3(b"noria/folder/1" + program + EMPTY_FOLDER.id)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", VALID)
 def test_manifests_at_the_limits_are_valid(name: str) -> None:
     assert Folder.parse(VALID[name]).manifest == VALID[name]
@@ -61,7 +62,7 @@ def test_invalid_entries_are_refused(entry: Entry, message: str) -> None:
         Folder([entry])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(damaged(manifests()))
 def test_any_bytes_are_refused_or_canonical(manifest: bytes) -> None:
     try:

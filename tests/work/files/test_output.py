@@ -32,7 +32,7 @@ def test_a_truncated_output_is_refused() -> None:
             split_output(output[:length])
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_number_of_files_is_limited() -> None:
     files = [(b"%05d" % number, b"") for number in range(RETURNED_FILES_MAX + 1)]
     assert len(split_output(raw_output(b"", files[1:]))[1]) == RETURNED_FILES_MAX
@@ -43,7 +43,7 @@ def test_the_number_of_files_is_limited() -> None:
 FILES = st.lists(st.tuples(PATHS, st.binary(max_size=3)), max_size=3).map(sorted)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @given(damaged(st.builds(raw_output, st.binary(max_size=3), FILES)))
 def test_any_bytes_are_refused_or_stay_inside_the_folder(output: bytes) -> None:
     try:

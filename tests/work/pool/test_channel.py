@@ -40,6 +40,7 @@ frames = st.builds(
 )
 
 
+@pytest.mark.long
 @given(st.lists(frames, max_size=5))
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_messages_arrive_as_they_were_sent(pair: Pair, sent: list[Frame]) -> None:

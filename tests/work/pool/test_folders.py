@@ -92,6 +92,7 @@ def test_a_worker_gets_a_folder_only_when_it_changes(
     assert files_of(submit(pool, source_of(tmp_path / "3", {"data": b"two"}))) == {"loud": b"TWO"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "replace",
     [

@@ -92,6 +92,7 @@ def test_weights_that_are_overwritten_after_loading_give_no_result(pool, source,
         pool.submit(source, ONE_STEP, MUCH).result(PATIENCE)
 
 
+@pytest.mark.long
 def test_a_retry_continues_the_parts_without_a_gap_or_repetition(pool, source):
     parts = []
 

@@ -26,6 +26,7 @@ def start(programs: list[Program], folder: Path, task: str) -> Program:
     return programs[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("signal_", [signal.SIGKILL, signal.SIGTERM])
 def test_workers_end_when_their_pool_is_killed(
     tmp_path: Path, started: list[Program], signal_: signal.Signals
@@ -64,6 +65,7 @@ def test_ctrl_c_in_the_terminal_does_not_reach_the_workers(tmp_path: Path, start
     assert_gone(worker)
 
 
+@pytest.mark.long
 def test_the_interpreter_finishes_what_waits_before_it_ends(tmp_path: Path, started: list[Program]) -> None:
     code, lines, complaint = start(started, tmp_path, "finishes").finish()
     assert (code, complaint) == (0, "")

@@ -126,6 +126,7 @@ def test_every_engine_gives_the_same(folder: Path) -> None:
     assert len(outcomes) == 1
 
 
+@pytest.mark.long
 def test_many_units_of_several_programs(pool: WorkerPool, folder: Path) -> None:
     programs = [place(folder, module) for module in (ECHO, TRAP, NOTHING)]
     units = [
@@ -213,6 +214,7 @@ def test_a_unit_that_waits_is_cancelled(single: WorkerPool, folder: Path) -> Non
     assert (stats.cancelled, stats.queued, stats.units) == (2, 0, 0)
 
 
+@pytest.mark.long
 def test_a_unit_that_runs_is_stopped_and_others_are_not(pool: WorkerPool, folder: Path) -> None:
     other = pool.submit(place(folder, SPIN), turns(200_000_000), MUCH)
     unit = endless(pool, folder)
@@ -236,6 +238,7 @@ def test_a_unit_that_runs_is_stopped_and_others_are_not(pool: WorkerPool, folder
 # ---------------------------------------------------------------- machines fail
 
 
+@pytest.mark.long
 def test_a_killed_worker_costs_a_second_attempt(pool: WorkerPool, folder: Path) -> None:
     unit = pool.submit(place(folder, SPIN), turns(400_000_000), MUCH)
     os.kill(process_of(unit), signal.SIGKILL)  # type: ignore[arg-type]
@@ -321,6 +324,7 @@ def test_the_memory_of_a_worker_is_limited(folder: Path) -> None:
 # ---------------------------------------------------------------- programs and their cache
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("module", "kind"),
     [(b"", "not-webassembly"), (b"#!/bin/sh", "not-webassembly"), (ECHO[:-3], "invalid")],

@@ -53,6 +53,7 @@ def named_numbers(names):
     return [OSError(getattr(errno, name), "a", "file") for name in names]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:errno has other numbers")
 def test_numbers_that_the_user_wrote_stay(run):
     assert [*map(seen, run(written_numbers))][2:] == [*map(seen, written_numbers())][2:]
@@ -64,6 +65,7 @@ def test_numbers_from_errno_become_local_ones(run):
     assert [*map(seen, run(named_numbers, names))] == [*map(seen, named_numbers(names))]
 
 
+@pytest.mark.long
 def test_raised_errors_have_their_local_class_and_number(run):
     def fail():
         raise OSError(True, "text")
@@ -127,6 +129,7 @@ def labelled(value):
 OPEN_VALUES = [collections.Counter("aab"), collections.OrderedDict(b=1, a=2), random.Random(1)]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::noria.client.random_streams.RepeatedRandomNumbers")
 @pytest.mark.parametrize("bare", OPEN_VALUES, ids=lambda value: type(value).__name__)
 def test_added_attributes_travel_both_ways(run, bare):

@@ -282,6 +282,7 @@ def imports(name: str) -> None:
     importlib.import_module(name)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("function", "arguments", "error"),
     [

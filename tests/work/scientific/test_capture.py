@@ -97,6 +97,7 @@ def test_a_package_that_no_runtime_has_is_named():
         capture(train)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("value", "text"),
     [

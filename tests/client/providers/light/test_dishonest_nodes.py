@@ -42,6 +42,7 @@ def always(answer):
     return reply
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", ["own miner", "omitted miner", "other code", "old state"])
 @in_world()
 async def test_a_node_cannot_change_the_drawn_miners(world, lie):
@@ -235,6 +236,7 @@ async def test_contacts_come_from_the_registry_and_the_newest_signed_card(world)
     await world.assert_replaced(laptop, liar, "forged contact card")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_silent", [True, False])
 @in_world()
 async def test_useless_nodes_are_replaced_without_an_accusation(world, is_silent):

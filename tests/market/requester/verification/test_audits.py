@@ -292,6 +292,7 @@ async def test_results_that_cannot_run_again_are_reported(dice, monkeypatch, err
     assert user.runner.view().unchecked == user.endings()[error]
 
 
+@pytest.mark.long
 @virtually
 async def test_this_machine_audits_a_lone_miner(dice):
     dice.period, missing = 1, []
@@ -304,6 +305,7 @@ async def test_this_machine_audits_a_lone_miner(dice):
 # ---------------------------------------------------------------- evidence without audits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("replicas", "sample", "basis"), [(2, 0, "majority"), (2, 0, "local"), (1, 1, "local")]
 )

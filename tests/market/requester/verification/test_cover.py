@@ -96,6 +96,7 @@ async def test_a_large_job_prefers_more_miners_but_needs_none(monkeypatch, polic
     assert bool(user.warned) == is_beyond
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("wei", "count", "warnings"), [(0, 20, 0), (-1, 20, 1), (UNIT_PRICE - 1, 21, 1)])
 @virtually
 async def test_the_warning_starts_one_wei_beyond_the_cover(wei, count, warnings):

@@ -45,6 +45,7 @@ def test_more_of_anything_is_never_worse(replicas: int, sample: float, liars: fl
     assert wrong <= wrong_probability(replicas, sample, liars, third_opinion=True) + 1e-12
 
 
+@pytest.mark.long
 @given(confidence=st.floats(0.5, 0.999_999), liars=st.floats(0.01, 0.4))
 def test_the_choice_keeps_what_it_promises(confidence: float, liars: float) -> None:
     try:
