@@ -2,6 +2,8 @@
 
 import asyncio
 import math
+import sqlite3
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -132,7 +134,12 @@ class Group:
     def reasons(self) -> list[str]:
         """Return what the living hosts say about the service."""
         supervisors = [self.supervisor(n) for n, miner in enumerate(self.miners) if not miner.process.is_dead]
-        return [f"{each.status().phase}: {each.status().reason}" for each in supervisors if each]
+        found = []
+        for each in filter(None, supervisors):
+            # A supervisor outlives its closed store by a moment, in which its host refuses all requests.
+            with suppress(sqlite3.ProgrammingError):
+                found.append(f"{each.status().phase}: {each.status().reason}")
+        return found
 
     def start(self, number: int) -> None:
         """Start a miner's node, unless it runs or is dead for good."""
