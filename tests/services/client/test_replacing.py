@@ -26,7 +26,7 @@ from noria.work.files.manifest import Folder
 A, B, C = HOSTS = [bytes([number]) * 20 for number in range(1, 4)]
 LEASE = b"l" * 32
 TERM = SimpleNamespace(members=HOSTS)
-APP = SimpleNamespace(state=State.OPEN, lease=LEASE, hosts=HOSTS, allowed=HOSTS, price=1, term=TERM)
+APP = SimpleNamespace(state=State.OPEN, draws=1, lease=LEASE, hosts=HOSTS, allowed=HOSTS, price=1, term=TERM)
 PUBLIC = ServiceSettings(("python", "app.py"), "3.12", visitors="public")
 VERSION, CHUNKS = with_settings(Folder([], CHUNK_BYTES, bytes(32)), {}, PUBLIC)
 BACKUP = SimpleNamespace(version=VERSION, chunks=CHUNKS, state=None, update=Update(1, VERSION.id))

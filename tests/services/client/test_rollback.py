@@ -59,6 +59,7 @@ class Hosts:
         hosted = AsyncMock(
             report=self.said.append, owner=lambda _: owner, install=self.install, keep_terms=Mock()
         )
+        hosted.warn_of_empty_hosts = Mock()
         hosted.known_survey.return_value.update = self.updates[0] if self.updates else None
         hosted.lease.find_open.return_value = MagicMock(draws=1)
         hosted.earlier_version = partial(HostedApp.earlier_version, hosted)
