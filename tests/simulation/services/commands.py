@@ -28,6 +28,8 @@ ABSENT_HOST = "may have run the server before a takeover"
 """This warning excuses only the rows of the host that it names."""
 LAST_MOMENTS = "the backup lacks what visitors write after its download has begun"
 """A sandboxed application has no stop, so a restore says this."""
+INTERRUPTED_CLOSE = "if an earlier `close` was interrupted"
+"""A repeated close says this if it cannot ask the hosts for the last writes."""
 EVERY_ROW_SAVED = "after close or restore without a warning, every saved row is in a file"
 
 
@@ -247,6 +249,8 @@ def _check_ending(stage: Stage, old, said: Said) -> None:
         stage.unstopped_leases.add(old.lease)
     if old.state == State.OPEN and stage.history.saved(old.lease):
         stage.ending = old.lease, said
+    elif stage.ending:
+        stage.ending[1].lines[:0] = [line for line in said.warnings if INTERRUPTED_CLOSE in line]
     if said.exit_code == 0 and stage.ending:
         lost = _vouched_rows(stage, *stage.ending).difference(*map(rows_in, stage.laptop.backups()))
         stage.world.require(not lost, EVERY_ROW_SAVED, sorted(lost))

@@ -8,8 +8,9 @@ import pytest
 
 from noria.services.client import hosted_service
 from tests.simulation.kernel.client import simulate
-from tests.simulation.services.commands import Backup, Deploy, Restore, Rollback, Status
+from tests.simulation.services.commands import Backup, Close, Deploy, Restore, Rollback, Status
 from tests.simulation.services.faults import Abort, Before, Pause
+from tests.simulation.services.story import begin
 from tests.simulation.services.test_takeovers import next_answer, tell
 
 
@@ -82,4 +83,18 @@ async def an_interrupted_update_says_that_its_version_stays(stage):
 )
 def test_that(story):
     outcome = simulate(tell, story)
+    assert not outcome.invariant, str(outcome)
+
+
+async def close_twice(world):
+    stage = await begin(world, is_native=False)
+    await stage.play(Pause(3), Close())
+    files = stage.laptop.backups()
+    said = await stage.play(Close())
+    assert (said.exit_code, said.warnings, stage.laptop.backups()) == (0, [], files)
+
+
+@pytest.mark.long
+def test_a_repeated_close_saves_no_second_copy():
+    outcome = simulate(close_twice)
     assert not outcome.invariant, str(outcome)

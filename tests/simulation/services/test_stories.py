@@ -76,6 +76,15 @@ CAUGHT = {
         "every saved row is in a file",
         [InSandbox(), Deploy(is_broken=True), Before("laptop", "transaction", 0, Congest(6)), Close()],
     ),
+    "a_repeated_close_saves_nothing": (
+        "every saved row is in a file",
+        [
+            InSandbox(),
+            Before("laptop", "transaction", 0, Congest(6)),
+            Before("laptop", "receipt", 0, Abort()),
+            Close(),
+        ],
+    ),
     "a_leader_needs_no_promise": (
         "no server answers after a later one",
         [Isolate("leader", 20, sees_chain=False), Pause(20)],

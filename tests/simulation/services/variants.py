@@ -185,6 +185,11 @@ def close_ignores_late_writes() -> None:
 
 
 @variant
+def a_repeated_close_saves_nothing() -> None:
+    _set(HostedApp, "_save_after_interruption", _returning(None))
+
+
+@variant
 def any_version_counts_as_serving() -> None:
     _set(starting, "judge", lambda *_: None)
 

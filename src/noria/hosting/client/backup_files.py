@@ -1,9 +1,10 @@
-"""Saves a backup under a name that may be taken. A nightly backup to one name must not fill the disk."""
+"""The files of backups. A nightly backup to one name must not fill the disk."""
 
 from __future__ import annotations
 
 import os
 import secrets
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -12,6 +13,17 @@ from noria.hosting.client.first_version import Say
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.keys import PrivateKey
+
+
+def new_backup_path(name: str, state: bytes) -> Path:
+    """Return the file in the current folder in which a command saves an application's state of this id."""
+    date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+    return Path(f"{name}-{date}-{state.hex()[:8]}.tar")
+
+
+def is_saved_here(name: str, state: bytes) -> bool:
+    """Return whether an earlier command has written a `new_backup_path` for this state."""
+    return any(Path().glob(f"{name}-*-{state.hex()[:8]}.tar"))
 
 
 def save_backup(backup: Backup, file: Path, key: PrivateKey, report: Say) -> None:

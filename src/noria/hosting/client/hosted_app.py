@@ -12,7 +12,7 @@ from typing import Final, Self
 
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.client.providers.rpc_access import RpcAccess
-from noria.hosting.client.backup_files import save_backup
+from noria.hosting.client.backup_files import is_saved_here, new_backup_path, save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import Command, Terminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
@@ -301,6 +301,8 @@ class HostedApp:
         record = await self.lease.close()
         if saved:  # Visitors could still write until the transaction.
             await self._save_late_writes(record, saved, is_stopped=flush is not None)
+        else:
+            await self._save_after_interruption(record)
         facts = self.access.facts
         last = record.closing_block + facts.number("close_blocks")
         blocks = last + 1 - (await self.access.head()).number
@@ -408,8 +410,7 @@ class HostedApp:
 
     def save_here(self, backup: Backup) -> Path:
         """Save a backup under a new name in the current folder."""
-        date = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
-        with writing(path := Path(f"{self.name}-{date}-{backup.state.id.hex()[:8]}.tar")):
+        with writing(path := new_backup_path(self.name, backup.state.id)):
             backup.save(path, self.key)
         return path
 
@@ -459,10 +460,28 @@ class HostedApp:
         except _BACKUP_ERRORS as error:
             problem = str(error)
         if problem:
-            self.report(
-                f"warning: the backup may lack the writes of the last moments ({problem:.300}): for some "
-                f"days, `noria app backup {self.name} FILE.tar` can still save them"
-            )
+            self._warn_of_late_writes("the backup", problem)
+
+    async def _save_after_interruption(self, closed: App) -> None:
+        """Save the last state unless it is here, because an earlier `close` may have ended too early."""
+        owner = self.owner(closed)
+        survey = await owner.survey()
+        if survey.is_native:
+            return  # Its server was stopped before the transaction.
+        problem = "" if survey.is_known else survey.problem
+        try:
+            if survey.shown and survey.roots and not is_saved_here(self.name, survey.roots.state):
+                self.report(f"saved a backup in {self.save_here(await owner.backup(survey))}")
+        except _BACKUP_ERRORS as error:
+            problem = str(error)
+        if problem:
+            self._warn_of_late_writes("if an earlier `close` was interrupted, its backup", problem)
+
+    def _warn_of_late_writes(self, backup: str, problem: str) -> None:
+        self.report(
+            f"warning: {backup} may lack the writes of the last moments ({problem:.300}): for some days, "
+            f"`noria app backup {self.name} FILE.tar` can still save them"
+        )
 
     def _warn_of_lone_host(self, survey: Survey) -> None:
         if survey.witnesses == 1:
