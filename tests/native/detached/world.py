@@ -112,6 +112,7 @@ class Client:
         notices = Notices(miners=group.warnings.append, machine=group.warnings.append)
         around = Surroundings(
             chain=world.contract,
+            history=world.chain,
             transport=self.cable,
             journal=world.journal,
             book=self.book,
@@ -195,14 +196,21 @@ class Group:
         self.skipped_seconds = 0
         self.final_block = None
         head = world.chain.head
+        blocks = {}
 
         async def timely_head():
-            return replace(await head(), timestamp=int(time.time()) + self.skipped_seconds)
+            found = replace(await head(), timestamp=int(time.time()) + self.skipped_seconds)
+            blocks[found.number] = found
+            return found
+
+        async def block(number):
+            return blocks.get(number)
 
         async def finalised_number():
             return world.market.block if self.final_block is None else self.final_block
 
         world.chain.head = timely_head
+        world.chain.block = block
         world.chain.finalised_number = finalised_number
 
     async def start(self, *cores):

@@ -295,3 +295,9 @@ def test_another_miner_continues_for_a_lost_one(kind):
 )
 def test_that(story):
     check(story)
+
+
+def test_a_script_leaves_only_when_the_blocks_that_now_hold_its_payments_are_final():
+    # The first reorganisation moves the payments into later blocks, and leaves the caps as they were.
+    moved = [Run(6, top_up=2, leaves=True), Pause(4.2), Reorganise(6), Wait(30)]
+    check(play, [*moved, Reorganise(6, renumbers=True), StayAway()], seed=2189)

@@ -24,6 +24,7 @@ from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookError
 from noria.native.client.detached.dealing import Dealer, queue_seconds
+from noria.native.client.detached.finality import CapFinality
 from noria.native.client.detached.funding import Funding
 from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.surroundings import Surroundings
@@ -347,8 +348,7 @@ class DetachedJob:
     async def _watch_chain(self) -> None:
         """Note which caps are final, and end at the deadline."""
         chain = self._around.chain
-        seen: tuple[int, ...] = ()
-        seen_block = 0
+        finality = CapFinality(self._around.history, self.lifecycle.config.session_key.address)
         while True:
             await asyncio.sleep(CHAIN_SECONDS)
             caps = self._caps
@@ -357,10 +357,8 @@ class DetachedJob:
                 if caps and head.timestamp >= self.record.parked.plan.deadline:
                     self.has_expired = True
                     raise JobClosed(f"job {self.lifecycle.number} has passed its deadline")
-                if caps != seen or self.lifecycle.problem:
-                    seen = caps
-                    seen_block = head.number
-                elif any(caps) and not self._is_final and await chain.access.finalised_number() >= seen_block:
+                is_awaited = any(caps) and not (self._is_final or self.lifecycle.problem)
+                if is_awaited and await finality.is_final(self.lifecycle.number, caps):
                     self.record = replace(self.record, final_caps=caps)
                     self._book.save_job(self.record)
 

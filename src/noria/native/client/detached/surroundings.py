@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from noria.bindings.access import HistoryAccess
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
@@ -18,6 +19,8 @@ class Surroundings:
 
     Attributes
     ----------
+    history
+        Reads the earlier blocks of `chain`.
     folder
         The resume folder, quoted for a shell.
     flush
@@ -25,6 +28,7 @@ class Surroundings:
     """
 
     chain: JobContract
+    history: HistoryAccess
     transport: WorkTransport
     journal: JobJournal
     book: OrderBook
