@@ -133,6 +133,14 @@ class Exec(Command):
         stage.world.require(is_as_said, "exec runs once, or as often as it says", f"{len(jails)} times")
         if said.exit_code == 0:
             stage.history.confirm(jails[0].lease, [row])
+        if said.exit_code == 0 and stage.is_calm:
+            # After a rollback or a failed update, the laptop has other code, which deserves its warning.
+            is_changed = Path("app.py").read_text().strip("'") != jails[0].deployed_code
+            others = [line for line in said.lines if "you have changed app.py" not in line]
+            stage.world.require(
+                is_changed == (others != said.lines), "exec warns of changed code", said.lines
+            )
+            said.lines = others
         return said
 
 

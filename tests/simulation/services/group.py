@@ -253,8 +253,10 @@ class Group:
 
     async def _start_jail(self, number: int, folder, data, *_, **__) -> Jail:
         lease = self.miners[number].host.replicas[app_id(NAME)].record.term.lease
+        supervisor = self.supervisor(number)
         await asyncio.sleep(START_SECONDS)
         jail = Jail(len(self.jails), number, lease, data)
+        jail.supervisor = supervisor
         jail.cores = self.cores
         self.jails.append(jail)
         return jail

@@ -60,6 +60,8 @@ class Jail:
         How much processor time the server uses in a second.
     is_too_large, is_stuck
         Whether it exceeds its disk space, and whether a process outlives its closing.
+    supervisor
+        What has opened it. A host makes a new one at its restart, and when a full disk has closed its store.
     commands
         The rows of the commands that have started.
     """
@@ -75,6 +77,7 @@ class Jail:
         self.commands: list[str] = []
         self.server: Program | None = None
         self.process = current()
+        self.supervisor: object = None
         self._data = data
         self._code = ""
         self._programs: list[Program] = []
@@ -90,6 +93,10 @@ class Jail:
     def has_served_since(self, time: float) -> bool:
         return self.server is not None and self.server.ended_at > time
 
+    @property
+    def deployed_code(self) -> str:
+        return (self._data / "app.py").read_text().strip("'")
+
     async def spawn(self, command, on_output) -> Program:
         program = Program()
         self._programs.append(program)
@@ -98,7 +105,7 @@ class Jail:
             self.process.serve(self._run_command(program, command[1]))
         else:
             self.server = program
-            self._code = (self._data / "app.py").read_text().strip("'")
+            self._code = self.deployed_code
             say(f"jail {self.number} starts the server {self._code}")
             if BROKEN in self._code:
                 program.end(1)

@@ -19,7 +19,7 @@ SECOND_PRICE = FUEL_PER_CORE_SECOND * PRICE
 GAS_MAX = NOR // 10**6
 """Far more than all the owner's gas, and less than a second's rent."""
 FORGOTTEN_SHARE = 0.02
-"""What each new leader may not know of a day's use."""
+"""What each new or restarted leader may not know of a day's use."""
 OVERSHOOT_SHARE = 0.03
 """What a jail with eight busy cores uses between two looks at it."""
 
@@ -78,8 +78,8 @@ class Accounts:
 
     def _check_allowance(self, days: float) -> None:
         for lease in {jail.lease for jail in self._group.jails}:
-            nodes = len({jail.process for jail in self._group.jails if jail.lease == lease})
-            allowed = 1 + days + OVERSHOOT_SHARE + (nodes - 1) * (FORGOTTEN_SHARE + OVERSHOOT_SHARE)
+            leaders = len({jail.supervisor for jail in self._group.jails if jail.lease == lease})
+            allowed = 1 + days + OVERSHOOT_SHARE + (leaders - 1) * (FORGOTTEN_SHARE + OVERSHOOT_SHARE)
             used = self.used_share(lease)
             self._require(used <= allowed, "use stays within the allowance", f"{used:.1%} of a day's")
 

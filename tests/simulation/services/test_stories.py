@@ -85,6 +85,7 @@ CAUGHT = {
             Close(),
         ],
     ),
+    "exec_compares_no_code": ("exec warns of changed code", [Deploy(is_broken=True), Exec()]),
     "a_leader_needs_no_promise": (
         "no server answers after a later one",
         [Isolate("leader", 20, sees_chain=False), Pause(20)],

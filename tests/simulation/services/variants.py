@@ -190,6 +190,11 @@ def a_repeated_close_saves_nothing() -> None:
 
 
 @variant
+def exec_compares_no_code() -> None:
+    _set(hosted_service, "check_script", lambda *_: None)
+
+
+@variant
 def any_version_counts_as_serving() -> None:
     _set(starting, "judge", lambda *_: None)
 
