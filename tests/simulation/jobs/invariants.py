@@ -11,7 +11,7 @@ from noria.bindings.market.views import read_job_count
 from noria.client.job import setup
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.execution.system_contracts import JOB_MARKET
-from noria.market.requester.errors import BudgetSpent
+from noria.market.requester.errors import BudgetSpent, NoMachine
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.ending import ACTIVE_STATES
 from noria.primitives.keys import PrivateKey
@@ -55,11 +55,17 @@ async def check_calm_run(user: User) -> None:
         budgets = [each.step.budget for each in user.programs if isinstance(each.step, Run)]
         program = await _run_in_calm(user, Run(budgets[-1] if budgets else None))
         require(paid <= user.seen, "one run gets every paid result", program.errors)
-        errors = [each for each in program.errors if not isinstance(each, BudgetSpent)]
+        errors = [each for each in program.errors if not _is_excused(each)]
         require(not errors, "in calm weather only the budget fails a call", errors)
     if user.seen != set(user.numbers):
         program = await _run_in_calm(user, Run(3 * len(user.numbers)))
         require(user.seen == set(user.numbers), "in calm weather the script gets all results", program.errors)
+
+
+def _is_excused(error: Exception) -> bool:
+    """A full disk may have failed a call before any script heard of it. The next run must then get it."""
+    is_earlier_fault = isinstance(error, NoMachine) and "this miner's disk has failed" in str(error)
+    return is_earlier_fault or isinstance(error, BudgetSpent)
 
 
 async def _check_collecting(user: User, paid: set[int]) -> None:
