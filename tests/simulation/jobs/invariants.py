@@ -2,11 +2,13 @@
 
 import asyncio
 import json
+import math
 from collections import defaultdict
 from contextlib import closing
 
 from noria.bindings.market.events import Opened, ToppedUp, decode_event
 from noria.bindings.market.job_on_chain import JobOnChain, read_job_on_chain
+from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job_count
 from noria.client.job import setup
 from noria.client.job.recovery import close_orphaned_jobs
@@ -49,6 +51,7 @@ async def check_calm_run(user: User) -> None:
     """Run the script again. It gets what is paid for with its usual budget, and all with an ample one."""
     require = user.world.require
     if user.sweep.kind == "detached":
+        await _forget_void_receipts(user)
         paid = user.paid_calls().keys() - user.seen
         if user.sweep.collects and user.programs:
             await _check_collecting(user, paid)
@@ -60,6 +63,14 @@ async def check_calm_run(user: User) -> None:
     if user.seen != set(user.numbers):
         program = await _run_in_calm(user, Run(3 * len(user.numbers)))
         require(user.seen == set(user.numbers), "in calm weather the script gets all results", program.errors)
+
+
+async def _forget_void_receipts(user: User) -> None:
+    """A miner can die between signing and storing a receipt. If its job has ended, nobody has paid for it."""
+    ended = [each for each in await own_jobs(user) if each.job.state is JobState.ENDED]
+    committed = {(row.job, row.k, row.miner): row.next_index for each in ended for row in each.assignments}
+    for key in [key for key in user.receipts if key[3] >= committed.get(key[:3], math.inf)]:
+        del user.receipts[key]
 
 
 def _is_excused(error: Exception) -> bool:
