@@ -248,7 +248,15 @@ class WitnessAccess(Protocol):
         ...
 
 
-class AccountAccess(ChainAccess, Protocol):
+class HistoryAccess(ChainAccess, Protocol):
+    """A view of a chain that also reads earlier blocks."""
+
+    async def block(self, number: int) -> Head | None:
+        """Return a block of the canonical chain, or None if the node does not have it."""
+        ...
+
+
+class AccountAccess(HistoryAccess, Protocol):
     """A view that tells how far an account's transactions have come."""
 
     async def mined_nonce(self, account: Address) -> int:
@@ -257,14 +265,6 @@ class AccountAccess(ChainAccess, Protocol):
 
     async def final_nonce(self, account: Address) -> int:
         """Return how many transactions of an account are in final blocks."""
-        ...
-
-
-class HistoryAccess(ChainAccess, Protocol):
-    """A view of a chain that also reads earlier blocks."""
-
-    async def block(self, number: int) -> Head | None:
-        """Return a block of the canonical chain, or None if the node does not have it."""
         ...
 
 

@@ -112,7 +112,6 @@ class Client:
         notices = Notices(miners=group.warnings.append, machine=group.warnings.append)
         around = Surroundings(
             chain=world.contract,
-            history=world.chain,
             transport=self.cable,
             journal=world.journal,
             book=self.book,

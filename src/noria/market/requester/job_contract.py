@@ -8,8 +8,8 @@ from typing import Final, Protocol
 
 from noria.bindings.access import (
     CallReverted,
-    ChainAccess,
     Head,
+    HistoryAccess,
     InsufficientFunds,
     MinerContact,
     TransactionRefused,
@@ -133,7 +133,7 @@ class JobContract:
 
     def __init__(
         self,
-        access: ChainAccess,
+        access: HistoryAccess,
         sender: Sender,
         until_draw_is_safe: Callable[[], Awaitable[None]] | None = None,
         fund: Callable[[Wei], Awaitable[None]] | None = None,

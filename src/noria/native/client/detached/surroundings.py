@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from noria.bindings.access import HistoryAccess
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
@@ -19,8 +18,6 @@ class Surroundings:
 
     Attributes
     ----------
-    history
-        Reads the earlier blocks of `chain`.
     folder
         The resume folder, quoted for a shell.
     flush
@@ -28,7 +25,6 @@ class Surroundings:
     """
 
     chain: JobContract
-    history: HistoryAccess
     transport: WorkTransport
     journal: JobJournal
     book: OrderBook

@@ -96,7 +96,6 @@ class DetachedThread(NativeJobThread):
         self._transport = await connected.transport()
         around = Surroundings(
             chain=connected.job_contract(self.wallet),
-            history=connected.access,
             transport=self._transport,
             journal=self._journal,
             book=self.book,
