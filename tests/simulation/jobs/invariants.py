@@ -66,7 +66,7 @@ async def check_calm_run(user: User) -> None:
 
 
 async def _forget_void_receipts(user: User) -> None:
-    """A miner can die between signing and storing a receipt. If its job has ended, nobody has paid for it."""
+    """Drop the receipts that an ended job has not paid, such as one that a killed miner never stored."""
     ended = [each for each in await own_jobs(user) if each.job.state is JobState.ENDED]
     committed = {(row.job, row.k, row.miner): row.next_index for each in ended for row in each.assignments}
     for key in [key for key in user.receipts if key[3] >= committed.get(key[:3], math.inf)]:
