@@ -244,6 +244,27 @@ async def test_a_free_answer_costs_at_most_3_gwei_for_gas_and_holds_up_no_single
     assert 0 < before - await hospital.access.balance(OWNER.address) <= 3 * 10**9 * calls.answer_gas(64)
 
 
+async def test_answers_that_wait_for_gas_cost_their_runs_and_keep_out_other_strangers(hospital, monkeypatch):
+    async def dear_tip():
+        return 3 * 10**9
+
+    monkeypatch.setattr(service, "CROWD_MAX", 2)
+    monkeypatch.setattr(hospital.access, "tip", dear_tip)
+    hospital.approve(accounts=(ANYBODY,))
+    await hospital.transact(OWNER, calls.set_price_call(hospital.set, 0))
+    cheap = [await hospital.ask(age, asker=STRANGER, seconds=DAY // 2, price=0) for age in (18, 65)]
+    await hospital.transact(OWNER, calls.set_price_call(hospital.set, PRICE))
+    paying = await hospital.ask(asker=STRANGER)
+    await hospital.work()
+    assert (len(hospital.runs), hospital.sent, hospital.entry(paying).state) == (2, [], "ignored")
+    named = await hospital.ask(18)
+    await hospital.work()
+    assert [await hospital.state(each) for each in (paying, named)] == ["open", "answered"]
+    jump(hospital, cheap[-1], 3599)
+    await hospital.work(6)
+    assert [await hospital.state(each) for each in (*cheap, paying)] == ["open", "open", "answered"]
+
+
 @pytest.mark.long
 async def test_a_slow_script_holds_up_no_stored_answer_and_no_refund(hospital):
     await hospital.ask(18)
