@@ -60,7 +60,10 @@ def addresses() -> tuple[Address, ...]:
 
 
 def address(number: int) -> Address:
-    return addresses()[number]
+    """Return a development account, or an account without money beyond the last one."""
+    if number < len(addresses()):
+        return addresses()[number]
+    return Address(blake3(b"miner %d" % number)[:20])
 
 
 class Machine:

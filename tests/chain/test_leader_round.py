@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from noria.chain import vote_pool
 from noria.chain.leader_round import find_leader
 from noria.consensus import slots
 from noria.consensus.vote_leader import STALLED_EPOCHS, leader_deadline
@@ -103,6 +104,29 @@ def test_a_leaders_false_and_conflicting_votes_only_delay_the_others(stalled):
         await network.run_to(DEADLINE)
         assert len(votes_of(others)) == 3
         assert bytes(32) not in {vote.target.root for vote in votes_of(others)}
+
+    stalled(story)
+
+
+def test_junk_votes_do_not_evict_the_leaders_vote_for_another_target(stalled, monkeypatch):
+    # The previous epoch's votes take one place.
+    monkeypatch.setattr(vote_pool, "VOTES_MAX", 2)
+
+    async def story(network, leader, others):
+        await leader.stop()
+        await network.run_to(VOTE - 1)
+        chain = others[0].chain
+        pool = others[0].operations
+
+        def signed(node, root):
+            vote = Vote(chain.tree.final, Checkpoint(EPOCH, root))
+            signature = FakeKey(node.number).sign(vote_message(chain.rules.genesis_root, vote))
+            return SignedVote(vote, address(node.number), signature)
+
+        for node in others[1:]:
+            await pool.import_vote(signed(node, bytes(32)))
+        await pool.import_vote(signed(leader, bytes([1]) * 32))
+        assert pool.votes.has(signed(leader, bytes([1]) * 32))
 
     stalled(story)
 

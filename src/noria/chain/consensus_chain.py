@@ -160,7 +160,7 @@ class ConsensusChain:
         self.checker = CertificateChecker(runner, store, self, rules.parameters)
         self._threads = ThreadPoolExecutor(2, "noria-consensus")
         self.importer = BlockImporter(self.rules, tree, store, execution, self._threads)
-        self.selector = HeadSelector(rules.parameters, tree, self.importer.thread)
+        self.selector = HeadSelector(rules, tree, self.importer.thread)
         self.lock = asyncio.Lock()
         self._intake = BlockIntake(self)
         self._tasks = BackgroundTasks("chain")

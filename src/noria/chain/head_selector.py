@@ -3,7 +3,7 @@
 The rules apply in this order:
 
 1. The branches that the majority has deserted are left out, also for finality.
-2. Flagged blocks and their descendants are unviable, unless miners could not vote without them.
+2. Flagged blocks and their descendants are unviable, unless they are pardoned.
 3. `noria.consensus.fork_choice.choose_head` chooses among the rest.
 """
 
@@ -14,10 +14,10 @@ from collections.abc import Awaitable, Callable, Collection
 import structlog
 
 from noria.chain.blocks.tree import BlockTree, KnownBlock
-from noria.consensus.fork_choice import Blocks, choose_head, descendants, pardoned
+from noria.consensus.fork_choice import Blocks, choose_head, descendants, pardoned, pardoned_in_stall
 from noria.consensus.majority import deserted, has_majority, may_be_deserted
-from noria.consensus.parameters import ChainParameters
-from noria.consensus.slots import epoch_of
+from noria.consensus.slots import epoch_of, first_slot
+from noria.consensus.validity import ChainRules
 from noria.consensus.vote_leader import ForkChoiceView
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
@@ -31,8 +31,8 @@ class HeadSelector:
 
     Parameters
     ----------
-    parameters, tree
-        The chain's parameters and its known blocks.
+    rules, tree
+        The chain's rules and its known blocks.
     thread
         Calls a function off the event loop.
 
@@ -41,16 +41,17 @@ class HeadSelector:
     voted
         Targets for which the node's pool holds more than two thirds of the votes.
     pardoned
-        The flagged blocks that the latest choice has treated as viable.
+        The flagged blocks that the latest choice of the head has treated as viable.
     """
 
     def __init__(
         self,
-        parameters: ChainParameters,
+        rules: ChainRules,
         tree: BlockTree,
         thread: Callable[[Callable[[], frozenset[Hash32]]], Awaitable[frozenset[Hash32]]],
     ) -> None:
-        self._parameters = parameters
+        self._rules = rules
+        self._parameters = rules.parameters
         self._tree = tree
         self._thread = thread
         self.voted: set[Checkpoint] = set()
@@ -109,18 +110,25 @@ class HeadSelector:
             blocks = {root: node for root, node in blocks.items() if node.slot < before_slot}
         # A block can include the votes of its own epoch and of the previous one.
         self.voted = {target for target in self.voted if target.epoch >= epoch - 1}
-        pardons = pardoned(blocks, final, epoch, flagged, self.voted)
-        for root in sorted(pardons - self.pardoned):
-            _log.warning(
-                "block_pardoned",
-                block=root.hex(),
-                reason="its certificate may be false, but miners could not vote on any other chain",
-            )
-        self.pardoned = pardons
-        avoided = {root for root in flagged if root not in pardons}
-        head = self._tree.get(choose_head(blocks, final, epoch, avoided, voted=self.voted))
+        pardons = self._pardons(blocks, epoch, set(flagged))
+        if before_slot is None:
+            for root in sorted(pardons - self.pardoned):
+                _log.warning(
+                    "block_pardoned",
+                    block=root.hex(),
+                    reason="its certificate may be false, but finality might not return without it",
+                )
+            self.pardoned = pardons
+        head = self._tree.get(choose_head(blocks, final, epoch, set(flagged) - pardons, voted=self.voted))
         assert head is not None
         return head
+
+    def _pardons(self, blocks: Blocks, epoch: int, flagged: set[Hash32]) -> frozenset[Hash32]:
+        in_stall: frozenset[Hash32] = frozenset()
+        # Before the fork, nodes of release 0.4.0 may take part. They would finalise another chain.
+        if self._rules.has_defences(first_slot(self._parameters, epoch)):
+            in_stall = pardoned_in_stall(self._parameters, blocks, flagged)
+        return in_stall | pardoned(blocks, self._tree.final, epoch, flagged - in_stall, self.voted)
 
     def _find_deserted(self, epoch: int) -> frozenset[Hash32]:
         """Count the votes of the blocks that are new since the last call. Reads contracts."""

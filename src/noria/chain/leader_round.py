@@ -46,7 +46,7 @@ class LeaderRound:
         self.leader = leader
         self._vote: Vote | None = None
         self._first_slot = vote_slot(chain.rules.parameters, epoch)
-        self._heard_slot = self._viewed_slot = 0
+        self._heard_slot = self._viewed_slot = self._refused_slot = 0
         self._views: deque[ForkChoiceView] = deque(maxlen=FREEZE_SLOTS + 1)
 
     def hear(self, vote: SignedVote) -> bool:
@@ -57,7 +57,7 @@ class LeaderRound:
         self._heard_slot = max(self._chain.slot, self._first_slot)
         return True
 
-    def block_to_vote_on(self, slot: int, lowest_source: int) -> KnownBlock | None:
+    async def block_to_vote_on(self, slot: int, lowest_source: int) -> KnownBlock | None:
         """Return the leader's target or the head, or `None` to wait. Call it in every slot.
 
         Parameters
@@ -71,7 +71,9 @@ class LeaderRound:
         parameters = chain.rules.parameters
         if slot < self._first_slot - FREEZE_SLOTS:
             return None
-        now = chain.selector.view(chain.flagged)
+        # During an import, the tree holds blocks that the checker has not seen yet.
+        async with chain.lock:
+            now = chain.selector.view(chain.flagged)
         is_frozen = self._vote is not None and slot > self._heard_slot
         if not self._views or (slot > self._viewed_slot and not is_frozen):
             self._views.append(now)
@@ -80,11 +82,22 @@ class LeaderRound:
         if vote is not None and vote.source.epoch >= lowest_source:
             if self._vote_on(chain.head) == vote:
                 return chain.head
-            if may_follow(parameters, chain.tree.final, vote.target, self._heard_slot, self._views[0], now):
+            if await self._may_follow(vote, slot, now):
                 target = chain.tree.get(vote.target.root)
                 if target is not None and self._vote_on(target) == vote:
                     return target
         return chain.head if slot >= leader_deadline(parameters, self.epoch) else None
+
+    async def _may_follow(self, vote: Vote, slot: int, now: ForkChoiceView) -> bool:
+        """Judge the leader's vote. After a long stall that is slow, so a refusal holds for its slot."""
+        if slot == self._refused_slot:
+            return False
+        chain = self._chain
+        about = (chain.rules.parameters, chain.tree.final, vote.target, self._heard_slot)
+        if await chain.importer.thread(may_follow, *about, self._views[0], now):
+            return True
+        self._refused_slot = slot
+        return False
 
     def _vote_on(self, block: KnownBlock) -> Vote | None:
         parameters = self._chain.rules.parameters

@@ -189,11 +189,12 @@ class OperationPool:
             return Ignored(f"0x{vote.miner.hex()} has cast a conflicting vote")
         # No block can include older votes. In a long stall they would fill the pool, and evict all new ones.
         self.votes.prune(now - 1)
+        # A listener may protect the vote, which a full pool could otherwise evict at once.
+        for listener in self.vote_listeners:
+            listener(vote)
         self.votes.add(vote, counts=vote.vote == tally.vote, share=share)
         if self.votes.justifies(vote.vote):
             chain.on_voted(vote.vote.target)
-        for listener in self.vote_listeners:
-            listener(vote)
         return Accepted()
 
     def _tally(self, epoch: int) -> Tally | None:

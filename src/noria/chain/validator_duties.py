@@ -199,7 +199,7 @@ class ValidatorDuties:
         if epoch <= self._voted_epoch or epoch < self._protection.first_vote_epoch:
             return None
         leader = await find_leader(chain, epoch)
-        head = self._block_to_vote_on(slot, leader)
+        head = await self._block_to_vote_on(slot, leader)
         if head is None or head.node.slot > slot:
             return None
         tally = due_tally(parameters, head.root, head.node.slot, head.state.finality, epoch)
@@ -240,7 +240,7 @@ class ValidatorDuties:
         await self._send_vote(vote)
         return vote
 
-    def _block_to_vote_on(self, slot: int, leader: Address | None) -> KnownBlock | None:
+    async def _block_to_vote_on(self, slot: int, leader: Address | None) -> KnownBlock | None:
         """Return the block whose chain gets the vote, or `None` while the miner waits for the leader."""
         epoch = epoch_of(self._chain.rules.parameters, slot)
         if leader is None or leader == self._address:
@@ -248,10 +248,11 @@ class ValidatorDuties:
             return self._chain.head
         if self._round is None or (self._round.epoch, self._round.leader) != (epoch, leader):
             self._round = LeaderRound(self._chain, epoch, leader)
-        return self._round.block_to_vote_on(slot, self._record().source_epoch)
+        return await self._round.block_to_vote_on(slot, self._record().source_epoch)
 
     def _hear_vote(self, vote: SignedVote) -> None:
         if self._round is not None and self._round.hear(vote):
+            self._operations.votes.protect(vote.vote)
             self._retry_vote()
 
     def _retry_vote(self) -> None:

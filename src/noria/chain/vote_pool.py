@@ -62,6 +62,10 @@ class VotePool:
         while len(self._votes) > VOTES_MAX:
             self._forget(min(self._votes, key=lambda it: (it in self._counting, len(self._votes[it]))))
 
+    def protect(self, vote: Vote) -> None:
+        """Keep a vote like one that counts, because miners may cast it before their heads change."""
+        self._counting.add(vote)
+
     def justifies(self, vote: Vote) -> bool:
         """Return whether the pool holds this vote from more than two thirds of the weight."""
         return 3 * self._shares.get(vote, 0) > 2

@@ -8,13 +8,19 @@ from itertools import takewhile
 from typing import Final
 
 from noria.consensus.parameters import ChainParameters
-from noria.consensus.slots import first_slot
+from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.votes import Checkpoint
 from noria.primitives.errors import Error
 from noria.primitives.types import ZERO_HASH, Hash32
 
 KNOWN_EPOCHS: Final = 2
 """Epochs after which a chain that lacks a known justified checkpoint is abandoned (protocol 4.7)."""
+LONG_STALL_EPOCHS: Final = 16
+"""A chain that has had no finality for so many epochs is pardoned (protocol 4.5).
+
+Vote leaders end most other stalls sooner. On the preset networks, at least 48 epochs then remain before an
+honest miner can become inactive.
+"""
 
 
 class UnknownAncestor(Error, LookupError):
@@ -237,6 +243,33 @@ def pardoned(
     # Keep all equals, and let height decide. If one were chosen, a late equal could move the pardon.
     kept = with_ancestors(blocks, (root for root, rank in ranks.items() if rank == best))
     return frozenset(root for root in kept & excluded if root in flagged)
+
+
+def pardoned_in_stall(
+    parameters: ChainParameters, blocks: Blocks, flagged: Collection[Hash32]
+) -> frozenset[Hash32]:
+    """Return the flagged blocks that stay viable because their chain is in a long stall (protocol 4.5).
+
+    A cartel chooses how long its units run, so it can time a mismatch or the end of a hold into every vote,
+    where it splits the miners. No deadline would help, because nodes check at different speeds. A block that
+    is made in a long stall is therefore pardoned, with all its ancestors. That depends neither on the clock
+    nor on the node's final checkpoint, so the end of the stall does not revert the chain that has ended it.
+
+    Parameters
+    ----------
+    blocks, flagged
+        See `pardoned`.
+    """
+    if not flagged:
+        return frozenset()
+
+    def was_made_in_stall(node: BlockNode) -> bool:
+        # The parent's state counts, because the block itself may end the stall.
+        parent = blocks.get(node.parent_root, node)
+        return epoch_of(parameters, node.slot) - parent.finalised.epoch >= LONG_STALL_EPOCHS
+
+    stalled = with_ancestors(blocks, (node.root for node in blocks.values() if was_made_in_stall(node)))
+    return frozenset(stalled.intersection(flagged))
 
 
 def choose_head(

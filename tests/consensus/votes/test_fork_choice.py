@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from noria.consensus.fork_choice import (
     KNOWN_EPOCHS,
+    LONG_STALL_EPOCHS,
     BlockNode,
     UnknownAncestor,
     checkpoint,
@@ -19,6 +20,7 @@ from noria.consensus.fork_choice import (
     genesis_node,
     highest_justified,
     pardoned,
+    pardoned_in_stall,
     snapshot_block,
     unviable,
 )
@@ -255,6 +257,16 @@ def test_the_chains_with_the_fewest_flagged_blocks_are_pardoned(tree: Tree) -> N
     for name in ("a3", "b2", "c2"):
         set_checkpoints(tree, name, justified=(1, "a1"))
     assert pardons(tree, 3, "a2", "a3", "b2", "c2") == {"b2", "c2"}
+
+
+def test_a_block_of_a_long_stall_is_pardoned_with_its_ancestors_even_if_it_ends_the_stall(tree: Tree) -> None:
+    flagged = {root(name) for name in ("a2", "a4", "a5", "a6", "b2")}
+    grow(tree, "a4", on="a3", slot=LONG_STALL_EPOCHS * DEVNET.epoch_slots - 1)
+    assert pardoned_in_stall(DEVNET, tree, flagged) == set()
+    grow(tree, "a5", on="a4")
+    set_checkpoints(tree, "a5", final=(1, "a1"))
+    grow(tree, "a6", on="a5")
+    assert pardoned_in_stall(DEVNET, tree, flagged) == {root("a2"), root("a4"), root("a5")}
 
 
 def test_a_viable_target_with_two_thirds_of_the_pooled_votes_counts_as_justified(

@@ -37,6 +37,7 @@ class Member:
     number: int
     key: harness.FakeKey
     duties: ValidatorDuties
+    has_lied: bool = False
     used_slots: set[int] = field(default_factory=set)
     signed: list[votes.Vote] = field(default_factory=list)
 
@@ -76,6 +77,7 @@ class Cartel(harness.Node):
         self._private: KnownBlock | None = None
         self.lies: dict[bytes, float] = {}
         """The roots of its false blocks, with the seconds that their units run."""
+        self._next_mismatch = 0.0
 
     async def start(self) -> None:
         await super().start()
@@ -115,6 +117,19 @@ class Cartel(harness.Node):
         elif made:
             self._private = tip
 
+    async def ambush(self, aim: float, to: tuple[int, ...]) -> None:
+        slot = int(now() + EARLY_SECONDS)
+        head = self._head_line()[0]
+        win = self._win(head, slot) if head.node.slot < slot and now() > self._next_mismatch else None
+        # Nodes hold the blocks of a key that they have caught.
+        if win is None or win.member.has_lied:
+            return
+        mismatch = (slot // EPOCH + 1) * EPOCH + aim
+        block = await self._make(head, win, Build(at=now(), lie_seconds=round(mismatch - now(), 2)))
+        self._publish(block.root, to)
+        if win.member.has_lied:
+            self._next_mismatch = mismatch
+
     def publish_private(self, keep: int, to: tuple[int, ...]) -> None:
         if self._private is None:
             return
@@ -132,15 +147,20 @@ class Cartel(harness.Node):
 
     # ------------------------------------------------------------ where to build
 
-    def _place(self, step: Build) -> tuple[KnownBlock, list[int] | range]:
-        """Return the first parent, and the slots to build in."""
+    def _head_line(self) -> list[KnownBlock]:
+        """Return the honest head and its nearest ancestors, newest first."""
         tree = self.chain.tree
         public = self._honest[0].chain
         # The cartel's node may still be importing the honest head.
         head = next(node for node in ancestors(public.tree.nodes, public.head.root) if node.root in tree)
-        line = [
-            tree.get(node.root) for node in itertools.islice(ancestors(tree.nodes, head.root), FORK_DEPTH_MAX)
-        ]
+        nodes = itertools.islice(ancestors(tree.nodes, head.root), FORK_DEPTH_MAX)
+        return [tree.get(node.root) for node in nodes]
+
+    def _place(self, step: Build) -> tuple[KnownBlock, list[int] | range]:
+        """Return the first parent, and the slots to build in."""
+        tree = self.chain.tree
+        line = self._head_line()
+        head = line[0]
         if step.on == "race":
             forks = [(base, self._wins_after(base)) for base in reversed(line)]
             return next(
@@ -234,6 +254,7 @@ class Cartel(harness.Node):
         assert await chain.import_block(data) == Accepted()
         if is_false:
             self.lies[state.root] = seconds
+            win.member.has_lied = True
         say(
             f"the cartel makes the {'false' if is_false else 'true'} block {state.root.hex()[:6]} for slot"
             f" {win.slot} on slot {parent.node.slot}; it runs for {seconds} s, and has justified epoch"

@@ -8,6 +8,7 @@ from unittest import mock
 from noria._core import Engine
 from noria.consensus.lottery import genesis_randomness, vrf_message, wins
 from noria.consensus.rules import chain_rules
+from noria.execution.spec.forks import FORKS
 from noria.execution.spec.genesis import origin_root, possession_message
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
@@ -15,6 +16,8 @@ from tests.chain import harness
 from tests.simulation.cartel.steps import EVERYBODY, Founders
 
 LEAK = 6
+LONG_STALL = 5
+"""Both periods are far shorter than on a real network, so that a short story reaches them."""
 PARAMETERS = dataclasses.replace(harness.PARAMETERS, leak_epochs=LEAK)
 EPOCH = PARAMETERS.epoch_slots
 CARTEL_FUEL = 24_000_000
@@ -81,8 +84,9 @@ def create_network(folder: Path, founders: Founders, seed: int) -> tuple[harness
         dataclasses.replace(miner, grant=grant)
         for miner, grant in zip(network.spec.miners, grants, strict=False)
     ]
-    # Later forks change no rule of consensus, but they would change the lottery of every recorded story.
-    network.spec = dataclasses.replace(harness.with_wages(network.spec, 0), miners=tuple(miners))
+    # At genesis, each new fork would change the lottery of every recorded story.
+    forks = dict.fromkeys(FORKS, network.spec.timestamp + 1) | dict(harness.with_wages(network.spec, 0).forks)
+    network.spec = dataclasses.replace(network.spec, forks=tuple(forks.items()), miners=tuple(miners))
     network.delay = founders.delay
     first = _grind_key(network, founders, members[0])
     return network, [harness.FakeKey(number) for number in (first, *members[1:])]

@@ -2,13 +2,13 @@
 
 import asyncio
 
-from noria.consensus.fork_choice import KNOWN_EPOCHS, descends, unviable
+from noria.consensus.fork_choice import KNOWN_EPOCHS, descends, unviable, with_ancestors
 from noria.consensus.lottery import eta_for, vrf_message, wins
 from noria.consensus.vote_leader import STALLED_EPOCHS, vote_leader
 from noria.consensus.votes import decode_signed_vote
 from noria.consensus.voting import due_tally, unfinalised_ancestors
 from tests.chain import harness
-from tests.simulation.cartel.genesis import EPOCH, PARAMETERS, QUICK_SECONDS
+from tests.simulation.cartel.genesis import EPOCH, LONG_STALL, PARAMETERS, QUICK_SECONDS
 from tests.simulation.cartel.steps import Founders
 from tests.simulation.kernel.trace import now, say
 from tests.simulation.kernel.world import World
@@ -25,7 +25,10 @@ LIES = "a quick lie becomes final only by a pardon"
 GROWTH = "each honest win makes the chain grow"
 BY_GRAVITY = (AGREEMENT, WEIGHT, FINALITY, STALL, VOTES, UNITED, VOTED, PARDONS, LIES, GROWTH)
 LED_EPOCHS_MAX = 4
-"""So many epochs in a row with honest leaders must end a stall, unless weight is absent or lies interfere."""
+"""So many epochs in a row with honest leaders must end a stall, unless weight is absent.
+
+Epochs in which lies interfere count only after the first epoch of a long stall.
+"""
 
 
 class Auditor:
@@ -141,7 +144,8 @@ class Auditor:
             say(f"the leader of epoch {epoch} is", self._leader.number if self._leader else "not honest")
 
     def _check_stall(self, epoch: int) -> None:
-        if self._leader is None or self._flags_unsettled or self._finals() != self._stalled_at:
+        is_excused = self._flags_unsettled and epoch - self._nodes[0].chain.tree.final.epoch <= LONG_STALL
+        if self._leader is None or is_excused or self._finals() != self._stalled_at:
             self._led_epochs = 0
             return
         targets = {self._votes.get(node, (0, None))[1] for node in self._nodes}
@@ -159,9 +163,10 @@ class Auditor:
         # A flag can arise while the vote is being signed, so count only those of the last look.
         flags = _flags(node) & self._flagged[node]
         vouched = flags & unfinalised_ancestors(tree.nodes, tree.final, target.root)
+        self._pardoned |= vouched
+        vouched -= _in_long_stall(node)
         if not vouched:
             return
-        self._pardoned |= vouched
         excluded = unviable(tree.nodes, tree.final, _flags(node))
         clean = max(each.justified.epoch for each in tree.nodes.values() if each.root not in excluded)
         is_stalled = any(
@@ -175,6 +180,14 @@ def _must_skip(node: harness.Node, epoch: int) -> bool:
     head = node.chain.head
     tally = due_tally(PARAMETERS, head.root, head.node.slot, head.state.finality, epoch)
     return tally.source.epoch < node.journal.record.source_epoch <= head.node.justified.epoch
+
+
+def _in_long_stall(node: harness.Node) -> set[bytes]:
+    """Return the blocks that were made long after their chain's last finality, and their ancestors."""
+    blocks = node.chain.tree.nodes
+    pairs = ((each, blocks[each.parent_root]) for each in blocks.values() if each.parent_root in blocks)
+    late = (each.root for each, parent in pairs if each.slot // EPOCH - parent.finalised.epoch >= LONG_STALL)
+    return with_ancestors(blocks, late)
 
 
 def _flags(node: harness.Node) -> set[bytes]:

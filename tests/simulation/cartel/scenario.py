@@ -6,14 +6,16 @@ end a stall meanwhile. Then the cartel falls silent, and finality must return.
 
 import asyncio
 import random
+from dataclasses import replace
 
+from noria.consensus import fork_choice
 from noria.consensus.slots import last_waiting_slot, vote_slot
 from noria.consensus.vote_leader import FREEZE_SLOTS, STALLED_EPOCHS, leader_deadline
 from tests.chain import harness
 from tests.simulation.cartel import invariants
 from tests.simulation.cartel.cartel import Cartel
-from tests.simulation.cartel.genesis import EPOCH, LEAK, PARAMETERS, QUICK_SECONDS, create_network
-from tests.simulation.cartel.steps import EVERYBODY, Build, Founders, Publish, Vote
+from tests.simulation.cartel.genesis import EPOCH, LEAK, LONG_STALL, PARAMETERS, QUICK_SECONDS, create_network
+from tests.simulation.cartel.steps import EVERYBODY, Ambush, Build, Founders, Publish, Vote
 from tests.simulation.cartel.variants import VARIANTS
 from tests.simulation.kernel.storms import Scenario
 from tests.simulation.kernel.trace import now, say
@@ -29,6 +31,8 @@ DEADLINE = leader_deadline(PARAMETERS, 0)
 
 async def play(world: World, steps: list) -> invariants.Auditor:
     founders = next((step for step in steps if isinstance(step, Founders)), Founders())
+    # Each story has a process of its own.
+    fork_choice.LONG_STALL_EPOCHS = LONG_STALL
     network, keys = create_network(world.folder, founders, world.seed)
     honest = (await harness.running(network, len(EVERYBODY))).nodes.copy()
     cartel = Cartel(network, founders, keys)
@@ -71,6 +75,17 @@ def draw(dice: random.Random) -> list:
     if dice.random() < 0.3:
         # Habits alone seldom stall finality for long enough to meet a leader.
         habits = [*_splits(dice, founders), *habits[: dice.randrange(3)]]
+    elif dice.random() < 0.2:
+        # Each well-timed lie uses up a key.
+        founders = replace(founders, keys=16, false_units=24)
+        aim = dice.choice(
+            (FREEZE, LAST_WAIT, LAST_WAIT, LAST_WAIT, DEADLINE)
+        ) + founders.delay * dice.uniform(-1, 2)
+        to = dice.choice((EVERYBODY, (dice.randrange(3),), (0, 1)))
+        habits = [
+            Ambush(at=0.55, times=(LEAK + 6) * EPOCH, aim=round(aim, 2), to=to),
+            *habits[: dice.randrange(3)],
+        ]
     return [founders, *habits]
 
 

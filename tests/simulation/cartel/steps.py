@@ -53,6 +53,21 @@ class Build:
 
 
 @dataclass(frozen=True)
+class Ambush:
+    """Put one slow lie below the next target, if a key that has not lied yet wins this slot."""
+
+    at: float
+    every: int = 1
+    times: int = 1
+    aim: float = 0
+    """The point of the next epoch at which the first engine finds the mismatch."""
+    to: tuple[int, ...] = EVERYBODY
+
+    async def play(self, cartel) -> None:
+        await cartel.ambush(self.aim, self.to)
+
+
+@dataclass(frozen=True)
 class Publish:
     """Send the private branch, except for its last `keep` blocks."""
 

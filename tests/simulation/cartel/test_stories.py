@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from tests.simulation.cartel import invariants
-from tests.simulation.cartel.genesis import EPOCH, LEAK
-from tests.simulation.cartel.scenario import DEADLINE, FREEZE, SCENARIO, VOTE, play
-from tests.simulation.cartel.steps import Build, Founders, Publish
+from tests.simulation.cartel.genesis import EPOCH, LEAK, LONG_STALL
+from tests.simulation.cartel.scenario import DEADLINE, FREEZE, LAST_WAIT, SCENARIO, VOTE, play
+from tests.simulation.cartel.steps import Ambush, Build, Founders, Publish
 from tests.simulation.kernel.client import simulate
 
 pytestmark = pytest.mark.long
@@ -23,6 +23,14 @@ SLOW_LIES = (
     [
         Founders(percent=21, false_units=24, delay=0.2),
         Build(at=10.5, times=6 * EPOCH, lie_seconds=20.4, to=(2,)),
+    ],
+)
+# In every epoch, one node finds a mismatch just before its vote, and the others just after theirs.
+LIES_IN_EVERY_VOTE = (
+    1,
+    [
+        Founders(percent=30, keys=16, false_units=24, delay=0.2),
+        Ambush(at=0.55, times=12 * EPOCH, aim=LAST_WAIT + 0.1, to=(0,)),
     ],
 )
 # Just after each vote, the cartel draws the nodes to the other branch with the previous epoch's honest votes.
@@ -63,6 +71,7 @@ CATCHES = {
     "nobody_leads": (invariants.STALL, (2, SPLIT_VOTES)),
     "no_view_is_merged": (invariants.UNITED, (2, split_votes_aimed_at(VOTE - 0.1))),
     "nothing_is_pardoned": (invariants.FINALITY, LATE_REFUTATION),
+    "no_stall_pardons_lies": (invariants.STALL, LIES_IN_EVERY_VOTE),
     "pardons_come_late": (invariants.VOTES, LATE_REFUTATION),
     "pardons_come_early": (invariants.PARDONS, TIMELY_REFUTATION),
     "nobody_checks": (invariants.LIES, QUICK_LIE),
@@ -104,15 +113,21 @@ def test_an_early_block_silences_no_winner():
     assert events_of(EARLY_BLOCKS, "the cartel sends")
 
 
-async def _stall_ends(world, steps):
-    auditor = await play(world, steps)
-    # The first honest leader comes in epoch 5. Its checkpoint is final by the end of the next epoch.
-    world.require(4 <= auditor.longest_stall <= 5, "the stall begins and ends", auditor.longest_stall)
+async def _stall_ends(world, steps, epochs):
+    lag = (await play(world, steps)).longest_stall
+    world.require(epochs - 1 <= lag <= epochs, "the stall begins and ends", lag)
 
 
 @pytest.mark.parametrize("aim", [FREEZE - 0.34, VOTE - 0.34, VOTE - 0.1, DEADLINE - 0.34])
 def test_an_honest_leader_ends_split_votes_wherever_the_cartel_aims(aim):
-    outcome = simulate(_stall_ends, split_votes_aimed_at(aim), seed=2)
+    # The first honest leader comes in epoch 5. Its checkpoint is final by the end of the next epoch.
+    outcome = simulate(_stall_ends, split_votes_aimed_at(aim), 5, seed=2)
+    assert not outcome.invariant, str(outcome)
+
+
+def test_a_long_stall_ends_although_a_lie_falls_into_every_vote():
+    seed, steps = LIES_IN_EVERY_VOTE
+    outcome = simulate(_stall_ends, steps, LONG_STALL, seed=seed)
     assert not outcome.invariant, str(outcome)
 
 

@@ -10,6 +10,12 @@ from tests.simulation.cartel.genesis import EPOCH
 def nothing_is_pardoned() -> None:
     """As in release 0.4.0: a late refutation leaves the honest miners unable to vote."""
     head_selector.pardoned = lambda *_: frozenset()
+    no_stall_pardons_lies()
+
+
+def no_stall_pardons_lies() -> None:
+    """As without the fork `defences`: one slow lie can split each vote."""
+    head_selector.pardoned_in_stall = lambda *_: frozenset()
 
 
 def pardons_come_late() -> None:
@@ -70,6 +76,7 @@ VARIANTS = {
     each.__name__: each
     for each in (
         nothing_is_pardoned,
+        no_stall_pardons_lies,
         pardons_come_late,
         pardons_come_early,
         votes_count_only_in_blocks,

@@ -87,7 +87,10 @@ REPAIRS: Final = "repairs"
 """The fork that mends `Portal` on the main chain, bounds dismissed hosts' pay and lets founders retire."""
 
 DEFENCES: Final = "defences"
-"""The fork that keeps a child's operator from evading challenges, and strangers from harming others."""
+"""The fork that keeps a child's operator from evading challenges, and strangers from harming others.
+
+It also pardons false certificates in a long stall (protocol 4.5).
+"""
 LACKS_DEFENCES: Final = (
     f"this chain lacks the fork {DEFENCES}, so a child's operator can take all of its child's money"
 )
