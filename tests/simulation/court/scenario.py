@@ -16,6 +16,7 @@ from tests.simulation.court.steps import (
     BaseFee,
     Call,
     Dispute,
+    FallAsleep,
     Offend,
     Pause,
     Reorganise,
@@ -45,9 +46,15 @@ def with_preparation(name: str, actor: int, first: int, second: int) -> list:
     def call(name: str, patience: int = 4, actor: int = actor) -> Call:
         return Call(name, actor, first, second, patience)
 
+    def hire(miner: int) -> list:
+        """Open a job for a miner of the stranger, with a session key of the stranger and 40 NOR."""
+        return [Call("open_directed", actor, 2, miner, 4), Pause(1)]
+
     # Only a contract can fail to take a payment.
     contract = ACTORS.index(HOSTILE)
     decided = [call("ask"), AwaitVerdict()]
+    refunded = [call("open", actor=contract), Pause(1), call("close", actor=contract)]
+    paid = [call("register", 12, contract), Pause(1), *hire(contract), Call("commit", contract, 2, 1, 4)]
     before = {
         **dict.fromkeys(("settle", "convict"), decided),
         **dict.fromkeys(("extend", "top_up", "raise_cap", "close"), (call("open_directed"), Pause(1))),
@@ -58,9 +65,13 @@ def with_preparation(name: str, actor: int, first: int, second: int) -> list:
         "reveal": [call("ask"), call("seal", 12), Pause(30)],
         "collect": [*decided, call("convict"), Pause(1), call("commit")],
         "refund": [call("open_directed"), Pause(1), call("close"), Pause(3)],
+        "commit_approved": hire(1),
+        "approve": [*hire(1), Call("commit", 1, 2, 1, 4), Pause(1)],
         "finalize": [call("commit"), Pause(3)],
-        "claim": [call("open", actor=contract), Pause(1), call("close", actor=contract)],
+        "claim": paid if second % 2 else refunded,
         "withdraw": [call("unbond"), UNBONDING],
+        # The first two actors are miners from the start.
+        **dict.fromkeys(("suspend", "wake"), (FallAsleep(actor % 2), Pause(1))),
     }
     return [*before.get(name, []), call(name, 8)]
 
@@ -113,7 +124,9 @@ def draw(dice: random.Random) -> list:
     groups = dice.choice(([*CALLS], ["court"], ["court"], ["court", "market"], ["market"], ["registry"]))
     names = [name for group in groups for name in dice.sample(CALLS[group], len(CALLS[group]) // 2)]
     names += [name for group in groups for name in OPENINGS[group]]
-    if "finalize" in names and dice.random() < 0.7:
+    # A suspension changes the draws of juries and jobs, so it also meets the other groups.
+    names += ["suspend"] * (dice.random() < 0.2)
+    if {"commit_approved", "approve", "finalize"} & set(names) and dice.random() < 0.7:
         setup = Setup(90, first_fork=WAGES)
     actors = dice.sample(range(4), dice.randint(1, 3))
     faults = [
@@ -121,6 +134,7 @@ def draw(dice: random.Random) -> list:
         lambda: BaseFee(dice.choice((2, invariants.BASE_FEE_MAX // 10**9))),
         lambda: Reply(dice.random() < 0.5),
         lambda: Offend(dice.choice(actors), dice.randrange(len(MINERS))),
+        lambda: FallAsleep(dice.choice(actors)),
         Dispute,
     ]
     steps = []

@@ -53,6 +53,17 @@ class Offend:
 
 
 @dataclass(frozen=True)
+class FallAsleep:
+    """A miner of the stranger has missed the votes of `leak_epochs` epochs."""
+
+    actor: int
+
+    async def play(self, parties: Parties, stranger: Stranger) -> None:
+        say(self)
+        await stranger.fall_asleep(ACTORS[self.actor])
+
+
+@dataclass(frozen=True)
 class Dispute:
     """The requester starts its command, or kills it and starts it again."""
 

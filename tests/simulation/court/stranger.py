@@ -15,8 +15,8 @@ from noria.bindings.court.values import DRAW_GAS, Stage
 from noria.bindings.market import calls as market
 from noria.bindings.transactions import sign_transaction
 from noria.bindings.typed_data import Domain, sign_approval, sign_voucher
-from noria.execution.contract import Court, JobMarket, MinerRegistry, Settlement
-from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY
+from noria.execution.contract import Consensus, Court, JobMarket, MinerRegistry, Settlement
+from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY, artifact
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
 from tests.contracts.hostile import HOSTILE
@@ -64,6 +64,8 @@ class Stranger:
         self._read = parties.read
         self._access = parties.chain_view(Process("stranger", parties.world.computer("stranger")))
         self._last_call = Court, court.claim_call([]), 0
+        self._domain = Domain(self._access.chain_id, self._access.genesis_root)
+        self._batches: dict[bytes, Made] = {}
 
     async def call(self, name: str, actor: bytes, first: int, second: int) -> None:
         """Put a call into the mempool, without waiting for its block.
@@ -108,6 +110,16 @@ class Stranger:
         await self._parties.dev.submit_decoded(
             [build_transaction(json.dumps(fields).encode(), impersonate=True)]
         )
+
+    async def fall_asleep(self, miner: bytes) -> None:
+        """Mark a miner as inactive. The model has no votes to miss, so this writes to `Consensus`."""
+        if not (place := self._read(MinerRegistry, "miner", miner)["place"]):
+            return
+        [asleep] = self._read(Consensus, "asleep", 1)
+        slots = artifact("Consensus").storage
+        words = {slots["_asleep_words"]: 1, slots["_asleep"]: asleep | 1 << (place - 1)}
+        storage = {f"{slot:#066x}": f"{word:#066x}" for slot, word in words.items()}
+        await self._parties.dev.edit({"0x" + CONSENSUS.hex(): {"stateDiff": storage}})
 
     async def accepted_actor(self, name: str, preferred: bytes, first: int, second: int) -> bytes | None:
         """Return an actor whose call the head accepts."""
@@ -237,16 +249,40 @@ class Stranger:
         job, k, _ = self._assignment(first, actor)
         # The liar has one voucher of the requester. The stranger's own keys sign any other.
         key, total = (SESSION, VOUCHER) if (job, k) == (1, 0) else (OUTSIDER, 10**5 * NOR)
-        fuel = max(1, pick(second, (1, NOR // 10, NOR, NOR, *AMOUNTS[:4])) // PRICE)
-        index = self._read(JobMarket, "place", job, k)["next_index"]
-        batch = Made(batch_root(job, k, index), fuel, fuel, first_index=index)
-        if (job, k, batch.root) not in self._parties.batches:
-            self._parties.batches.append((job, k, batch.root))
-        domain = Domain(self._access.chain_id, self._access.genesis_root)
-        approval = sign_approval(key, domain, job, k, batch) if first % 2 else None
+        batch = self._next_batch(job, k, second)
+        approval = sign_approval(key, self._domain, job, k, batch) if first % 2 else None
         return Settlement, market.commit_call(
-            job, k, batch, total, sign_voucher(key, domain, job, k, total), approval
+            job, k, batch, total, sign_voucher(key, self._domain, job, k, total), approval
         )
+
+    def commit_approved(self, actor, first, second):
+        """This call and `approve` end with the fork ``wages``. The requester has signed nothing for them."""
+        job, k, _ = self._assignment(first, actor)
+        batch = self._next_batch(job, k, second)
+        approval = sign_approval(OUTSIDER, self._domain, job, k, batch)
+        return Settlement, market.commit_approved_call(job, k, batch, approval)
+
+    def approve(self, actor, first, second):
+        def is_unpaid(job: int, k: int, root: bytes) -> bool:
+            places = self._read(JobMarket, "places", job)
+            stored = k < len(places) and self._read(Settlement, "batch", places[k]["miner"], root)
+            return stored and stored["count"] and not stored["paid"]
+
+        # A reorganisation may have removed a batch's job.
+        own = [each for each in self._parties.batches if each[0] in self._jobs()[1:] and is_unpaid(*each)]
+        job, k, root = pick(first, own, [(1, 0, bytes(32))])
+        batch = self._batches.get(root) or Made(root, 1, 1)
+        approval = sign_approval(OUTSIDER, self._domain, job, k, batch)
+        return Settlement, market.approve_call(job, k, [batch.root], [approval])
+
+    def _next_batch(self, job: int, k: int, number: int) -> Made:
+        fuel = max(1, pick(number, (1, NOR // 10, NOR, NOR, *AMOUNTS[:4])) // PRICE)
+        index = self._read(JobMarket, "place", job, k)["next_index"]
+        root = batch_root(job, k, index)
+        if root not in self._batches:
+            self._parties.batches.append((job, k, root))
+        self._batches[root] = Made(root, fuel, fuel, first_index=index)
+        return self._batches[root]
 
     def finalize(self, actor, first, second):
         """Only a batch from before the fork ``wages`` can be unpaid."""
@@ -284,7 +320,10 @@ class Stranger:
         return MinerRegistry, market.wake_call()
 
     def suspend(self, actor, first, second):
-        return MinerRegistry, market.suspend_call(pick(first, MINERS))
+        places = {miner: self._read(MinerRegistry, "miner", miner)["place"] for miner in MINERS}
+        [bits] = self._read(Consensus, "asleep", 1)
+        asleep = [miner for miner, place in places.items() if place and bits >> (place - 1) & 1]
+        return MinerRegistry, market.suspend_call(pick(first, asleep * (second % 4), MINERS))
 
     # ------------------------------------------------------------ all contracts
 
@@ -316,7 +355,7 @@ CALLS = {
     "court": ("ask", "draw", "seal", "reveal", "settle", "claim_fees", "convict", "collect"),
     "market": (
         *("open", "open_directed", "assign", "extend", "top_up", "raise_cap", "close", "refund"),
-        *("commit", "finalize", "claim", "impersonate"),
+        *("commit", "commit_approved", "approve", "finalize", "claim", "impersonate"),
     ),
     "registry": ("register", "update", "add_bond", "unbond", "withdraw", "wake", "suspend"),
 }

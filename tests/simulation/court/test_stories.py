@@ -29,11 +29,11 @@ def test_a_story_breaks_no_invariant(name):
 
 
 def test_the_stranger_can_make_the_calls_that_need_earlier_ones():
-    names = "finalize", "reveal", "collect", "claim", "withdraw"
+    names = "finalize", "commit_approved", "approve", "suspend", "reveal", "collect", "claim", "withdraw"
     steps = [step for name in names for step in with_preparation(name, 0, 2, 2)]
     # Only the slashing lets the registry owe anything to the contract.
     outcome = SCENARIO.run(
-        1, [Setup(12, first_fork=WAGES), *steps, Offend(1, 3), Call("claim", 3, patience=4)]
+        1, [Setup(18, first_fork=WAGES), *steps, Offend(1, 3), Call("claim", 3, patience=4)]
     )
     assert not outcome.invariant, str(outcome)
     assert REFUSED not in str(outcome)

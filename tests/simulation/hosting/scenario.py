@@ -16,7 +16,7 @@ from noria.hosting.hub import calls, views
 from noria.hosting.messages import MalformedAppMessage
 from tests.contracts.hostile import HOSTILE
 from tests.hosting.chain import OWNER
-from tests.simulation.hosting.stage import FREE, NAMES, SHOP, TOP_UP, Stage
+from tests.simulation.hosting.stage import CLOSE_BLOCKS, FREE, NAMES, SHOP, TOP_UP, Stage
 from tests.simulation.hosting.steps import (
     Ask,
     BaseFee,
@@ -28,7 +28,7 @@ from tests.simulation.hosting.steps import (
     Show,
     StallFinality,
 )
-from tests.simulation.hosting.stranger import FUNCTIONS, Stranger
+from tests.simulation.hosting.stranger import CONTRACT_ROLE, FUNCTIONS, Stranger
 from tests.simulation.hosting.variants import VARIANTS
 from tests.simulation.kernel.chain import FINAL_DEPTH
 from tests.simulation.kernel.storms import Scenario
@@ -42,7 +42,7 @@ RARELY_ACCEPTED = "open", "assign", "change", "collect", "refund", "claim"
 
 async def play(world: World, steps: list) -> None:
     first = next((each for each in steps if isinstance(each, HostileHosts)), HostileHosts())
-    stage = await Stage.create(world, first.count)
+    stage = await Stage.create(world, first.count, is_wary=first.is_wary)
     stranger = Stranger(stage)
     await stranger.process.spawn(stranger.start())
     # Each whole pause then ends just after a block.
@@ -56,7 +56,7 @@ async def play(world: World, steps: list) -> None:
     # The last calls and those that a reorganisation has dropped are still under way.
     await BaseFee(7).play(stage, stranger)
     await asyncio.sleep(4)
-    await _check_service(stage)
+    await _check_service(stage, first.count)
     await _check_rent(stage)
     await _check_balance(stage)
     await _check_top_ups(stage)
@@ -83,10 +83,11 @@ async def _check_balance(stage: Stage) -> None:
         stage.world.require(held == owed, "the contract holds what it owes", (held, owed))
 
 
-async def _check_service(stage: Stage) -> None:
+async def _check_service(stage: Stage, hostile_hosts: int) -> None:
     is_idle = await stage.finish_commands(CALM_SECONDS)
     stage.world.require(is_idle, "the honest owner is served", "a command does not end")
-    if set(stage.hostile) <= set((await stage.chain.app(SHOP)).allowed):
+    # A reset names the honest miners.
+    if hostile_hosts == 2 and (await stage.chain.app(SHOP)).allowed != stage.honest:
         stage.command(stage.reset, SHOP)
     gateway = Hosts(stage.links)
     end = now() + CALM_SECONDS
@@ -139,22 +140,29 @@ def draw(dice: random.Random) -> list:
 
     others = [
         lambda: Show(name(), *numbers()),
-        lambda: Ask(name(), *numbers()),
+        lambda: Ask(name(), dice.randrange(8), dice.randrange(9)),
         lambda: Command(dice.choice(("deploy", "deploy", "top_up")), name()),
         lambda: Command(dice.choice(("reset", "top_up")), name()),
         lambda: Reorganise(dice.choice((1, 2, FINAL_DEPTH, 20)), call()),
         lambda: BaseFee(dice.choice((7, 10**9, 10**11))),
     ]
     others = [each for each in others if dice.random() < 0.6] or others
-    steps = [HostileHosts(dice.choice((0, 1, 2, 2)))]
+    steps = [HostileHosts(dice.choice((0, 1, 2, 2)), is_wary=dice.random() < 0.5)]
     if dice.random() < 0.4:
         steps.append(StallFinality(dice.choice((10, 25))))
     if favourite == FREE and dice.random() < 0.4:
         steps.append(Command("deploy", FREE))
+    # Chance alone rarely waits for a refund, and only a contract can fail to take one.
+    is_refunded = dice.random() < 0.2
+    if is_refunded:
+        steps += [Call(("open",), FREE, CONTRACT_ROLE, dice.randrange(8)), Pause(1)]
     for _ in range(dice.randint(6, 16)):
         steps += [call() for _ in range(dice.choice((0, 1, 1, 2, 3)))]
         steps += [dice.choice(others)() for _ in range(dice.choice((0, 1, 1, 2)))]
         steps.append(Pause(dice.choice((1, 1, 1, 2, 4))))
+    if is_refunded:
+        steps += [Call(("close",), FREE), Pause(CLOSE_BLOCKS + 1), Call(("refund",), FREE), Pause(1)]
+        steps += [call(), Call(("claim",), FREE, CONTRACT_ROLE), Pause(1)]
     return steps
 
 

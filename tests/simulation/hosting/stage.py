@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.execution_access import head_of
 from noria.bindings.sending import TransactionSender
 from noria.execution.contract import Hosting
 from noria.execution.spec.chain_spec import GenesisAccount
@@ -12,6 +13,7 @@ from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.hosting import messages as wire
 from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.host.service import Host
+from noria.hosting.hub import calls
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
@@ -47,8 +49,9 @@ class Stage:
 
     forks = FORKS_AT_GENESIS
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, *, is_wary: bool) -> None:
         self.world = world
+        self.is_wary = is_wary
         self.chain = world.chain.direct
         miners = list(self.chain.miners)
         self.honest = miners[:3]
@@ -60,22 +63,37 @@ class Stage:
         self._typing = asyncio.Lock()
 
     @classmethod
-    async def create(cls, world: World, hostile_hosts: int) -> "Stage":
-        """Start with a shop of which the stranger has this many hosts."""
+    async def create(cls, world: World, hostile_hosts: int, *, is_wary: bool) -> "Stage":
+        """Start with a shop of which the stranger has this many hosts.
+
+        With `is_wary`, the chain is no development chain, and the owner opens names without naming miners.
+        """
         await world.create_chain(
             5,
             forks=cls.forks,
+            extra_data=b"" if is_wary else parent_spec().extra_data,
             parameters=replace(parent_spec().parameters, close_blocks=CLOSE_BLOCKS),
             alloc={hostile.HOSTILE: GenesisAccount(nonce=1, code=HOSTILE_CODE)},
         )
-        stage = cls(world)
-        await stage.chain.open(SHOP, allowed=[*stage.hostile[:hostile_hosts], *stage.honest][:3])
+        stage = cls(world, is_wary=is_wary)
+        await stage._open_shop([*stage.hostile[:hostile_hosts], *stage.honest][:3])
         await world.chain.start()
         for number, address in enumerate(stage.honest):
             name = f"host{number}"
             Process(name, world.computer(name)).serve(stage._run_host(number, stage.chain.miners[address]))
         stage.links = await stage.laptop.spawn(stage.connect("laptop"))
         return stage
+
+    async def _open_shop(self, hosts: list[bytes]) -> None:
+        if not self.is_wary:
+            await self.chain.open(SHOP, allowed=hosts)
+            return
+        others = [key for address, key in self.chain.miners.items() if address not in hosts]
+        for key in others:
+            await self.chain.send(key, calls.enrol_call(0))
+        await self.chain.open(SHOP)
+        for key in others:
+            await self.chain.send(key, calls.enrol_call(16))
 
     async def connect(self, peer: str) -> Links:
         """Return the running process's links to the hosts."""
@@ -110,7 +128,7 @@ class Stage:
 
     async def deploy(self, lease: Lease) -> None:
         """Open a name and install the secret, without waiting for finality."""
-        await lease.find_open() or await lease.open(BUDGET, PRICE, USE, self.honest)
+        await lease.find_open() or await lease.open(BUDGET, PRICE, USE, [] if self.is_wary else self.honest)
         await self.install(await lease.with_hosts())
 
     async def reset(self, lease: Lease) -> None:
@@ -161,9 +179,9 @@ class _WatchedSender(TransactionSender):
         self._world = world
 
     async def send_call(self, *arguments, **named):
-        # The host has decided in this block or in the one before.
+        # The host has decided in this block or in the one before, by the base fee of the block after that.
         number = (await self._access.head()).number
-        price = min(self._world.chain.direct._header(each).base_fee_per_gas for each in (number - 1, number))
+        price = min(head_of(self._world.chain.direct._header(each)).base_fee for each in (number - 1, number))
         result = await super().send_call(*arguments, **named)
         for event in filter(None, map(Hosting.decode_log, result.logs)):
             if "rent" in event:

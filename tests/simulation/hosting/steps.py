@@ -14,9 +14,10 @@ from tests.simulation.kernel.trace import say
 
 @dataclass(frozen=True)
 class HostileHosts:
-    """How many of the shop's first hosts are the stranger's."""
+    """How many of the shop's first hosts are the stranger's, and whether the shop is wary."""
 
     count: int = 0
+    is_wary: bool = False
 
     async def play(self, stage: Stage, stranger: Stranger) -> None:
         """The stage has read this before it was built."""
@@ -76,6 +77,7 @@ class Ask:
             *(wire.Install(bytes(size)) for size in (9, 999)),
             wire.Visit(b"POST /row HTTP/1.1\r\n\r\n", int(time.time()), bytes([self.host]) * 16),
             wire.Visit(b"GET /row HTTP/1.1\r\n\r\n", int(time.time()), bytes(16), is_read=True),
+            wire.Install(await stranger.native_update(self.name)),
         ]
         stranger.process.serve(ask(pick(bodies, self.request)))
 

@@ -36,6 +36,8 @@ FUNCTIONS = (
     *("change", "draw", "assign", "refund", "claim", "reply"),
 )
 """All functions of `Hosting`, and the one that sets how the stranger's contract answers a payment."""
+CONTRACT_ROLE = 1
+"""The role in which the stranger calls through its contract."""
 GAS = 2_000_000
 FEE = 10**12
 DATA = b"five!"
@@ -162,7 +164,8 @@ class Stranger:
             return
         host = pick(honest, a)
         signed = Update(1, STATES[0].id).signed(app.lease, self._owner_key(app)).encode()
-        update = pick((signed, signed[:-1], b"", signed[:-2] + b"\0" + signed[-1:], b"\xc0"), b)
+        malformed = signed[:-1], b"", signed[:-2] + b"\0" + signed[-1:], b"\xc0"
+        update = pick((signed, *malformed, await self.native_update(name)), b)
         roots = Roots(STATES[0].id, pick(STATES, a).id, STATES[0].id, pick((0, 0, 2**62 - 1), a), update)
         self._counter += 1
         own = self._stage.hostile
@@ -184,6 +187,12 @@ class Stranger:
         if address not in self._stage.honest:
             address = pick(self._stage.honest, host)
         return await self._stage.ask(self.links, self._owner_key(app), address, name, body)
+
+    async def native_update(self, name: str) -> bytes:
+        """Return an order that makes an application a service, to which no honest host has consented."""
+        app = await self._chain.app(name)
+        update = Update(1, STATES[0].id, is_native=True)
+        return update.signed(app.lease if app else bytes(32), self._owner_key(app)).encode()
 
     def _owner_key(self, app: App | None) -> PrivateKey:
         return self._chain.miners.get(app and app.owner, STRANGER)

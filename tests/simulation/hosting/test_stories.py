@@ -15,11 +15,11 @@ from tests.simulation.hosting.steps import (
     Show,
     StallFinality,
 )
+from tests.simulation.hosting.stranger import CONTRACT_ROLE
 
 OPEN = Call(("open",), FREE)
 DRAWN = [Pause(3), Call(("assign",), FREE), Pause(2)]
 DEPLOYED = [StallFinality(20), Command("deploy", FREE), Pause(9)]
-HOSTILE_CONTRACT = 1
 STORIES = {
     "a malformed head": (
         "joining_checks_nothing",
@@ -63,7 +63,7 @@ STORIES = {
         "refused_refunds_are_not_shown",
         "the contract holds what it owes",
         [
-            Call(("open",), FREE, HOSTILE_CONTRACT),
+            Call(("open",), FREE, CONTRACT_ROLE),
             Call(("reply",), FREE),
             Pause(1),
             Call(("close",), FREE),
