@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from noria.consensus import weight
 from noria.consensus.signatures import BLS
 from noria.consensus.votes import Checkpoint, Vote, vote_message
 from noria.consensus.wire import InvalidMessage
@@ -142,6 +143,21 @@ def test_a_forger_can_repeat_its_trusted_keys_in_each_aggregate() -> None:
         verify(forged, known, replace(RULES, scheme=scheme))
     verified = sum(len(call.args[0]) for call in scheme.verify_aggregate.call_args_list)
     assert len(known) < verified <= len(known) + own * own
+
+
+def test_an_invented_step_costs_the_decoding_of_at_most_two_full_registries(monkeypatch) -> None:
+    limit = 40
+    rules = replace(RULES, parameters=replace(RULES.parameters, miners_max=limit))
+    full = step(9, miners(range(50, 50 + limit)), voters=miners(range(51, 51 + limit)))
+    overfull = step(9, miners(range(50, 50 + limit)), voters=miners(range(50, 50 + 2 * limit)))
+    trusted = step(3).anchor
+    for made, error in ((full, Unproven), (overfull, FalseProof)):
+        rows = Mock(wraps=weight.SnapshotRow)
+        with monkeypatch.context() as patch:
+            patch.setattr(weight, "SnapshotRow", rows)
+            with pytest.raises(error, match=r"too few miners|more than 40 rows"):
+                check_step(rules, trusted, read_step(rules, made.anchor.encoded, made.finality))
+        assert rows.call_count == 2 * limit
 
 
 def test_a_false_signature_of_newcomers_is_found_too() -> None:

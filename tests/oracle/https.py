@@ -84,7 +84,15 @@ class HttpsServer:
     """
 
     def __init__(
-        self, folder: Path, names=("api.test",), *, tls=True, certified=None, days=(-30, 30), ca=False
+        self,
+        folder: Path,
+        names=("api.test",),
+        *,
+        tls=True,
+        certified=None,
+        days=(-30, 30),
+        ca=False,
+        extensions=(),
     ):
         self.names, self.tls, self.clock = names, tls, time.time
         self.pages, self.requests = {}, []
@@ -98,7 +106,9 @@ class HttpsServer:
 
         (root_key, root), key = _root(), ec.generate_private_key(ec.SECP256R1())
         alternatives = x509.SubjectAlternativeName([x509.DNSName(name) for name in certified or names])
-        leaf = _certificate("server", key, root_key, days, alternatives, x509.BasicConstraints(ca, None))
+        leaf = _certificate(
+            "server", key, root_key, days, alternatives, x509.BasicConstraints(ca, None), *extensions
+        )
         self.certificate = leaf.public_bytes(Encoding.DER)
         folder.mkdir(parents=True, exist_ok=True)
         self.roots, identity = folder / f"roots-{self.port}.pem", folder / f"server-{self.port}.pem"

@@ -95,6 +95,17 @@ def test_a_commit_pays_and_credits_at_once(court):
         court.market.finalize(job, 0, [batch])
 
 
+def test_a_refunded_job_and_its_paid_batch_stay_in_the_state(court):
+    job, batch = court.hire(0), made(1, fuel=FUEL)
+    court.market.commit(job, 0, 0, batch, FUEL * PRICE)
+    court.market.request(calls.close_call(job))
+    court.market.pass_blocks(CLOSE)
+    assert [type(each) for each in court.market.request(calls.refund_call(job))] == [Ended]
+    assert court.read(read_job, job).requester == address(REQUESTER)
+    assert court.read(read_assignment, job, 0).committed == FUEL * PRICE
+    assert stored(court, 0, batch).paid
+
+
 def test_an_approval_pays_nothing_beyond_the_voucher(court):
     job, voucher = court.hire(0), 100 * FUEL * PRICE
     rest = made(2, fuel=99 * FUEL, count=99, first_index=1)

@@ -15,7 +15,7 @@ from noria.execution.contract import ChildPortal, OracleHub, Portal
 from noria.execution.dev.contracts import CREATE2_DEPLOYER, MULTICALL3
 from noria.execution.spec.chain_spec import MAX_CODE_BYTES
 from noria.execution.spec.forks import APPLICATIONS, FORKS, FORKS_AT_GENESIS
-from noria.execution.system_contracts import CHAIN_HUB, MEMBERS, artifact
+from noria.execution.system_contracts import CHAIN_HUB, MEMBERS, PORTAL, artifact
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
 from tests.childchain.hub.world import BOND
@@ -63,6 +63,23 @@ def test_a_running_chain_gets_portal_and_its_old_child_does_not(tmp_path):
         with pytest.raises(views.NoPortal):
             old.read(views.read_owed, ALICE.address)
         assert world.start().read(views.read_owed, ALICE.address) == 0
+
+
+def test_no_fork_changes_the_portal_of_a_child(tmp_path):
+    time = GENESIS_TIME + 10**7
+    later = [(name, time) for name in list(FORKS)[len(BEFORE) + 1 :]]
+    with World(tmp_path, forks=(*BEFORE, (APPLICATIONS, 0), *later)) as world:
+        child = world.start()
+        main_code = world.engine.code(world.engine.head.hash, PORTAL)
+        world.at(time)
+        world.mine()
+        draft = child.commit(
+            child.draft([child.sign(PORTAL, 1, calls.send_call(0, REFUND, b"", GAS), key=ALICE, gas=10**6)])
+        )
+        child.challenge(draft)
+        child.prove(draft)
+        assert world.engine.code(world.engine.head.hash, PORTAL) != main_code
+        assert child.engine.code(child.tip, PORTAL) == artifact("ChildPortal").code
 
 
 @pytest.mark.slow

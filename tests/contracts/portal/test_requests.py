@@ -242,6 +242,18 @@ def test_a_childs_request_expires_after_two_days_and_refuses_its_answer(world, c
     assert child.messages() == []
 
 
+def test_on_a_child_a_contract_that_accepts_no_money_loses_its_refund(world, child):
+    client = child.install("client")
+    asked = child.request(client, world.source, refund_to=client)
+    wait(world, asked)
+    child.transact(STRANGER, calls.expire_call(asked.id))
+    with refused("the recipient refused"):
+        child.through(client, calls.collect_call(client))
+    with refused("revert"):
+        child.through(client, calls.collect_to_call(REFUND))
+    assert child.read(views.read_owed, client) == child.balance(PORTAL) == BUDGET
+
+
 def test_a_late_answer_wins_if_it_is_first_and_its_callback_cannot_expire_it(world, child):
     client = child.install("client")
     child.request(client, world.source)

@@ -138,6 +138,12 @@ def test_when_a_batch_is_offered_and_when_committed(changes: dict[str, Any], ste
     assert next_action(replace(IDLE, **changes)) is step
 
 
+@pytest.mark.parametrize(("gas_price_wei", "step"), [(7, BatchAction.COMMIT), (10**9, BatchAction.WAIT)])
+def test_one_cheap_receipt_is_a_batch_while_gas_is_almost_free(gas_price_wei, step) -> None:
+    one = {"ready": 1, "offered": 1, "ready_wei": 10**9, "offered_wei": 10**9, "approved": True}
+    assert next_action(replace(IDLE, has_wages=True, gas_price_wei=gas_price_wei, **one)) is step
+
+
 @st.composite
 def batching_states(draw: st.DrawFn) -> BatchingState:
     """Generate any reachable batching state."""

@@ -6,6 +6,7 @@ import ssl
 from itertools import chain, repeat
 
 import pytest
+from cryptography import x509
 
 from noria.oracle.fetching import connections
 from noria.oracle.fetching.link import connect_tcp
@@ -64,6 +65,16 @@ async def test_the_largest_page_arrives_in_every_framing(site, fetcher):
         Raw([OK + b"\r\n", content], "close"),
     ):
         assert (await fetcher.fetch(PRICE)).content == content
+
+
+async def test_a_certificates_revocation_list_is_never_read(tmp_path):
+    where = x509.UniformResourceIdentifier("https://api.test/revoked.crl")
+    lists = x509.CRLDistributionPoints([x509.DistributionPoint([where], None, None, None)])
+    with HttpsServer(tmp_path, extensions=[lists]) as site:
+        site.pages["/price"] = "7"
+        async with site.fetcher() as fetcher:
+            assert (await fetcher.fetch(PRICE)).content == b"7"
+    assert len(site.requests) == site.connections == 1
 
 
 async def test_an_error_status_is_a_page(site, fetcher):

@@ -51,12 +51,12 @@ class Web:
     Nothing is resolved or dialled, and lookups take virtual time instead of a thread.
     """
 
-    def __init__(self, monkeypatch, **options):
+    def __init__(self, monkeypatch, stall_seconds=30, **options):
         loop = asyncio.get_running_loop()
         self._addresses, self._silent = {}, set()
 
         def thread(target, args, **_):
-            seconds = 30 if args[0].startswith("name") else 0.01
+            seconds = stall_seconds if args[0].startswith("name") else 0.01
             return SimpleNamespace(start=partial(loop.call_later, seconds, target, *args))
 
         async def exchange(connection, request):
@@ -158,6 +158,18 @@ async def test_26_requests_fill_the_smallest_fetcher(monkeypatch, requests, resu
     ]
     sound = [web.seconds_for("sound", delay + 0.1) for delay in TRY_DELAYS_SECONDS]
     assert (await asyncio.gather(*hostile, *sound))[len(hostile) :] == [result] * 3
+
+
+@pytest.mark.parametrize(("stall_seconds", "result"), [(30, pytest.approx(0.03)), (300, "rate")])
+@virtual
+async def test_lookups_that_outlast_their_requests_add_up(monkeypatch, stall_seconds, result):
+    """Two waves of 128 requests with five names each. The first has expired before the second."""
+    web = Web(monkeypatch, stall_seconds)
+    hostile = [web.seconds_for(f"name-{start}-{page}", start) for start in (0, 100) for page in range(640)]
+    *_, request, feed = await asyncio.gather(
+        *hostile, web.seconds_for("sound", 101), web.seconds_for("other", 101, FEED)
+    )
+    assert (request, feed) == (result, pytest.approx(0.03))
 
 
 @virtual
