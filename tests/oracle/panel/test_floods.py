@@ -276,9 +276,10 @@ async def test_a_function_waits_for_one_poorer_feed_but_for_all_earlier_requests
     monkeypatch.setattr(observer, "_evaluate", costly)
     async with page_reader() as reader:
         hostile = [seconds_for(reader, dice.uniform(0, 0.4), each, 0) for each in [FEED, REQUEST] * 63]
-        sound = [seconds_for(reader, 0.5, FEED, -1), seconds_for(reader, 0.5, REQUEST, 0)]
-        *_, feed, request = await asyncio.gather(*hostile, *sound)
-    assert 1 < feed <= 2
+        sound = [seconds_for(reader, 0.5, *each) for each in ((FEED, -1), (FEED, 1), (REQUEST, 0))]
+        *_, richer_feed, poorer_feed, request = await asyncio.gather(*hostile, *sound)
+    assert 1 < richer_feed <= 2
+    assert 64 < poorer_feed <= 65
     assert 63 < request <= 64
 
 
