@@ -321,6 +321,32 @@ async def test_a_job_closes_although_its_former_number_is_vacant(chain):
     assert await chain.states(1) == [JobState.CLOSING]
 
 
+@pytest.mark.parametrize("chain", [BEFORE_DEFENCES], indirect=True)
+async def test_a_failed_search_does_not_hide_that_a_closing_hit_another_job(chain):
+    before = chain.mark()
+    chain.open(STRANGER)
+    chain.open()
+    tracker = Tracker(chain.contract, SimpleNamespace(session_key=SESSION), Mock())
+    tracker.adopt(OpenedJob(2, chain.market.block))
+    close = chain.contract.close
+
+    async def fail_once(*_):
+        del chain.contract.find
+        raise ChainAccessError("the node has no events now")
+
+    async def after_a_reorganisation(*job):
+        del chain.contract.close
+        chain.return_to(before)
+        chain.open()
+        chain.open(session_key=OTHER_KEY)
+        await close(*job)
+        chain.contract.find = fail_once
+
+    chain.contract.close = after_a_reorganisation
+    await tracker.send_closing()
+    assert await chain.states(1) == [JobState.CLOSING]
+
+
 async def test_a_returning_top_up_stays_in_the_wallets_own_jobs(chain):
     before = chain.mark()
     other = await returning(chain, lambda: chain.contract.top_up(2, NOR))

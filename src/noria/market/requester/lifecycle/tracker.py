@@ -110,10 +110,10 @@ class Tracker:
                     return
 
     async def _has_moved(self, job: Job) -> bool:
-        """Return whether the job is known to have another number now."""
+        """Return whether the job is known to have lost its number."""
         with suppress(ChainAccessError):
-            found = await self.find()
-            return found is not None and found.number != job.number
+            found = await self._chain.job(job.number)
+            return found is None or not found.is_of(job.requester, job.session_key)
         return False
 
     async def _find_patiently(self) -> Job | None:
