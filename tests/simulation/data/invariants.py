@@ -10,7 +10,9 @@ from tests.contracts.hostile import HOSTILE
 from tests.datasets.chain import ASKER, OWNER, STRANGER
 from tests.simulation.data.fair import AGES, PRICE, Fair
 
-CALM_SECONDS = 120
+CALM_SECONDS = 300
+"""A killed command's transaction holds up its account until the base fee is as low as when it was signed.
+After the highest fee of a story, that takes about 200 blocks."""
 BALANCES = "all balances add up"
 
 

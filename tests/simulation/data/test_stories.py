@@ -4,10 +4,10 @@ import pytest
 
 from noria.datasets.hub.views import State
 from tests.simulation.data.scenario import play
-from tests.simulation.data.steps import BaseFee, Buy, Call, Congest, Pass, Reorganise
+from tests.simulation.data.steps import BaseFee, Buy, Call, Congest, Pass, Reorganise, Repeat
 from tests.simulation.jobs.steps import Pause
 from tests.simulation.kernel.client import simulate
-from tests.simulation.kernel.trace import TRACE
+from tests.simulation.kernel.trace import TRACE, now
 
 DEAR_GAS = [Call("ask"), Pause(1), BaseFee(200, 10), Pause(10)]
 
@@ -47,6 +47,11 @@ async def an_answer_that_no_block_takes_in_time_is_free(world):
     assert fair.orders[0].purchase.id in fair.replies("answer")
 
 
+async def a_killed_commands_payment_holds_up_the_account_until_gas_is_cheap_again(world):
+    await states_after(world, [Congest(20), Buy(), Repeat(step=3), BaseFee(20, 8)])
+    assert now() > 150
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "story",
@@ -56,6 +61,7 @@ async def an_answer_that_no_block_takes_in_time_is_free(world):
         a_false_owner_takes_one_price,
         a_false_answer_that_is_undone_is_refunded,
         an_answer_that_no_block_takes_in_time_is_free,
+        a_killed_commands_payment_holds_up_the_account_until_gas_is_cheap_again,
     ],
 )
 def test_a_story(story):
