@@ -1,6 +1,9 @@
 """The networks that the releases have stored adopt the newer forks, and go on with real processes."""
 
+import json
+import os
 import re
+import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
@@ -14,7 +17,7 @@ from noria.execution.spec.forks import FORKS
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import stop_nodes
 from noria.node.lasting_ports import listen_on_free_port
-from tests.cli.command import file_with, noria
+from tests.cli.command import NORIA, file_with, noria
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.fixtures import require_released
@@ -122,9 +125,31 @@ def test_a_stored_network_finalises_and_settles_a_job_with_the_forks(
     assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)
 
 
+def assert_the_child_pays_out(network: Network) -> None:
+    """Take the stored user's money out of its child, whose operator is gone."""
+    stored = network.folder.parent / "home" / ".local" / "share"
+    environment = os.environ | User(network, network.folder.parent / "user").environment
+    environment |= {"NORIA_WALLET": str(stored / "noria" / "wallet"), "XDG_DATA_HOME": str(stored)}
+
+    def child(verb: str) -> dict:
+        # Leaving can take longer than `noria` lets a command run.
+        words = [*NORIA, "child", verb, "shop", "--json"]
+        done = subprocess.run(words, env=environment, capture_output=True, text=True, timeout=WAIT_SECONDS)
+        assert done.returncode == 0, done
+        assert "lacks the fork" not in done.stderr
+        return json.loads(done.stdout)
+
+    before = child("status")
+    child("leave")
+    after = child("status")
+    paid_wei = int(before["locked_wei"]) - int(after["locked_wei"])
+    assert paid_wei > 0.99 * int(before["balance_wei"]) > 0
+    assert (after["fault"], after["withdrawals"]) == (None, [])
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("is_whole", [False, True])
-def test_the_third_network_keeps_its_application_and_retires_a_founder(
+def test_the_third_network_keeps_its_application_and_child_and_retires_a_founder(
     tmp_path: Path, is_whole: bool
 ) -> None:
     archive = (
@@ -138,6 +163,7 @@ def test_the_third_network_keeps_its_application_and_retires_a_founder(
         login = "app", "get", "notes", "/login", "-d", "name=ada&password=secret", "-i"
         answer = wait_for("the stored user logs in", lambda: run(network, *login), WAIT_SECONDS, pause=3)
         assert "HTTP/1.1 303" in answer
+        assert_the_child_pays_out(network)
         first = network.nodes[0].address
         assert "has retired." in run(network, "network", "retire", first, "--yes", "--dir", network.folder)
         assert "is a member" in run(network, "network", "admit", "0x" + "11" * 20, "--dir", network.folder)
