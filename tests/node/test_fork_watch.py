@@ -1,15 +1,18 @@
 """Peers compare their fork schedules, warn before a fork, and part at it without a ban."""
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from structlog.testing import capture_logs
 
 from noria.execution.spec.upgrades import Upgrade, first_difference, upgrades_of
+from noria.network.errors import ProtocolUnsupported
 from noria.network.messages import ForkId, PeerStatus, decode_status, encode_status
-from noria.network.peers import PeerId
+from noria.network.peers import PeerEventKind, PeerId
 from noria.network.transport import Verdict
 from noria.node.fork_watch import FORGET_SECONDS, PEERS_MAX, ForkWatch, compare, fork_id
 from noria.node.sync.service import Sync
@@ -46,7 +49,7 @@ def test_a_wrong_clock_is_no_difference(own: list, peers_clock: int) -> None:
     ("own", "other", "words"),
     [
         ((), (60,), "this node lacks a fork that begins at 1970-01-01 00:01:00 UTC on peer"),
-        ((), (5,), "this node lacks a fork that has begun on peer"),
+        ((), (5,), "has begun on peer: if they are right, install their version of Noria"),
         ((60,), (), "peer must still schedule the fork wages at 1970-01-01 00:01:00 UTC"),
         ((60,), (120,), "differs from the upgrade at 1970-01-01 00:02:00 UTC on peer"),
     ],
@@ -138,5 +141,38 @@ def test_a_node_without_a_fork_warns_parts_unpunished_and_keeps_signing(
             assert not node.transport.scores
             assert Verdict.REJECT not in [verdict for *_, verdict in node.transport.verdicts]
         await network.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_a_peer_that_is_still_starting_is_not_taken_for_an_old_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
+) -> None:
+    def sync(transport, topics, chain) -> Sync:
+        return Sync(transport, topics, chain, schedule(GENESIS_SECONDS + 1_000))
+
+    monkeypatch.setattr(networked, "Sync", sync)
+
+    async def story() -> None:
+        network = Networked(tmp_path)
+        asker, starter = [await network.join(number, mines=False) for number in range(2)]
+        await asyncio.sleep(1)
+        request, refused = asker.transport.request, list[str]()
+
+        async def too_early(peer: PeerId, protocol: str, data: bytes) -> bytes:
+            # A node accepts connections before it serves any protocol.
+            if protocol == TOPICS.status_2 and (is_old or not refused):
+                refused.append(protocol)
+                raise ProtocolUnsupported(protocol)
+            return await request(peer, protocol, data)
+
+        monkeypatch.setattr(asker.transport, "request", too_early)
+        with capture_logs() as lines:
+            asker.transport.emit(PeerEventKind.IDENTIFIED, starter.peer)
+            await asyncio.sleep(1)
+        await network.stop()
+        assert refused
+        assert [line["peer"] for line in lines if line["event"] == "forks_differ"] == [starter.peer] * is_old
 
     run_virtually(story())

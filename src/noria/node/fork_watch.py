@@ -50,7 +50,9 @@ def compare(upgrades: Sequence[Upgrade], peer: ForkId) -> Difference | None:
     digests = [ZERO_HASH, *(upgrade.digest for upgrade in upgrades)]
     if peer.past not in digests:
         return Difference(
-            0, f"this node lacks a fork that has begun on {{}}: if they are right, run {UPGRADE_COMMANDS}"
+            0,
+            "this node lacks a fork that has begun on {}: if they are right, install their version of Noria"
+            f" and run {UPGRADE_COMMANDS}",
         )
     own = next(iter(upgrades[digests.index(peer.past) :]), None)
     if peer.next == (ZERO_HASH if own is None else own.digest):

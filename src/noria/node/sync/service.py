@@ -195,7 +195,10 @@ class Sync:
         status = decoded(partial(decode_status, has_forks=has_forks), request.data)
         if status.genesis_root != self._chain.rules.genesis_root:
             raise Refusal(f"this is chain 0x{self._chain.rules.genesis_root.hex()}")
-        self._record_status(request.peer, status)
+        # A peer also falls back to the first status if it asked while this node was starting. It would seem
+        # to lack every upgrade, so only its answer to this node's own question can show that.
+        if has_forks or not self.forks.upgrades:
+            self._record_status(request.peer, status)
         return self._encoded_status(has_forks)
 
     def _encoded_status(self, has_forks: bool) -> bytes:
@@ -232,13 +235,20 @@ class Sync:
         answer = await self._transport.request(peer, protocol, self._encoded_status(has_forks))
         return decode_status(answer, has_forks=has_forks)
 
+    async def _newest_status(self, peer: PeerId) -> PeerStatus:
+        """Request the newest version of the status that a peer speaks."""
+        with suppress(ProtocolUnsupported):
+            return await self._exchange_status(peer, has_forks=True)
+        status = await self._exchange_status(peer, has_forks=False)
+        # A peer that is starting supports no protocol yet. Only a refusal after an answer shows its age.
+        with suppress(ProtocolUnsupported):
+            status = await self._exchange_status(peer, has_forks=True)
+        return status
+
     async def _ask_status(self, peer: PeerId) -> None:
         begun = self._chain.clock.milliseconds()
         try:
-            try:
-                status = await self._exchange_status(peer, has_forks=True)
-            except ProtocolUnsupported:
-                status = await self._exchange_status(peer, has_forks=False)
+            status = await self._newest_status(peer)
         except TransportError as error:
             # Keep the peer's previous status. A disconnect removes it.
             _log.debug("status_not_known", peer=peer, reason=str(error))
