@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.execution.spec.forks import MAX_TIMESTAMP_SECONDS
+from noria.execution.spec.forks import DEFENCES, MAX_TIMESTAMP_SECONDS
 from noria.execution.spec.upgrades import cancelled, missing_forks, scheduled, upgrades_of
+from noria.operate.reports import Report
 from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration, format_iso_time
 
@@ -76,7 +77,19 @@ def without_coming(own: ChainSpec, newest_seconds: int) -> ChainSpec:
     return cancelled(own, newest_seconds)
 
 
-def outcome(before: ChainSpec, after: ChainSpec, *, cancel: bool) -> str:
+def report_outcome(before: ChainSpec, after: ChainSpec, report: Report, *, cancel: bool) -> None:
+    """Report what a command has achieved, and what a newly scheduled fork asks of other programs."""
+    report("info", _outcome(before, after, cancel=cancel))
+    if DEFENCES in missing_forks(before) and DEFENCES not in missing_forks(after):
+        report(
+            "warning",
+            "if this chain has children, install this version of Noria for each child's operator and"
+            f" watchers: after the fork {DEFENCES}, a stranger can stop older ones and take the"
+            " operator's bond",
+        )
+
+
+def _outcome(before: ChainSpec, after: ChainSpec, *, cancel: bool) -> str:
     """Say in one sentence what a command has achieved."""
     old = upgrades_of(before)
     new = upgrades_of(after)

@@ -18,7 +18,13 @@ from noria.node.group.messages import PEERS_MAX
 from noria.operate.miner.folder import NODE, MineFolder, SavedNetwork, saved_settings
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid, save_member
-from noria.operate.network.upgrade.choosing import ScheduleChange, agreed, outcome, with_time, without_coming
+from noria.operate.network.upgrade.choosing import (
+    ScheduleChange,
+    agreed,
+    report_outcome,
+    with_time,
+    without_coming,
+)
 from noria.operate.network.upgrade.members import Answer, ask_members
 from noria.operate.network.upgrade.stored import ConfirmResync, StoredChain, one_at_a_time
 from noria.operate.reports import Report
@@ -46,7 +52,7 @@ def upgrade_member(
     with one_at_a_time(folder):
         chain = StoredChain(folder / NODE)
         if not missing_forks(chain.spec) and not upgrades_of(chain.spec):
-            report("info", outcome(chain.spec, chain.spec, cancel=cancel))
+            report_outcome(chain.spec, chain.spec, report, cancel=cancel)
             return ScheduleChange(chain.spec, chain.spec)
         report("waiting", "asking the other members for their forks")
         url = None if running_pid(folder) is None else member.url
@@ -56,7 +62,7 @@ def upgrade_member(
         )
         if wanted != chain.spec:
             member = _store(folder, member, chain, wanted, answers, report, confirm_resync)
-        report("info", outcome(chain.spec, wanted, cancel=cancel))
+        report_outcome(chain.spec, wanted, report, cancel=cancel)
         _report_others(wanted, answers, report, cancel=cancel)
         process.start(folder, member, report)
     return ScheduleChange(chain.spec, wanted)

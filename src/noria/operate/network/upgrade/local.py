@@ -14,7 +14,13 @@ from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.operate.network.upgrade.advice import coming_forks, fork_problems
-from noria.operate.network.upgrade.choosing import ScheduleChange, agreed, outcome, with_time, without_coming
+from noria.operate.network.upgrade.choosing import (
+    ScheduleChange,
+    agreed,
+    report_outcome,
+    with_time,
+    without_coming,
+)
 from noria.operate.network.upgrade.stored import StoredChain, one_at_a_time
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
@@ -51,7 +57,7 @@ def upgrade_local(
             save_spec(network.folder, wanted, replace=True)
             if active:
                 start_nodes(network, active)
-    report("info", outcome(own, wanted, cancel=cancel))
+    report_outcome(own, wanted, report, cancel=cancel)
     if not active:
         report("info", f"Start the nodes with `noria network up --dir {folder}`.")
     return ScheduleChange(own, wanted)

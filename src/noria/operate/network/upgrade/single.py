@@ -6,7 +6,7 @@ from pathlib import Path
 
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.operate.miner.folder import NODE
-from noria.operate.network.upgrade.choosing import ScheduleChange, outcome, with_time, without_coming
+from noria.operate.network.upgrade.choosing import ScheduleChange, report_outcome, with_time, without_coming
 from noria.operate.network.upgrade.stored import ConfirmResync, StoredChain
 from noria.operate.reports import Report
 
@@ -26,7 +26,7 @@ def upgrade_folder(
 
     if wanted != chain.spec and chain.store(wanted, confirm):
         report("info", "The node's blocks and states are deleted. It syncs again at its next start.")
-    report("info", outcome(chain.spec, wanted, cancel=seconds is None))
+    report_outcome(chain.spec, wanted, report, cancel=seconds is None)
     if wanted != chain.spec:
         stored = chain.node.path / SPEC_FILE
         report("info", f"If the node starts with --spec, replace that file with a copy of {stored}.")
