@@ -252,6 +252,8 @@ def _runner(
             extra = min(settings, default="local" if local else "native")
             raise InvalidSetting(f"an executor has its own settings: remove {extra}")
         executor._dispatcher.calls.refuse_resume("joblib, which groups its tasks differently in each run")
+        if isinstance(executor, Executor):
+            _refuse_audit(executor.choice.audit)
         if isinstance(executor, NativeExecutor):
             return _NativeRunner(executor, is_borrowed=True)
         return BatchRunner(executor, is_borrowed=True)
@@ -268,9 +270,13 @@ def _runner(
         return _NativeRunner(NativeExecutor(**settings))
     if local:
         return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
-    if settings.get("audit"):
-        raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
+    _refuse_audit(settings.get("audit"))
     return BatchRunner(Executor(**settings))
+
+
+def _refuse_audit(audit: object) -> None:
+    if audit:
+        raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
 
 
 def _closing(unregister: Callable[[Any], None]) -> Callable[[Any], None]:

@@ -10,6 +10,7 @@ from types import FunctionType
 from typing import Any, Final, TypeAlias
 
 from noria.client.dispatch.dispatcher import Dispatcher
+from noria.client.job.corrections import refuse_audit
 from noria.client.local_executor import LocalExecutor
 from noria.client.maps.isolation import share_objects
 from noria.client.network_executor import Executor
@@ -38,6 +39,7 @@ def open_executor(
     if executor is not None:
         given = {"initializer": initializer, "native": native, "local": local}
         return _view_on(executor, [*(name for name, value in given.items() if value), *options])
+    refuse_audit("a pool", options.get("audit"))
     # A pool has no futures, so the calls' prints would otherwise be out of reach.
     options.setdefault("logs", True)
     if initializer is not None:
@@ -55,6 +57,8 @@ def _view_on(executor: object, others: list[str]) -> AnyExecutor:
         raise TypeError(f"executor must be {kinds}, not {executor!r:.60}")
     if others:
         raise InvalidOption(others[0], "cannot go with executor=, which has its own options: set it there")
+    if isinstance(executor, Executor):
+        refuse_audit("a pool", executor.choice.audit)
     return executor.options()
 
 

@@ -5,8 +5,11 @@ import tempfile
 import warnings
 from dataclasses import replace
 
+import joblib
 import pytest
 
+import noria.joblib
+from noria import Pool
 from noria.batch.results import FileResults
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import NotCovered, ResultsCorrected
@@ -16,7 +19,7 @@ from noria.market.requester.reservations import UnreservedFunds
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import InvalidOption, OperationError
 from noria.work.capture.values import encode
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.results.decode import decode_result
@@ -300,3 +303,21 @@ def test_a_rewritten_file_stays_locked(tmp_path):
         assert list(results.discard({LIAR})) == [1]
         with pytest.raises(OperationError, match="another process"):
             FileResults(tmp_path / "out")
+
+
+def test_libraries_that_cannot_take_back_a_result_refuse_audits(monkeypatch, tmp_path):
+    import dask
+
+    with world(monkeypatch, tmp_path, miners(None)) as network, executor(audit=0.05) as made:
+        for audited in (made, made.options(fuel_limit=10**9)):
+            with pytest.raises(InvalidOption, match=r"with Dask, .* remove audit"):
+                dask.delayed(abs)(1).compute(scheduler=audited)
+            with dask.config.set(pool=audited), pytest.raises(InvalidOption, match="with Dask"):
+                dask.delayed(abs)(1).compute(scheduler="threads")
+            with pytest.raises(InvalidOption, match="with a pool"):
+                Pool(executor=audited)
+            with pytest.raises(noria.joblib.InvalidSetting, match="remove audit"):
+                joblib.parallel_config(backend="noria", executor=audited)
+        with pytest.raises(InvalidOption, match="with a pool"):
+            Pool(audit=0.05)
+    assert network.chain.calls == []

@@ -14,6 +14,11 @@ DISK_STORE: Final = re.compile(rb"maybe_buffered_partd|partd\.(?:encode|file)|s\
 """The names of Dask's store in a pickle, or in the steps of a sandbox's archive."""
 
 
+def is_dask_task(function: Callable[..., Any]) -> bool:
+    """Return whether this is the function through which Dask's schedulers run their tasks."""
+    return getattr(function, "__module__", None) == "dask.local"
+
+
 def shuffle_in_tasks() -> None:
     """Give Dask, if it is imported and the user has chosen no method, the one that needs no shared disk."""
     if (config := sys.modules.get("dask.config")) is not None and config.get(METHOD, None) is None:
@@ -22,7 +27,7 @@ def shuffle_in_tasks() -> None:
 
 def refuse_disk_shuffle(function: Callable[..., Any], arguments: bytes) -> None:
     """Raise `CannotTravel` if these are encoded tasks of Dask that shuffle through a folder."""
-    if getattr(function, "__module__", None) == "dask.local" and DISK_STORE.search(arguments):
+    if is_dask_task(function) and DISK_STORE.search(arguments):
         raise CannotTravel(
             "Dask's graph",
             "it shuffles through a folder, and calls share no disk",

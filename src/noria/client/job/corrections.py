@@ -14,6 +14,7 @@ from noria.client.network_futures import AnyNetworkFuture, NetworkFuture, outcom
 from noria.client.returned_objects import Conclusion
 from noria.market.requester.errors import JobClosed, JobError
 from noria.market.requester.verification.verified_result import Rerun
+from noria.primitives.errors import InvalidOption
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.workers import Outcome
 
@@ -21,6 +22,16 @@ Ending: TypeAlias = tuple[Any, BaseException | None]
 """A call's value, or its exception."""
 
 UNFINISHED: Final = "the rerun needs a second attempt, for scratch space or an object: submit the call again"
+
+
+def refuse_audit(library: str, audit: object) -> None:
+    """Raise `InvalidOption` if a job has audits, whose corrections would never reach `library`."""
+    if audit:
+        raise InvalidOption(
+            "audit",
+            f"does not work with {library}, which cannot take back a result that an audit corrects later: "
+            "remove audit, so that replicas check each result first",
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from noria.client.dispatch.backend import Backend, Items, MapPlan, ReadItems
 from noria.client.dispatch.dispatcher import Dispatcher, MapUnits, StartGroup
 from noria.client.files.unit_files import UnitFiles
 from noria.client.graph.arguments import OpenArguments
+from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.maps.mapping import Group
 from noria.client.resume.function import ResumedFunction
 from noria.client.resume.maps import ResumedMap
@@ -31,7 +32,7 @@ class ResumingDispatcher(Dispatcher[F]):
         self._tier = backend.resume_tier()
 
     def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
-        if getattr(fn, "__module__", None) == "dask.local":
+        if is_dask_task(fn):
             self.calls.refuse_resume("Dask, whose tasks have new names in each run")
         function = ResumedFunction(self._run, self._tier, fn)
         found = OpenArguments(*arguments)

@@ -18,7 +18,7 @@ from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, Rea
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.unit_files import UnitFiles
-from noria.client.integrations.dask_graphs import refuse_disk_shuffle
+from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.client.job.verified import WINDOW
@@ -200,7 +200,7 @@ class NativeBackend:
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
         """Begin a ``submit``."""
-        if getattr(fn, "__module__", None) == "dask.local":
+        if is_dask_task(fn):
             self.native.refuse_groups("Dask")
         name = name_of(fn)
         kind = kind_of(fn)
