@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from noria.market.messages import Ask
 from noria.market.miner import self_check
 from noria.market.miner.pause import PAUSE_FILE, Pause
 from noria.work.pool.unit_future import UnitFuture
@@ -28,6 +29,7 @@ async def test_a_conviction_ends_its_assignment_and_pauses_all_others(miner, ech
     assert await first.order(first.units[1], first.unit(3, b"new")) == [(3, "closing")]
     await first.collect()
     assert first.failures == {2: "closing"}
+    assert (await miner.ask(Ask())).workers == 0
 
     await miner.restart()
     miner.chain.open(2, program=echo)
@@ -99,8 +101,13 @@ async def test_a_resting_miner_keeps_its_queue_and_sends_only_drawn_jobs_away(mi
     assert await declined(Requester(miner, echo, job=2).hello()) == "not-mining"
     miner.chain.open(3, program=echo, directed=True)
     await Requester(miner, echo, job=3).hello()
+    # The job has named no miner for this assignment, so `extend` has drawn it.
+    miner.chain.open(4, program=echo, directed=True, miners=0)
+    assert await declined(Requester(miner, echo, job=4).hello()) == "not-mining"
+    assert (await miner.ask(Ask())).workers == 0
 
     miner.service.pause.set_rest("")
+    assert (await miner.ask(Ask())).workers > 0
     assert miner.service.status().queued == 0
     await first.collect_all(1)
     assert first.failures == {}

@@ -45,7 +45,6 @@ from noria.market.messages import (
     encode_message,
     missing_bits,
 )
-from noria.market.protocol import LARGE_WINDOW
 from noria.market.requester.errors import NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
 from noria.market.requester.units import WorkUnit, make_part
@@ -171,7 +170,6 @@ class FakeMiner:
         self.requests += 1
         request = decode_request(data)
         if isinstance(request, Ask):
-            assert self.behaviour.window == LARGE_WINDOW
             return encode_message(Quote(VERSION, self.address, str(PRICE), self.behaviour.workers, 0, 0))
         if isinstance(request, Tail):
             raise RequestRefused("malformed: like an older release, this miner has no live logs")
@@ -565,6 +563,9 @@ class FakeNetwork:
             for peer in self.connected
             if self._miners[peer].is_up
         ]
+
+    def disconnect(self, peer: PeerId) -> None:
+        self.connected.discard(peer)
 
     async def dial(self, address: str) -> PeerId:
         peer = PeerId(address.split("/")[2])

@@ -52,7 +52,8 @@ class Job:
     replicas
         Number of miners that run each unit.
     public, directed
-        Whether miners may publish the inputs, and whether the requester named the miners.
+        Whether miners may publish the inputs, and whether the opening named the miners. A client that
+        draws its own miners names them too.
     max_price, royalty
         Wei per fuel. The royalty is the program's royalty when the job opened.
     free
@@ -97,6 +98,15 @@ class Job:
             and self.replicas >= REPLICAS_FOR_CREDIT
             and self.assignments >= REPLICAS_FOR_CREDIT
         )
+
+
+@dataclass(frozen=True, slots=True)
+class DrawnMiner:
+    """The miner that a seed selects, its ask price in wei per fuel, and whether a draw may hire it."""
+
+    miner: Address
+    price: int
+    is_eligible: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,6 +9,7 @@ from noria.bindings.market.values import (
     ASSIGN_WITHIN_BLOCKS,
     ASSIGN_WITHIN_BLOCKS_WAGES,
     ChainAssignment,
+    DrawnMiner,
     Job,
     JobState,
     MarketRules,
@@ -135,6 +136,20 @@ async def read_eligible_price(access: ChainAccess, miner: Address) -> int | None
     """Return the ask price of a bonded miner that a job can hire now; None for any other account."""
     terms = await read_view(access, MinerRegistry, "terms", miner)
     return int(terms["ask_price"]) if terms["eligible"] else None
+
+
+async def read_miner_count(access: ChainAccess) -> int:
+    """Return the number of registered miners."""
+    return int(await read_view(access, MinerRegistry, "count"))
+
+
+async def read_drawn_miner(access: ChainAccess, seed: bytes) -> DrawnMiner:
+    """Return the miner that a seed selects by capacity; an ineligible one if no miner has any."""
+    try:
+        drawn = await read_view(access, MinerRegistry, "draw", seed)
+    except CallReverted:
+        return DrawnMiner(ZERO_ADDRESS, 0, is_eligible=False)
+    return DrawnMiner(drawn["miner"], drawn["ask_price"], drawn["eligible"])
 
 
 async def read_rules(access: ChainAccess) -> MarketRules:

@@ -39,10 +39,13 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 def terms_of(config: JobConfig, max_price: int | None) -> bytes:
     """Return what two programs must agree on. `max_price` is the user's: the default follows the floor."""
-    plan = replace(config.plan, share=Wei(0), max_price=max_price or 0)
-    return msgspec.json.encode(
-        (FORMAT, plan, config.sample, config.audit, config.may_grow, config.rules, config.court)
-    )
+    plan = msgspec.to_builtins(replace(config.plan, share=Wei(0), max_price=max_price or 0))
+    del plan["drawn"], plan["spares"]
+    terms = [FORMAT, plan, config.sample, config.audit, config.may_grow, config.rules, config.court]
+    # Only the lot adds terms, so that a job of release 0.4.0 counts as one with ``choose="best"``.
+    if config.draw is not None and config.draw.is_lot:
+        terms += ["lot", config.draw.floor is not None]
+    return msgspec.json.encode(terms)
 
 
 def snapshot_of(runner: JobRunner, terms: bytes, opened_at: float) -> Snapshot:

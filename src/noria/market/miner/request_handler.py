@@ -107,6 +107,7 @@ class WorkRequestHandler:
         self._domain = context.domain
         self._clock = context.clock
         self._trusts = context.gets_logs
+        self._pause = context.pause
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
@@ -225,11 +226,13 @@ class WorkRequestHandler:
         return offer if native.wants_shapes else offer.without_shapes()
 
     def _quote(self) -> Quote:
+        # A client names the miners that offer workers, and a resting miner would let that job wait.
+        is_off = self._pause is not None and bool(self._pause.rest or self._pause.notice)
         return Quote(
             version=VERSION,
             miner=self._signer.key.address,
             ask_price=str(self.ask_price or 0),
-            workers=self._assignments.scheduler.announced_workers,
+            workers=0 if is_off else self._assignments.scheduler.announced_workers,
             running=self._assignments.scheduler.running,
             queued=self._assignments.scheduler.queued,
         )
@@ -276,8 +279,9 @@ class WorkRequestHandler:
                 admission.check_running(job, int(self._clock()))
                 if refusal := self._assignments.refusal(hello.job, hello.k, agreement):
                     raise Declined("not-mining", refusal)
-                # A job that names its miners cannot draw another, so its units wait.
-                if not job.directed and (rest := self._assignments.scheduler.rest):
+                # A named miner's units wait. One that `extend` has drawn refuses, so that another is drawn.
+                is_named = job.directed and hello.k < job.miners
+                if not is_named and (rest := self._assignments.scheduler.rest):
                     raise Declined("not-mining", rest)
                 active = await self._assignments.admit(Hash32(hello.program), job, on_chain)
             elif job.state is JobState.ENDED or active.settler.finished:

@@ -25,6 +25,14 @@ class JobNotOpened(JobError):
     """The contract refused to open the job, or no block included the transaction."""
 
 
+class OpeningReverted(JobNotOpened):
+    """The contract refused to open the job: in a block if `was_included`, and else before it was sent."""
+
+    def __init__(self, message: str, was_included: bool = False) -> None:
+        super().__init__(message)
+        self.was_included = was_included
+
+
 class OpeningOverdue(JobNotOpened):
     """The transaction that opens the job was not included in time. A later block may still include it."""
 

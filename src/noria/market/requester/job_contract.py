@@ -40,7 +40,13 @@ from noria.bindings.sending import TransactionOverdue, TransactionReverted, conf
 from noria.bindings.transactions import queued_cost
 from noria.bindings.typed_data import details_hash
 from noria.execution.system_contracts import JOB_MARKET
-from noria.market.requester.errors import OPENING_MAY_COME, JobNotOpened, NotFunded, OpeningOverdue
+from noria.market.requester.errors import (
+    OPENING_MAY_COME,
+    JobNotOpened,
+    NotFunded,
+    OpeningOverdue,
+    OpeningReverted,
+)
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import Address, Wei
@@ -53,6 +59,14 @@ ASSIGN_GAS: Final = 4_000_000
 EPOCH_END: Final = 64
 """Before the fork ``wages``, jobs with drawn miners are not opened in the last 64th of an epoch."""
 LOCKED: Final = "Each open job locks its whole budget"
+
+
+@dataclass(frozen=True, slots=True)
+class Ticket:
+    """One draw of a miner that has answered, with its ask price in wei per fuel at that time."""
+
+    miner: Address
+    price: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,12 +84,18 @@ class JobPlan:
     miners, replicas, public
         See `noria.bindings.market.calls.open_call`.
     named
-        Miners to hire directly; empty for a draw.
+        The miners that the user has named, or a search has chosen; empty for a draw. Such a job draws no
+        others.
     deadline
         Unix time in seconds; 0 for no deadline.
     developer
         The account that gets the program's royalty; None for no royalty. Before the fork ``wages``, every job
         pays the royalty.
+    drawn
+        The tickets of the client's draw, in the order of their draws; empty if the miners are named, or the
+        contract draws them. `miners` stays the number that the user has asked for.
+    spares
+        Further miners from the client's draw, which hold no ticket.
     """
 
     program: ProgramId
@@ -89,6 +109,13 @@ class JobPlan:
     named: tuple[Address, ...] = ()
     deadline: int = 0
     developer: Address | None = None
+    drawn: tuple[Ticket, ...] = ()
+    spares: tuple[Ticket, ...] = ()
+
+    @property
+    def hired(self) -> tuple[Address, ...]:
+        """The miners that the opening names, in the order of their assignments; empty if it names none."""
+        return self.named or tuple(dict.fromkeys(each.miner for each in (*self.drawn, *self.spares)))
 
     def require_named_miners(self) -> None:
         """Raise `ValueError` unless the job names its miners and is private."""
@@ -129,7 +156,7 @@ class JobContract:
     sender
         Sends transactions from the requester's account.
     until_draw_is_safe
-        Awaited before opening a job with drawn miners; see `slots_to_wait`.
+        Awaited before opening a job whose miners the contract draws; see `slots_to_wait`.
     fund
         Tries to fill the account for a payment of this amount.
     """
@@ -180,25 +207,28 @@ class JobContract:
         NotFunded
             If the account cannot pay the budget and the fees.
         JobNotOpened
-            If the node or the contract refuses the transaction.
+            If the node refuses the transaction.
+        OpeningReverted
+            If the contract refuses it.
         OpeningOverdue
             If the transaction is not included in time. A later block may still include it.
         """
         balance = await self._funded_balance(plan)
-        if not plan.named and self._until_draw_is_safe is not None:
+        if not plan.hired and self._until_draw_is_safe is not None:
             await self._until_draw_is_safe()
             balance = await self._funded_balance(plan)
         developer = plan.developer if plan.developer is not None and await self.has_wages() else None
-        if plan.named:
+        if hired := plan.hired:
             data = open_directed_call(
                 program_id=plan.program,
                 details_hash=details_hash(plan.details),
                 session_key=session_key,
                 max_price=plan.max_price,
-                replicas=plan.replicas,
+                # The contract wants a miner for each replica, but a draw may have found fewer.
+                replicas=min(plan.replicas, len(hired)) if plan.drawn else plan.replicas,
                 public=plan.public,
                 share=plan.share,
-                named=plan.named,
+                named=hired,
                 deadline=plan.deadline,
                 developer=developer,
             )
@@ -219,8 +249,11 @@ class JobContract:
             result = await self._sender.send_call(JOB_MARKET, data, plan.budget)
         except InsufficientFunds as error:
             raise NotFunded(f"{error}, or use a smaller budget. {LOCKED}") from None
-        except (CallReverted, TransactionReverted, TransactionRefused) as error:
-            if isinstance(error, TransactionRefused) and (queued := queued_cost(error)):
+        except (CallReverted, TransactionReverted) as error:
+            was_included = isinstance(error, TransactionReverted)
+            raise OpeningReverted(f"the job was not opened: {error}", was_included) from error
+        except TransactionRefused as error:
+            if queued := queued_cost(error):
                 raise self._not_funded(plan, balance, queued) from None
             raise JobNotOpened(f"the job was not opened: {error}") from None
         except TransactionOverdue as error:

@@ -24,6 +24,7 @@ SILENT_SECONDS: Final = 5.0
 """The explanation mentions a miner that has not answered for this long."""
 SHOWN_UPLOAD_BYTES: Final = 1_000_000
 """Smaller uploads end too soon to be shown."""
+_RULES: Final = {"lot": "its units go to miners by lot", "best": "its units go to the best miners"}
 _NOT_READY: Final = {
     "finding": ("no-contact", "has no known address yet{because}"),
     "unreachable": ("unreachable", "cannot be reached{because}"),
@@ -171,6 +172,10 @@ class JobView(msgspec.Struct, frozen=True):
         What earlier programs have spent in an adopted job. All other amounts and counts leave them out.
     linger_seconds
         How long the job lingers after its program; 0 if it has closed.
+    choose
+        The rule by which a verified job chooses its miners, ``lot`` or ``best``; empty if it is unknown.
+    is_asking
+        Whether the client is drawing miners and asking them, before it opens the job.
     """
 
     state: str
@@ -213,6 +218,8 @@ class JobView(msgspec.Struct, frozen=True):
     spent_earlier: str = "0"
     linger_seconds: float = 0.0
     detached: DetachedView | None = None
+    choose: str = ""
+    is_asking: bool = False
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -262,10 +269,10 @@ def explain(view: JobView) -> Explanation:
 
 def progress_note(view: JobView) -> str:
     """Return a status text for the progress bar; empty once results arrive and no files are uploaded."""
+    if view.state == "assigning" or view.is_asking:
+        return "drawing miners"
     if view.state in ("new", "opening"):
         return "opening the job"
-    if view.state == "assigning":
-        return "drawing miners"
     if (total := sum(assignment.upload_bytes for assignment in view.assignments)) >= SHOWN_UPLOAD_BYTES:
         return f"uploading files: {_megabytes(sum(each.sent_bytes for each in view.assignments), total)}"
     if view.state == "running" and not view.done:
@@ -307,7 +314,7 @@ def shortfalls(view: JobView) -> list[str]:
     """Return a line for each way in which fewer miners worked on a job, or answered, than it asked for."""
     lines = []
     reached = sum(assignment.workers > 0 for assignment in view.assignments)
-    if view.done and reached < view.miners:
+    if view.done and reached < _miners_expected(view):
         lines.append(f"only {reached} of the {view.miners} requested miners took part")
     if view.substituted:
         lines.append(
@@ -325,6 +332,13 @@ def shortfalls(view: JobView) -> list[str]:
     if view.detached and int(view.detached.earlier):
         lines.append(f"the folder's earlier detached jobs have cost {_money(view.detached.earlier)}")
     return lines
+
+
+def _miners_expected(view: JobView) -> int:
+    """Return how many miners a job should have. Under the lot, a few large ones may hold all tickets."""
+    if view.choose == "lot" and not view.is_directed:
+        return min(view.miners, view.replicas + 1)
+    return view.miners
 
 
 def refund_lines(view: JobView) -> list[str]:
@@ -392,7 +406,8 @@ def _summary(view: JobView) -> str:
     if view.lacks_units:
         units = f"at least {units}" if view.units else "no record of its units"
     money = f"{_money(view.spent)} of {_money(view.budget)} spent"
-    marks = [*confidentiality(view.confidential), *native_lines(view)]
+    rule = [_RULES[view.choose]] if view.choose in _RULES else []
+    marks = [*rule, *confidentiality(view.confidential), *native_lines(view)]
     return "; ".join([f"{name} is {view.state}: {units}, {money}", *marks]) + "."
 
 
@@ -421,6 +436,8 @@ def _before_open(view: JobView) -> Reason:
         )
     if view.state == "new":
         return Reason("no-units", "The job is opened when the first call is submitted.")
+    if view.is_asking:
+        return Reason("asking-miners", "The job is drawing miners, and waits for their answers.")
     return Reason("waiting-for-block", "The job is being opened: its transaction waits for a block.")
 
 
@@ -450,7 +467,7 @@ def _while_running(view: JobView) -> Iterator[Reason]:
             f"No miner asks for at most {_price(view.max_price)}: raise max_price (`noria price` shows "
             "what miners ask).",
         )
-    elif len(view.assignments) < view.miners and not view.is_directed:
+    elif len(view.assignments) < _miners_expected(view) and not view.is_directed:
         yield Reason(
             "fewer-miners",
             f"{len(view.assignments)} of {view.miners} miners were drawn: no other is available for at most "

@@ -64,6 +64,10 @@ class WorkTransport(RequestSender, Protocol):
         """Return the connected peers."""
         ...
 
+    def disconnect(self, peer: PeerId) -> None:
+        """Close all connections to a peer."""
+        ...
+
 
 class MinerRefused(Error):
     """A miner refused a request.

@@ -9,18 +9,28 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, Generic
 
 from noria.bindings.access import ChainAccessError, InsufficientFunds
+from noria.bindings.market.calls import MINERS_MAX
 from noria.bindings.market.values import Job, JobState
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.budget import JobBudget
-from noria.market.requester.errors import JobClosed, JobError, JobNotOpened, NotFunded, OpeningOverdue
+from noria.market.requester.errors import (
+    JobClosed,
+    JobError,
+    JobNotOpened,
+    NotFunded,
+    OpeningOverdue,
+    OpeningReverted,
+)
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, OpenedJob
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.lifecycle.client_draw import ClientDraw
 from noria.market.requester.lifecycle.draw import Draw
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.lifecycle.parking import ParkedJob
@@ -41,6 +51,8 @@ HURRIED_FLUSH_SECONDS: Final = 1.0
 CLOSE_SECONDS: Final = 20.0
 STOP_SECONDS: Final = 2.0
 """Time for the job's tasks to stop."""
+REOPENINGS_MAX: Final = 2 * MINERS_MAX
+"""A drawn miner can make an opening revert twice: once without a trace, and once more to be removed."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -57,7 +69,7 @@ class JobLifecycle(Generic[A]):
     transport
         Connects to the miners.
     config
-        The job's terms and key.
+        The job's terms and key. The attribute gets its tickets before the job opens.
     journal
         Stores the job and its receipts; None to store nothing.
     notices
@@ -112,6 +124,7 @@ class JobLifecycle(Generic[A]):
         self._workload = workload
         self._notices = notices
         self._draw = Draw(chain, self.tasks)
+        self._client_draw = config.draw and ClientDraw(chain.access, transport, config, notices.miners, clock)
         self._tracker = Tracker(chain, config, self.roster)
         self._opening_may_come = False
         self._balance: int | None = None
@@ -140,6 +153,7 @@ class JobLifecycle(Generic[A]):
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
         config = self.config
+        asking = self._client_draw if self._client_draw and self._client_draw.is_asking else None
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
@@ -157,7 +171,8 @@ class JobLifecycle(Generic[A]):
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
             assignments=tuple(assignment.view() for assignment in self.roster.current),
-            problem=self.problem,
+            problem=asking.problem if asking else self.problem,
+            is_asking=asking is not None,
             seconds=round(self.clock() - self._began_at, 1),
         )
 
@@ -240,6 +255,41 @@ class JobLifecycle(Generic[A]):
         self.state = "opening"
         self.writer.begin()
         await self._read_balance()
+        if self._client_draw is None:
+            await self._send_opening()
+        else:
+            await self._draw_and_open(self._client_draw)
+        if self._tracker.opened is None:
+            return
+        LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
+        self.state = "running" if self.config.plan.hired else "assigning"
+        self.writer.write(self._workload.view, force=True)
+        if not self.ended.is_set():
+            with suppress(ChainAccessError):  # `_follow_chain` tries again.
+                await self._on_head(self._tracker.opened.block)
+
+    async def _draw_and_open(self, draw: ClientDraw) -> None:
+        """Open the job with the client's tickets, unless it ends during the draw."""
+
+        async def take_tickets() -> None:
+            self.roster.plan = await draw.plan(self.writer.bans())
+            self.config = replace(self.config, plan=self.roster.plan)
+
+        for reopenings in range(REOPENINGS_MAX + 1):
+            await race(take_tickets(), self.ended.wait())
+            if self.ended.is_set():
+                return
+            try:
+                await self._send_opening()
+            except OpeningReverted as error:
+                LOGGER.info("%s", error)
+                has_changed = await draw.remove_withdrawn()
+                if reopenings == REOPENINGS_MAX or not (has_changed or error.was_included):
+                    raise
+            else:
+                return
+
+    async def _send_opening(self) -> None:
         head = await self.chain.head()
         self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
         # However the wait ends, a later block may include the transaction and lock the budget.
@@ -249,12 +299,6 @@ class JobLifecycle(Generic[A]):
         except JobError as error:
             self._opening_may_come = isinstance(error, OpeningOverdue)
             raise
-        LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
-        self.state = "running" if self.config.plan.named else "assigning"
-        self.writer.write(self._workload.view, force=True)
-        if not self.ended.is_set():
-            with suppress(ChainAccessError):  # `_follow_chain` tries again.
-                await self._on_head(self._tracker.opened.block)
 
     # ------------------------------------------------------------ parking
 

@@ -34,6 +34,8 @@ class Roster(Generic[A]):
         The assignments of the chain's branch, by index. The list changes in place.
     superseded
         Those of other branches.
+    plan
+        The plan with which the job is opened. The client's draw replaces it.
     """
 
     def __init__(
@@ -50,6 +52,8 @@ class Roster(Generic[A]):
     ) -> None:
         self.current: list[A] = []
         self.superseded: list[A] = []
+        self.plan = config.plan
+        self._royalty = 0
         self._workload = workload
         self._chain = chain
         self._transport = transport
@@ -86,6 +90,7 @@ class Roster(Generic[A]):
 
     def update(self, job: Job, rows: Sequence[ChainAssignment]) -> list[A]:
         """Supersede the assignments that the chain lacks, and add and return those that are new."""
+        self._royalty = job.royalty
         found = {self._identity_of(job, row): row for row in rows}
         self.supersede([each for each in self.current if _identity(each.channel) not in found])
         known = {_identity(each.channel) for each in self.current}
@@ -108,7 +113,7 @@ class Roster(Generic[A]):
     def connect(self, assignment: A) -> None:
         """Start an assignment's session, unless its miner must get no work."""
         channel = assignment.channel
-        if objection := self._objection(channel.claimant):
+        if objection := self._objection(channel.claimant, channel.budget.price - self._royalty):
             channel.exclude(objection)
             return
         connection = Connection(self._transport, self._config.protocol, self._clock)
@@ -149,10 +154,14 @@ class Roster(Generic[A]):
             if channel.claimant.miner == miner:
                 channel.exclude(f"it was banned earlier: {reason}")
 
-    def _objection(self, claimant: Claimant) -> str:
-        named = self._config.plan.named
+    def _objection(self, claimant: Claimant, ask_price: int) -> str:
+        named = self.plan.named
         if named and named[claimant.index : claimant.index + 1] != (claimant.miner,):
             return "the job did not name this miner"
+        # A miner could otherwise keep its tickets with a low price, and raise it just before the opening.
+        drawn = (*self.plan.drawn, *self.plan.spares)
+        if any(each.miner == claimant.miner and each.price < ask_price for each in drawn):
+            return "it has raised its price since the draw"
         if (ban := self._writer.bans().get(claimant.miner)) is not None:
             return f"it was banned earlier: {ban.reason}"
         # The journal may have failed to store a ban of this job.

@@ -1,0 +1,323 @@
+"""The client's draw: tickets for miners that answer (`docs/reference/compute/choosing-miners.md`).
+
+The client draws miners by capacity with secret seeds, and asks each of them once. Every draw of a miner that
+offers a worker is a *ticket*, so a large miner can hold several. A cartel with a share p of the answering
+capacity thus holds each ticket with probability p.
+
+The outcome depends only on the order of the draws and on who answers in time, never on who answers first.
+This module does no I/O of its own: it reaches the chain and the miners through a `MinerMarket`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import dataclass, replace
+from random import Random, SystemRandom
+from typing import Final, Protocol
+
+from noria.bindings.access import MinerContact
+from noria.bindings.market.values import DrawnMiner
+from noria.market.requester.assignment.connection import NotReachable
+from noria.market.requester.errors import plain_text
+from noria.market.requester.job_contract import Ticket
+from noria.primitives.concurrency.background import stop_tasks
+from noria.primitives.types import ZERO_ADDRESS, Address
+
+TICKETS: Final = 16
+"""The tickets of a job. Its opening can name at most as many miners."""
+DISCARDED: Final = 2
+DRAWS_FIRST: Final = 24
+DRAWS_MAX: Final = 384
+"""The draws double up to this number, which yields 16 tickets even if 90 % of the capacity is absent."""
+SEARCHED_TICKETS: Final = 64
+"""The search for further miners ends with this many tickets, as the contract's draw ends with 64 attempts."""
+ASK_SECONDS: Final = 5.0
+ASKED_AT_ONCE: Final = 64
+"""A requester's transport has room for 256 dials, and a miner may have several addresses."""
+LOOK_AHEAD_SECONDS: Final = 1.0
+"""The draws double if an answer takes this long, so that the waits for absent miners overlap."""
+
+
+class MinerMarket(Protocol):
+    """The registry and the miners, as a draw needs them. Reading the chain may raise `ChainAccessError`."""
+
+    async def count(self) -> int:
+        """Return the number of registered miners."""
+
+    async def draw(self, seed: bytes) -> DrawnMiner:
+        """Return the miner that 32 bytes select, with a probability proportional to its capacity."""
+
+    async def price(self, miner: Address) -> int | None:
+        """Return a miner's present ask price; None if it has no capacity, or cannot be hired."""
+
+    async def contact(self, miner: Address) -> MinerContact:
+        """Return a miner's addresses, or raise `NotReachable`."""
+
+    async def ask(self, miner: Address, contact: MinerContact) -> int:
+        """Return the number of workers that a miner offers, or raise `NotReachable`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrawRules:
+    """What a job wants of its draw. Prices are in wei per fuel, without the royalty.
+
+    Attributes
+    ----------
+    is_lot
+        Whether to draw `TICKETS` tickets. Otherwise each of the first `miners` miners gets one.
+    miners, replicas
+        See `JobPlan`.
+    may_grow
+        Whether the lot may have more holders than `miners`.
+    floor
+        The lot discards its dearest tickets if they ask more than this; None to discard none.
+    """
+
+    is_lot: bool
+    miners: int
+    replicas: int
+    max_price: int
+    may_grow: bool = True
+    floor: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DrawOutcome:
+    """The result of a draw.
+
+    Attributes
+    ----------
+    tickets
+        The tickets, in the order of their draws.
+    spares
+        Further miners to hire, which hold no ticket.
+    asked, answered
+        The draws of miners that the job could hire, and those of them whose miner offered a worker.
+    problems
+        Why miners did not answer.
+    has_resting
+        Whether a miner answered that it takes no work at present.
+    """
+
+    tickets: tuple[Ticket, ...]
+    spares: tuple[Ticket, ...] = ()
+    asked: int = 0
+    answered: int = 0
+    problems: frozenset[str] = frozenset()
+    has_resting: bool = False
+
+    @property
+    def miners(self) -> tuple[Address, ...]:
+        """The holders in the order of their first tickets, and then the spares."""
+        return tuple(each.miner for each in _first_tickets([*self.tickets, *self.spares]))
+
+    @property
+    def is_thin(self) -> bool:
+        """Whether fewer than half of the draws answered. A few draws say too little about the network."""
+        return self.asked >= TICKETS and 2 * self.answered < self.asked
+
+
+async def draw_tickets(
+    market: MinerMarket, rules: DrawRules, banned: Container[Address] = (), dice: Random | None = None
+) -> DrawOutcome:
+    """Draw a job's tickets and spares. The miners must not be able to predict `dice`."""
+    dice = dice or SystemRandom()
+    draws = _DrawSequence(market, await market.count(), rules.max_price, banned, dice)
+    try:
+        tickets, spares = await (_draw_lot(draws, rules, dice) if rules.is_lot else _draw_first(draws, rules))
+    finally:
+        await draws.stop()
+    return DrawOutcome(
+        tuple(tickets),
+        tuple(spares),
+        asked=draws.asked,
+        answered=len(draws.tickets),
+        problems=frozenset(draws.silent.values()),
+        has_resting=draws.has_resting,
+    )
+
+
+async def without_withdrawn(market: MinerMarket, outcome: DrawOutcome) -> DrawOutcome:
+    """Remove the miners that no longer offer their drawn terms, after they have made an opening revert.
+
+    All other tickets stay, and none is added. A cartel sees the names in the mempool, and could otherwise
+    force new draws until it liked one.
+    """
+    miners = outcome.miners
+    prices = dict(zip(miners, await asyncio.gather(*map(market.price, miners)), strict=True))
+
+    def is_kept(ticket: Ticket) -> bool:
+        price = prices[ticket.miner]
+        return price is not None and price <= ticket.price
+
+    tickets = tuple(filter(is_kept, outcome.tickets))
+    return replace(outcome, tickets=tickets, spares=tuple(filter(is_kept, outcome.spares)))
+
+
+async def _draw_lot(
+    draws: _DrawSequence, rules: DrawRules, dice: Random
+) -> tuple[list[Ticket], list[Ticket]]:
+    """Return the tickets and spares of ``choose="lot"``.
+
+    The number of tickets is fixed. Drawing until there are enough holders would favour small miners.
+    """
+
+    def is_enough(tickets: Sequence[Ticket]) -> bool:
+        # If only one of all miners answers, further tickets change nothing.
+        return len(tickets) >= TICKETS or (draws.has_met_all and len(_first_tickets(tickets)) <= 1)
+
+    await draws.read_until(is_enough)
+    tickets = _without_dearest(draws.tickets, rules.floor, dice)
+    if not rules.may_grow:
+        tickets = _before_further_holder(tickets, rules.miners)
+    holders = {each.miner for each in tickets}
+    wanted = min(rules.replicas + 1, rules.miners)
+    if len(holders) >= wanted:
+        return tickets, []
+    others = [each for each in await draws.answering(wanted) if each.miner not in holders]
+    return tickets, others[: wanted - len(holders)]
+
+
+async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[Ticket], list[Ticket]]:
+    """Return the tickets and spares of ``choose="best"``.
+
+    If too few miners answer, silent ones fill the job, because they may come back while it runs.
+    """
+    tickets = await draws.answering(rules.miners)
+    return tickets, _first_tickets(draws.silent)[: rules.miners - len(tickets)]
+
+
+def _without_dearest(tickets: Sequence[Ticket], floor: int | None, dice: Random) -> list[Ticket]:
+    """Discard the dearest of a full set of tickets, if they ask more than the floor. A lot breaks ties."""
+    if floor is None or len(tickets) < TICKETS:
+        return list(tickets)
+    by_price = sorted(range(len(tickets)), key=lambda index: (tickets[index].price, dice.random()))
+    dearest = by_price[-DISCARDED:]
+    return [each for index, each in enumerate(tickets) if index not in dearest or each.price <= floor]
+
+
+def _before_further_holder(tickets: Sequence[Ticket], holders: int) -> list[Ticket]:
+    """Return the tickets that precede the first ticket of holder number `holders` + 1."""
+    further = _first_tickets(tickets)[holders:]
+    return list(tickets[: tickets.index(further[0])] if further else tickets)
+
+
+def _first_tickets(tickets: Iterable[Ticket]) -> list[Ticket]:
+    """Return each miner's first ticket, in order."""
+    first: dict[Address, Ticket] = {}
+    for ticket in tickets:
+        first.setdefault(ticket.miner, ticket)
+    return list(first.values())
+
+
+class _DrawSequence:
+    """Makes draws in growing rounds, asks their miners concurrently, and reads the answers in order.
+
+    Attributes
+    ----------
+    tickets, silent, asked, has_resting
+        What the draws that have been read have shown. `silent` gives the reason for each missing answer.
+    """
+
+    def __init__(
+        self, market: MinerMarket, registered: int, max_price: int, banned: Container[Address], dice: Random
+    ) -> None:
+        self.tickets: list[Ticket] = []
+        self.silent: dict[Ticket, str] = {}
+        self.asked = 0
+        self.has_resting = False
+        self._market = market
+        self._registered = registered
+        self._max_price = max_price
+        self._banned = banned
+        self._dice = dice
+        self._draws: list[DrawnMiner] = []
+        self._read = 0
+        self._answers: dict[Address, asyncio.Task[int | NotReachable]] = {}
+        self._dials = asyncio.Semaphore(ASKED_AT_ONCE)
+
+    @property
+    def has_met_all(self) -> bool:
+        """Whether the draws that have been read include every registered miner."""
+        return self._includes_all(self._draws[: self._read])
+
+    async def answering(self, count: int) -> list[Ticket]:
+        """Return the first tickets of the first `count` miners that answer, or of as many as there are."""
+
+        def is_enough(tickets: Sequence[Ticket]) -> bool:
+            return len(_first_tickets(tickets)) >= count or len(tickets) >= SEARCHED_TICKETS
+
+        await self.read_until(lambda tickets: is_enough(tickets) or self.has_met_all)
+        return _first_tickets(self.tickets)[:count]
+
+    async def read_until(self, is_enough: Callable[[Sequence[Ticket]], bool]) -> None:
+        """Read further draws until the tickets are enough, or `DRAWS_MAX` draws have been read."""
+        while not is_enough(self.tickets) and self._read < DRAWS_MAX:
+            if self._read == len(self._draws):
+                await self._double()
+            drawn = self._draws[self._read]
+            if self._can_hire(drawn):
+                await self._wait_for(self._answers[drawn.miner], is_enough)
+                self._record(drawn)
+            self._read += 1
+
+    async def stop(self) -> None:
+        """Stop waiting for answers."""
+        await stop_tasks(self._answers.values())
+
+    async def _wait_for(
+        self, answer: asyncio.Task[int | NotReachable], is_enough: Callable[[Sequence[Ticket]], bool]
+    ) -> None:
+        """Wait for an answer. Meanwhile, ask further miners if those that have answered would not do."""
+        while not answer.done():
+            await asyncio.wait([answer], timeout=LOOK_AHEAD_SECONDS)
+            if answer.done() or self._includes_all(self._draws):
+                continue
+            if not is_enough([Ticket(each.miner, each.price) for each in self._draws if self._offers(each)]):
+                await self._double()
+
+    def _record(self, drawn: DrawnMiner) -> None:
+        answer = self._answers[drawn.miner].result()
+        ticket = Ticket(drawn.miner, drawn.price)
+        self.asked += 1
+        if isinstance(answer, NotReachable):
+            self.silent[ticket] = str(answer)
+        elif answer:
+            self.tickets.append(ticket)
+        else:
+            self.has_resting = True
+
+    async def _double(self) -> None:
+        count = min(len(self._draws) or DRAWS_FIRST, DRAWS_MAX - len(self._draws))
+        seeds = [self._dice.randbytes(32) for _ in range(count)]
+        for drawn in await asyncio.gather(*map(self._market.draw, seeds)):
+            self._draws.append(drawn)
+            if self._can_hire(drawn) and drawn.miner not in self._answers:
+                self._answers[drawn.miner] = asyncio.create_task(self._ask(drawn.miner))
+
+    async def _ask(self, miner: Address) -> int | NotReachable:
+        """Return a miner's workers, or why it gave no answer. Only the miner's own time counts against it."""
+        try:
+            contact = await self._market.contact(miner)
+            async with self._dials, asyncio.timeout(ASK_SECONDS):
+                return await self._market.ask(miner, contact)
+        except NotReachable as error:
+            return error
+        except TimeoutError:
+            address = next(iter([*contact.addresses, *contact.relays]), "").partition("/p2p/")[0]
+            return NotReachable(f"the miner at {plain_text(address)} gave no answer within {ASK_SECONDS:g} s")
+
+    def _can_hire(self, drawn: DrawnMiner) -> bool:
+        return drawn.is_eligible and drawn.price <= self._max_price and drawn.miner not in self._banned
+
+    def _offers(self, drawn: DrawnMiner) -> bool:
+        """Return whether a draw is already known to be a ticket."""
+        if not self._can_hire(drawn) or not (answer := self._answers[drawn.miner]).done():
+            return False
+        workers = answer.result()
+        return isinstance(workers, int) and workers > 0
+
+    def _includes_all(self, draws: Iterable[DrawnMiner]) -> bool:
+        # The contract returns the zero address for a miner that has left during the epoch.
+        return len({each.miner for each in draws} - {ZERO_ADDRESS}) >= self._registered
