@@ -317,8 +317,14 @@ class JobContract:
         await self._sender.send_call(JOB_MARKET, assign_call(number), gas=gas)
 
     async def extend(self, number: int, share: int) -> None:
-        """Draw one more miner, with a cap of `share` wei."""
-        await self._sender.send_call(JOB_MARKET, extend_call(number, share))
+        """Draw one more miner, with a cap of `share` wei.
+
+        Each block has another seed, so an estimate says nothing about the gas of the draw. The trial call
+        only saves the fee if no miner is left.
+        """
+        data = extend_call(number, share)
+        await self.access.call(JOB_MARKET, data, sender=self.requester)
+        await self._sender.send_call(JOB_MARKET, data, gas=ASSIGN_GAS)
 
     async def raise_cap(self, number: int, index: int, amount: int) -> None:
         """Move `amount` wei from the free budget to an assignment's cap."""
