@@ -1,4 +1,4 @@
-"""Miners that lie are banned, and honest ones are not. Miner 0 answers first, and miner 1 checks."""
+"""Miners that lie are banned, and honest ones are not. Miner 0 answers first, and any other checks."""
 
 import asyncio
 import random
@@ -75,22 +75,35 @@ async def test_a_false_checker_is_banned_and_the_honest_miner_keeps_its_orders(s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("liar", [0, 1])
-async def test_a_third_miner_decides_if_this_machine_cannot(serve, honest, smaller, liar):
-    served = await serve(*(smaller if number == liar else honest for number in range(3)))
-    served.local.behaviour = broken
-    await assert_true_answer(served, banned=[liar])
-
-
-@pytest.mark.long
-async def test_one_word_against_another_bans_nobody(serve, honest, smaller):
-    served = await serve(honest, smaller)
+async def test_no_majority_of_miners_bans_one_if_this_machine_fails(serve, honest, smaller):
+    served = await serve(honest, smaller, smaller)
     served.local.behaviour = broken
     served.client = served.client.with_options(max_retries=2)
     with pytest.raises(openai.APIStatusError, match=r"503.*could confirm"):
         await served.ask()
     assert len(served.completions) == 1, "the client must not pay for the answer again"
     assert served.banned == []
+
+
+@pytest.mark.long
+async def test_a_confirmation_that_this_machine_cannot_repeat_is_no_check(serve, smaller):
+    served = await serve(smaller, smaller)
+    served.local.behaviour = broken
+    assert not (await served.ask()).usage.noria["checked"]
+    assert any("cannot run a check" in line for line in served.lines)
+
+
+@pytest.mark.long
+async def test_after_an_undecided_check_a_miner_starts_anew(serve, honest, monkeypatch):
+    monkeypatch.setattr(checks, "FIRST_CHECKS", 1)
+    monkeypatch.setattr(checks, "SAMPLE_SHARE", 1)
+    served = await serve(honest)
+    await assert_true_answer(served, banned=[])
+    served.local.behaviour = broken
+    assert not (await served.ask()).usage.noria["checked"]
+    monkeypatch.setattr(checks, "SAMPLE_SHARE", 0)
+    served.local.behaviour = honest
+    await assert_true_answer(served, banned=[])
 
 
 @pytest.mark.long
@@ -140,6 +153,7 @@ async def test_ten_answers_are_checked_and_later_any_without_a_receipt(serve, ho
     ("mode", "kind", "caught"),
     [
         (CheckMode.SAMPLE, CheckerKind.LOCAL, 0.05),
+        (CheckMode.SAMPLE, CheckerKind.MINER, 0.05 * (1 - 0.9 * 0.3)),
         (CheckMode.ALL, CheckerKind.MINER, 1 - 0.9 * 0.3),
         (CheckMode.ALL, CheckerKind.LOCAL, 1),
     ],

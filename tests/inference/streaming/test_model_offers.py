@@ -11,12 +11,15 @@ from noria.inference.gateway.hiring import fetch_model
 from noria.inference.models.errors import DownloadFailed
 from noria.inference.models.store import ModelStore, is_intact
 from noria.inference.models.transfer import ModelFiles, is_local_peer, serve_locally
-from noria.inference.streaming.model_search import ModelSearch, draw_order
+from noria.inference.streaming import model_search
+from noria.inference.streaming.model_search import ModelOffer, ModelSearch, draw_order
 from noria.market.miner.admission import Declined
 from noria.market.requester.errors import MinerLost, NoMiners
+from noria.market.requester.lifecycle.named_miners import HiringTerms
 from noria.network.blobs import BlobKind, BlobName, BlobServer
 from noria.network.peers import PeerInfo
 from tests.inference.streaming.world import PRICE, ask, new_answer
+from tests.virtual_time import run_virtually
 
 
 async def offering(world, *, install=False, **terms):
@@ -137,3 +140,27 @@ def test_miners_are_drawn_by_capacity():
     )
     assert firsts["none"] == 0
     assert 430 < firsts["small"] < 570
+
+
+@pytest.mark.parametrize(("honest", "share"), [([100] * 70, 0.3), ([7_000], 0.75)])
+def test_a_quick_cartel_gains_seats_only_where_honest_miners_are_few(monkeypatch, honest, share):
+    """Thirty members have 30 % of the capacity, and answer first. A large miner gets only one seat."""
+    capacities = dict(enumerate([100] * 30 + honest))
+
+    async def terms(access, miner, *_):
+        return HiringTerms(1, capacities[miner])
+
+    async def ask(search, miner):
+        await asyncio.sleep(0 if miner < 30 else 4)
+        return ModelOffer(miner, None)
+
+    async def seats():
+        search = ModelSearch(None, None, b"")
+        return [offer.miner for _ in range(50) for offer in await search.draw(4, named=list(capacities))]
+
+    dice = random.Random(1)
+    monkeypatch.setattr(model_search, "hiring_terms", terms)
+    monkeypatch.setattr(ModelSearch, "_ask", ask)
+    monkeypatch.setattr(random, "SystemRandom", lambda: dice)
+    # Three standard deviations of 200 seats.
+    assert sum(miner < 30 for miner in run_virtually(seats())) / 200 == pytest.approx(share, abs=0.1)

@@ -1,7 +1,13 @@
-"""Checks of answers: which ones get a check, who runs it, and who is banned if it fails."""
+"""Checks of answers: which ones get a check, who runs it, and who is banned if it fails.
+
+A miner's word can only confirm an answer, and only if the lot has chosen that miner. In every other case this
+machine runs the check, and only its result bans. Whatever a miner does, it can thus bring about a local run,
+but never avoid one or move a check to an accomplice.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -34,15 +40,27 @@ class Contribution:
 
 @dataclass(slots=True)
 class Inquiry:
-    """The check of one answer: each checker's output, and the price in wei of the check units."""
+    """The check of one answer: each checker's output, and the price in wei of the check units.
+
+    The opinions that it begins with are the objections of miners that should have continued the answer.
+    """
 
     contributions: Sequence[Contribution]
     opinions: dict[Address, bytes] = field(default_factory=dict)
     cost: int = 0
 
+    @property
+    def is_disputed(self) -> bool:
+        """Whether a miner has failed to confirm the answer although it has replied."""
+        check = self.contributions[-1].check
+        return not all(_confirms(check, opinion) for opinion in self.opinions.values())
+
 
 class Checker:
-    """Judges answers. One miner's word never bans another."""
+    """Judges each miner's answers in the order of their ends.
+
+    Without that order, a liar could deliver any number of answers while an accomplice delays one check.
+    """
 
     def __init__(
         self,
@@ -57,60 +75,67 @@ class Checker:
         self._notify = notify
         self._chance = secrets.SystemRandom()
         self._passed: Counter[Address] = Counter()
+        # Each check waits for the one before it, so the end of the latest is the end of all.
+        self._latest: dict[Address, asyncio.Event] = {}
 
     def is_due(self, miner: Address) -> bool:
         """Decide whether to check a miner's answer. Call this only after the miner has delivered it."""
         return (
             self._settings.check is not CheckMode.SAMPLE
-            or miner in self._job.banned
             or self._passed[miner] < FIRST_CHECKS
             or self._chance.random() < SAMPLE_SHARE
         )
 
+    async def may_skip(self, miner: Address) -> bool:
+        """Return whether an answer may leave unchecked. If it may, the miner's earlier checks have passed."""
+        if self.is_due(miner):
+            return False
+        if (previous := self._latest.get(miner)) is not None:
+            await previous.wait()
+        return self._is_trusted(miner)
+
     async def judge(self, inquiry: Inquiry) -> bool | None:
         """Return whether the answer is valid, and ban whoever was wrong. None means that nobody can tell."""
-        *earlier, last = inquiry.contributions
-        if (decision := await self._decide(inquiry)) is None:
-            return None
-        truth, witness = decision
-        for miner, opinion in inquiry.opinions.items():
-            if opinion != truth:
-                self._job.ban(miner, f"its check of an answer is wrong, according to {witness}")
-        if _confirms(last.check, truth):
-            self._passed[last.miner] += 1
-            return True
-        self._job.ban(last.miner, f"its answer is not the model's, according to {witness}")
-        if earlier:
-            before = Inquiry(earlier)
-            await self.judge(before)
-            inquiry.cost += before.cost
-        return False
-
-    async def _decide(self, inquiry: Inquiry) -> tuple[bytes, str] | None:
-        """Return the check's correct output and its source."""
-        last = inquiry.contributions[-1]
-        opinions = inquiry.opinions.values()
-        may_ask = self._settings.checker is CheckerKind.MINER
-        if may_ask and not opinions:
-            await self._ask_miner(inquiry)
-        is_confirmed = any(_confirms(last.check, opinion) for opinion in opinions)
-        if not is_confirmed or not self._passed[last.miner] or self._chance.random() < REPEATED_SHARE:
-            if (output := await self._run_locally(last.check)) is not None:
-                return output, "a check on this machine"
-            if may_ask and not is_confirmed:
+        miner = inquiry.contributions[-1].miner
+        previous = self._latest.get(miner)
+        self._latest[miner] = ended = asyncio.Event()
+        try:
+            if self._settings.checker is CheckerKind.MINER and not inquiry.opinions:
                 await self._ask_miner(inquiry)
-        for opinion, votes in Counter(opinions).items():
-            # The answer itself is one vote for a confirmation.
-            if votes + _confirms(last.check, opinion) >= 2:
-                return opinion, "two other miners"
-        return None
+            if previous is not None:
+                await previous.wait()
+            is_valid = self._accepts_confirmation(inquiry) or await self._judge_locally(inquiry)
+            if is_valid:
+                self._passed[miner] += 1
+            elif is_valid is None:
+                # The answer may have been a lie, so the miner starts again like a new one.
+                del self._passed[miner]
+            return is_valid
+        finally:
+            ended.set()
+
+    def _is_trusted(self, miner: Address) -> bool:
+        """Return whether this machine has confirmed an answer of the miner, and no check has failed since."""
+        return self._passed[miner] > 0 and miner not in self._job.banned
+
+    def _accepts_confirmation(self, inquiry: Inquiry) -> bool:
+        """Decide whether the drawn miner's word spares this machine the check."""
+        return (
+            bool(inquiry.opinions)
+            and not inquiry.is_disputed
+            and all(self._is_trusted(each.miner) for each in inquiry.contributions)
+            and self._chance.random() >= REPEATED_SHARE
+        )
 
     async def _ask_miner(self, inquiry: Inquiry) -> None:
-        """Add the opinion of a miner that is not involved yet, if there is one."""
-        check = inquiry.contributions[-1].check
-        involved = {*inquiry.opinions, *(each.miner for each in inquiry.contributions)}
+        """Add the opinion of one miner that the lot chooses, unless it gives none.
+
+        No second miner is asked, because an accomplice would get the checks of a slow or absent honest one.
+        """
+        last = inquiry.contributions[-1]
+        check = last.check
         try:
-            job, miner = await self._job.choose_hired(check.fuel_limit, involved, wait_seconds=0)
+            job, miner = await self._job.choose_hired(check.fuel_limit, {last.miner}, by_lot=True)
         except JobError:
             return
         if not can_run(job, check.input, check.fuel_limit):
@@ -118,21 +143,34 @@ class Checker:
         stream = job.start(miner, StreamOrder(check.input, check.fuel_limit))
         try:
             result = await stream.result()
-            check.agrees(result.status, result.output)
-            inquiry.opinions[miner] = result.output
-        except InvalidOutput as error:
-            self._job.ban(miner, str(error))
+            # Another miner wrote the input, so only a local run shows whether a failure is the checker's.
+            inquiry.opinions[miner] = result.output if result.status == Status.OK else b""
         except JobError as error:
             self._job.report_loss(error)
         finally:
             inquiry.cost += stream.cost
+
+    async def _judge_locally(self, inquiry: Inquiry) -> bool | None:
+        """Run the check on this machine, and ban each miner that contradicts it."""
+        *earlier, last = inquiry.contributions
+        if (truth := await self._run_locally(last.check)) is None:
+            return None
+        for miner, opinion in inquiry.opinions.items():
+            if opinion != truth:
+                self._job.ban(miner, "its check of an answer is wrong, according to a check on this machine")
+        if _confirms(last.check, truth):
+            return True
+        self._job.ban(last.miner, "its answer is not the model's, according to a check on this machine")
+        if earlier:
+            await self._judge_locally(Inquiry(earlier))
+        return False
 
     async def _run_locally(self, check: CheckUnit) -> bytes | None:
         try:
             outcome = await self._local.run(check.input, check.fuel_limit)
             check.agrees(outcome.status, outcome.output)
         except Exception as error:
-            self._notify(f"this machine cannot run a check, see `noria doctor`: {error}")
+            self._notify(f"this machine cannot run a check, so it bans no liar; see `noria doctor`: {error}")
             return None
         return outcome.output
 

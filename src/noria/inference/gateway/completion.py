@@ -117,7 +117,7 @@ class Completion:
                 if await self._check({}):
                     raise
                 continue
-            if not self._needs_check() or await self._check({}):
+            if not await self._needs_check() or await self._check({}):
                 return
         raise NoMiners(f"{ATTEMPTS_MAX} attempts did not finish the answer: try again later")
 
@@ -177,11 +177,14 @@ class Completion:
         if len(answer.tokens) > known:
             self.contributions.append(Contribution(miner, CheckUnit(answer)))
 
-    def _needs_check(self) -> bool:
+    async def _needs_check(self) -> bool:
         if not self.contributions:
             return False
-        # Without a receipt, the user could never prove a wrong answer.
-        return self.signed is None or self._checker.is_due(self.contributions[-1].miner)
+        # Without a receipt, the user could never prove a wrong answer. A miner that hands its answer over to
+        # an accomplice signs none, and would escape its first checks.
+        if self.signed is None or len(self.contributions) > 1:
+            return True
+        return not await self._checker.may_skip(self.contributions[-1].miner)
 
     async def _check(self, objections: Mapping[Address, bytes]) -> bool:
         """Return whether the tokens so far may stay. If not, start again, unless the reader has seen them."""
@@ -189,11 +192,11 @@ class Completion:
         is_valid = await self._checker.judge(inquiry)
         self.cost += inquiry.cost
         self.is_checked = bool(is_valid)
-        if is_valid is None and (inquiry.opinions or self._mode is not CheckMode.SAMPLE):
+        if is_valid is None and (inquiry.is_disputed or self._mode is not CheckMode.SAMPLE):
             raise ApiError(
                 503,
                 "check_unavailable",
-                "neither this machine nor a miner could confirm the answer: discard it and try again later",
+                "no check on the gateway's machine could confirm the answer: discard it, and see the log",
             )
         if is_valid is not False:
             return True

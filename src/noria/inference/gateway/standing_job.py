@@ -12,7 +12,7 @@ from noria._core import FUEL_MAX
 from noria.bindings.access import ChainAccessError
 from noria.client.wallet import WalletError
 from noria.inference.engine.formats import GUIDED_MAGIC
-from noria.inference.streaming.job import CHOOSE_SECONDS, StreamingJob
+from noria.inference.streaming.job import StreamingJob
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners
 from noria.market.requester.journal import JournalError
 from noria.primitives.addresses import checksum_address
@@ -146,15 +146,18 @@ class StandingJob:
         self,
         fuel: int,
         exclude: Set[Address],
-        wait_seconds: float = CHOOSE_SECONDS,
+        *,
         prefer: Address | None = None,
+        by_lot: bool = False,
     ) -> tuple[StreamingJob, Address]:
-        """Return a miner of the current job, or raise `JobError`."""
+        """Return one of the current job's least busy miners, or any by lot. Otherwise raise `JobError`."""
         if (job := self._job) is None:
             raise NoMiners(self._problem)
-        return job, await job.choose(
-            fuel, exclude={*exclude, *self.banned}, wait_seconds=wait_seconds, prefer=prefer
-        )
+        if not by_lot:
+            return job, await job.choose(fuel, exclude={*exclude, *self.banned}, prefer=prefer)
+        if (miner := job.draw(fuel, exclude)) is None or miner in self.banned:
+            raise NoMiners("the lot has fallen on a miner that cannot work now")
+        return job, miner
 
     def _would_renewal_help(self, error: JobError, fuel: int) -> bool:
         if (job := self._job) is None:

@@ -70,9 +70,14 @@ class StreamingAssignment:
         return not self.units and self.channel.receipts.is_complete
 
     @property
+    def has_failed_lately(self) -> bool:
+        """Whether the miner has dropped a unit within `AVOID_SECONDS`."""
+        return self._clock() < self._avoided_until
+
+    @property
     def rank(self) -> tuple[bool, int]:
         """Lower for a miner that should get the next unit."""
-        return self._clock() < self._avoided_until, len(self.units)
+        return self.has_failed_lately, len(self.units)
 
     @property
     def is_free(self) -> bool:

@@ -45,6 +45,8 @@ class StreamingJob:
     """The highest fuel limit that all its miners accept."""
     model_bytes: int = 0
     """The size of the files that a miner may have to load before a unit's first output."""
+    named: tuple[Address, ...] = ()
+    """All miners that the job has hired, whatever has become of them. The plan sets this."""
 
     def __init__(
         self,
@@ -56,6 +58,7 @@ class StreamingJob:
         notices: Notices = NO_NOTICES,
     ) -> None:
         config.plan.require_named_miners()
+        self.named = config.plan.named
         self._clock = asyncio.get_running_loop().time
         self.lifecycle: JobLifecycle[StreamingAssignment] = JobLifecycle(
             self, chain, transport, config, journal=journal, notices=notices, clock=self._clock
@@ -158,6 +161,20 @@ class StreamingJob:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
                     await self._changed.wait()
+
+    def draw(self, fuel: int, exclude: Container[Address]) -> Address | None:
+        """Draw one of the hired miners with equal chances, or raise the errors of `choose`.
+
+        The result is None if that miner is absent or full, has failed lately or cannot be paid for `fuel`.
+        Such a miner keeps its lot, because a cartel would otherwise gain by keeping the others from working.
+        """
+        lots: dict[Address, bool] = {miner: False for miner in self.named if miner not in exclude}
+        for each in self._candidates(fuel, exclude):
+            lots[each.claimant.miner] = each.is_usable and not each.has_failed_lately
+        if not lots:
+            return None
+        miner = secrets.choice(list(lots))
+        return miner if lots[miner] else None
 
     def _candidates(self, fuel: int, exclude: Container[Address]) -> list[StreamingAssignment]:
         if self.lifecycle.ended.is_set():
