@@ -9,11 +9,8 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, TypeVar
-
-import structlog
-from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import signer_of
@@ -28,11 +25,13 @@ from noria.hosting.messages import (
     Body,
     Call,
     MalformedAppMessage,
+    Report,
     Response,
     Status,
     Visit,
     read_digest,
 )
+from noria.hosting.read_checks import WOULD_WRITE, ReadChecks, Release, SignedRead
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.config import Budget
 from noria.network.errors import RequestRefused, TransportBusy, TransportError
@@ -61,7 +60,8 @@ HOST_RATE: Final = Budget(700, 200)
 """Open calls for one application and to one host, and their rate. A host refuses a few more."""
 SPARE_CALLS: Final = HOST_CALLS_MAX - CALLS_MAX
 """The last places at a host take only an application's first call, so that slow ones cannot hold all."""
-WOULD_WRITE: Final = 409
+UNCHECKED: Final = (b"noria-unchecked", b"1")
+"""Marks a read that needed a second signature, which no living member could give."""
 _KNOWN_MAX: Final = 4_096
 _AFTER_HANDLING: Final = ("it took too long", "it failed")
 """The transport's own refusals, which do not mean that nothing has run."""
@@ -69,7 +69,6 @@ _REFUSALS: Final = {402: "is frozen", 405: "is static", 429: "has used its allow
 _STALE: Final = (b"noria-stale", b"1")
 
 _T = TypeVar("_T")
-_log = structlog.get_logger(__name__)
 _checked: Final = lru_cache(256)(Certificate.checked)
 
 
@@ -94,11 +93,22 @@ class _Known:
     failed_at: dict[Address, float] = field(default_factory=dict)
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
     calls: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_MAX))
-    checks: set[asyncio.Task[None]] = field(default_factory=set)
+    checks: ReadChecks = field(init=False)
+    open_visits: int = 0
 
     @property
     def floor(self) -> int:
         return self.newest.head.counter if self.newest else 0
+
+    @asynccontextmanager
+    async def take_turn(self) -> AsyncIterator[None]:
+        """Hold one of the application's places for a visit."""
+        self.open_visits += 1
+        try:
+            async with _turn(self.calls):
+                yield
+        finally:
+            self.open_visits -= 1
 
     def confirm(self, encoded: bytes, floor: int = 0) -> Certificate:
         try:
@@ -114,25 +124,38 @@ class _Known:
         return found
 
     def order(self, first: Address | None = None) -> list[Address]:
-        """Return the hosts at random, but members before others, and those that have just failed last."""
+        """Return the hosts at random, but members before others, and those that have just failed last.
+
+        Among equals, `first` leads, and a host whose reads would wait for a check comes last.
+        """
         since = loop_time() - SHUNNED_SECONDS
         hosts = self.app.hosts
         members = self.newest.head.members if self.newest else hosts
         return sorted(
             random.SystemRandom().sample(hosts, len(hosts)),
-            key=lambda host: (self.failed_at.get(host, since) > since, host not in members, host != first),
+            key=lambda host: (
+                self.failed_at.get(host, since) > since,
+                host not in members,
+                host != first,
+                self.checks.would_wait(host),
+            ),
         )
 
 
 class Hosts:
-    """Reaches the applications of one chain. Its methods raise `HttpError`, with words for a visitor."""
+    """Reaches the applications of one chain. Its methods raise `HttpError`, with words for a visitor.
 
-    def __init__(self, links: Links) -> None:
+    A sample bounds a liar only if its outcome is remembered, so a command that sends one request sets
+    `checks_every_read`.
+    """
+
+    def __init__(self, links: Links, *, checks_every_read: bool = False) -> None:
         self.links = links
+        self._checks_every_read = checks_every_read
         self._known: dict[str, _Known] = {}
         self._slots = lru_cache(_KNOWN_MAX)(lambda _: FairSemaphore(HOST_CALLS_MAX, SPARE_CALLS))
         self._rate = RateLimit(HOST_RATE)
-        self._checks = BackgroundTasks("gateway", expected=(_Failed, HttpError))
+        self._checks = BackgroundTasks("gateway")
 
     async def close(self) -> None:
         """Stop the checks in progress."""
@@ -159,19 +182,15 @@ class Hosts:
         """Return an application's checked response. A request that may have written is never repeated."""
         known = await self._open(request.name)
         is_read = request.method in ("GET", "HEAD")
-        async with _turn(known.calls):
-            now = int(time.time())
-            nonce = secrets.token_bytes(16)
-            visit = Visit(request.encode(), now, nonce, (0, known.floor), is_read=is_read)
-            found = await self._read(known, visit) if is_read else None
-            host, answer, head = found or await self._write(known, replace(visit, is_read=False))
-        if head.refusal and not found:
+        async with known.take_turn():
+            if is_read and (response := await self._checked_read(known, request)):
+                return response
+            answer, head = await self._write(known, _visit_of(request, known, is_read=False))
+        if head.refusal:
             status = head.refusal if head.refusal in _REFUSALS else 503
             raise HttpError(status, f"The application {_REFUSALS[status]}. Nothing was changed.")
         response = parse_response(answer.data, request.method)
-        response.headers.append(_proof(head, host if found else None))
-        if found and (answer.is_stale or head.time < now - STALE_SECONDS):
-            response.headers.append(_STALE)
+        response.headers.append(_proof(head))
         return response
 
     async def chunks(
@@ -194,7 +213,7 @@ class Hosts:
             return dict(zip(asked, answer.chunks, strict=False))
 
         while len(found) < len(set(ids)):
-            found |= await self._any(known, fetch, 5 * PATIENCE_SECONDS)
+            found |= await self._any(known, known.order(), fetch, 5 * PATIENCE_SECONDS)
         return found
 
     async def _find(self, name: str) -> _Known:
@@ -212,12 +231,23 @@ class Hosts:
         known = self._known.pop(name, None)
         if known is None or known.app.lease != app.lease:
             known = _Known(app, 0.0)
+            known.checks = ReadChecks(
+                name, self._checks, partial(self._try_call, known), partial(self._is_alone, known)
+            )
         known.app = app
         known.app_at = loop_time()
+        if len(self._known) >= _KNOWN_MAX:
+            self._forget_one()
         self._known[name] = known
-        if len(self._known) > _KNOWN_MAX:
-            del self._known[next(iter(self._known))]
         return known
+
+    def _forget_one(self) -> None:
+        """Forget the least recently visited application, but let no flood of visits end a probation."""
+        for name, known in self._known.items():
+            if not (known.open_visits or known.checks.has_probation):
+                del self._known[name]
+                return
+        del self._known[next(iter(self._known))]
 
     async def _open(self, name: str) -> _Known:
         known = await self._find(name)
@@ -234,22 +264,39 @@ class Hosts:
             known.confirm(status.confirmed, floor)
 
         try:
-            await self._any(known, ask, PATIENCE_SECONDS / 4)
+            await self._any(known, known.order(), ask, PATIENCE_SECONDS / 4)
         except HttpError:
             if known.newest is None:
                 raise
             known.newest_at = loop_time()
             known.is_stale = True
 
-    async def _read(self, known: _Known, visit: Visit) -> tuple[Address, Response, Head] | None:
-        """Return one member's answer, or None if the request is a write."""
-        stale: list[tuple[Address, Response, Head]] = []
+    async def _checked_read(self, known: _Known, request: HttpRequest) -> HttpResponse | None:
+        """Return the first answer that may leave, or None if the request is a write."""
+        withheld = set[Address]()
+        one_in = 1 if self._checks_every_read else CHECKED_ONE_IN
+        while True:
+            hosts = [host for host in known.order() if host not in withheld]
+            if withheld and not hosts:
+                raise HttpError(503, "No host confirms another's answer, so none is shown. Try again.")
+            # A check can take longer than hosts accept a visit's time, so each round has a new visit.
+            read = await self._read(known, hosts, _visit_of(request, known, is_read=True))
+            if read is None:
+                return None
+            release = await known.checks.judge(read, known.app.hosts, one_in)
+            if release is not Release.WITHHOLD:
+                return _response_of(read, request.method, is_unchecked=release is Release.MARK)
+            withheld.add(read.reader)
 
-        async def ask(host: Address) -> tuple[Address, Response, Head] | None:
+    async def _read(self, known: _Known, hosts: Sequence[Address], visit: Visit) -> SignedRead | None:
+        """Return one member's answer, or None if the request is a write."""
+        stale: list[SignedRead] = []
+
+        async def ask(host: Address) -> SignedRead | None:
             answer = await self._call(known, host, visit, Response)
             if answer.status == WOULD_WRITE:
                 return None
-            found = host, answer, _head_of(known, host, visit, answer)
+            found = SignedRead(host, visit, answer, _head_of(known, host, visit, answer))
             if not answer.is_stale:
                 return found
             if not stale and not limit.expired():
@@ -259,24 +306,18 @@ class Hosts:
 
         try:
             async with asyncio.timeout(None) as limit:
-                found = await self._any(known, ask, PATIENCE_SECONDS)
+                return await self._any(known, hosts, ask, PATIENCE_SECONDS)
         except (HttpError, TimeoutError):
             if not stale:
                 raise
-            found = max(stale, key=lambda each: each[2].counter)
-        # Each application has its own limit, or one with slow hosts could end the checks of all others.
-        if found and secrets.randbelow(CHECKED_ONE_IN) == 0 and len(known.checks) < CALLS_MAX:
-            check = self._checks.spawn(self._check(known, visit, *found))
-            known.checks.add(check)
-            check.add_done_callback(known.checks.discard)
-        return found
+            return max(stale, key=lambda each: each.head.counter)
 
-    async def _write(self, known: _Known, visit: Visit) -> tuple[Address, Response, Head]:
+    async def _write(self, known: _Known, visit: Visit) -> tuple[Response, Head]:
         failure = _Failed("it has no hosts yet")
         for host in known.order(known.newest.head.members[0] if known.newest else None):
             try:
                 answer = await self._call(known, host, visit, Response)
-                return host, answer, _head_of(known, host, visit, answer)
+                return answer, _head_of(known, host, visit, answer)
             except _Failed as error:
                 known.failed_at[host] = loop_time()
                 failure = error
@@ -284,18 +325,45 @@ class Hosts:
                     raise _unknown(error) from None
         raise HttpError(503, f"No host takes the request, so nothing was changed: {failure}")
 
-    async def _check(self, known: _Known, visit: Visit, first: Address, answer: Response, head: Head) -> None:
-        """Have a second member repeat a read, and report a difference to all."""
-        visit = replace(visit, at=head.hash)
-        host = next((host for host in known.order() if host != first and host in head.members), first)
-        second = await self._call(known, host, visit, Response)
-        if second.status == WOULD_WRITE or (second.signature and second.data != answer.data):
-            _log.warning("hosts_disagree", application=known.app.name, hosts=[first.hex(), host.hex()])
-            reports = [messages.Report(visit, blake3(each.data), each.signature) for each in (answer, second)]
-            calls = (self._call(known, to, each, object) for to in head.members for each in reports)
-            await asyncio.gather(*calls, return_exceptions=True)
+    async def _is_alone(self, known: _Known, reader: Address) -> bool:
+        """Return whether all other members are unreachable, or have lost the application.
 
-    async def _any(self, known: _Known, ask: Callable[[Address], Awaitable[_T]], patience: float) -> _T:
+        A refusal is a sign of life, because a liar can cause refusals by posing as many visitors.
+        """
+
+        async def find_life(host: Address) -> None:
+            try:
+                # This call takes no place, because calls to a dead host may hold them all.
+                call = Call(known.app.name, messages.GetStatus())
+                status = messages.decode(await self.links.call(host, call, 5 * PATIENCE_SECONDS), Status)
+            except (RequestRefused, TransportBusy):
+                return
+            except (TransportError, MalformedAppMessage) as error:
+                raise _Failed(error) from error
+            known.confirm(status.confirmed)
+            if known.newest is None or host not in known.newest.head.members:
+                raise _Failed("a host is no member")
+
+        others = [host for host in known.app.hosts if host != reader]
+        try:
+            await first_success(others, find_life, _Failed)
+        except AllFailed:
+            return True
+        return False
+
+    async def _try_call(self, known: _Known, host: Address, body: Visit | Report) -> Response | None:
+        """Return a host's response, or None after a failure or a report's empty answer."""
+        with suppress(_Failed, HttpError):
+            return await self._call(known, host, body, Response)
+        return None
+
+    async def _any(
+        self,
+        known: _Known,
+        hosts: Sequence[Address],
+        ask: Callable[[Address], Awaitable[_T]],
+        patience: float,
+    ) -> _T:
         async def attempt(host: Address) -> _T:
             try:
                 return await ask(host)
@@ -304,7 +372,7 @@ class Hosts:
                 raise
 
         try:
-            return await first_success(known.order(), attempt, _Failed, stagger_seconds=patience)
+            return await first_success(hosts, attempt, _Failed, stagger_seconds=patience)
         except AllFailed as failed:
             statuses = {error.status for error in failed.errors if isinstance(error, _Failed)}
             reason = str(failed) or "it has no hosts yet"
@@ -349,6 +417,22 @@ async def _turn(place: AbstractAsyncContextManager[None]) -> AsyncIterator[None]
                 503, "Too many requests are waiting, so nothing was changed. Try again."
             ) from error
         yield
+
+
+def _visit_of(request: HttpRequest, known: _Known, *, is_read: bool) -> Visit:
+    return Visit(
+        request.encode(), int(time.time()), secrets.token_bytes(16), (0, known.floor), is_read=is_read
+    )
+
+
+def _response_of(read: SignedRead, method: str, *, is_unchecked: bool) -> HttpResponse:
+    response = parse_response(read.answer.data, method)
+    response.headers.append(_proof(read.head, read.reader))
+    if is_unchecked or read.answer.is_stale or read.head.time < read.visit.time - STALE_SECONDS:
+        response.headers.append(_STALE)
+    if is_unchecked:
+        response.headers.append(UNCHECKED)
+    return response
 
 
 def _head_of(known: _Known, host: Address, visit: Visit, answer: Response) -> Head:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from noria.hosting import hosts
 from noria.hosting.heads import Write
+from noria.hosting.http_messages import HttpError, HttpRequest
 from noria.hosting.hub.views import State
 from noria.hosting.links import HostNotReached
 from noria.hosting.messages import Report, Response, Visit
@@ -163,19 +164,113 @@ async def test_a_stale_answer_is_marked_and_is_the_last_choice(fake, get, monkey
         assert (response.body, dict(response.headers).get(b"noria-stale")) == (b"0", mark)
 
 
-async def test_a_sample_reports_a_wrong_read_to_all(fake, get, monkeypatch):
+def fix_order(monkeypatch):
+    """Ask the first host first."""
+    monkeypatch.setattr(hosts._Known, "order", lambda known, first=None: list(known.app.hosts))
+
+
+def lie(fake, as_checker, as_honest=None):
+    """Let the first host lie in its reads. The functions replace its answers to checks, and the others'."""
+
+    async def spoil(host, body, answer):
+        if not isinstance(body, Visit):
+            return answer()
+        if not body.at:
+            return fake.read(host, body, OK + b"lie") if host == HOSTS[0] else answer()
+        change = as_checker if host == HOSTS[0] else as_honest
+        return await change(host, body) if change else answer()
+
+    fake.spoil = spoil
+
+
+async def hang(*_):
+    await asyncio.Event().wait()
+
+
+async def refuse(*_):
+    raise RequestRefused("this host lacks that head")
+
+
+async def test_a_checked_lie_is_withheld_and_reported_to_both_others(fake, get, monkeypatch):
     monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
-    reported = asyncio.Event()
+    fix_order(monkeypatch)
+    lie(fake, hang)
+    assert (await get()).body == b"0"
+    visit = replace(fake.sent(Visit)[0][1], at=fake.head.hash)
+    assert fake.sent(Visit)[1:3] == [(host, visit) for host in HOSTS[1:]]
+    proof = Report(visit, blake3(OK + b"lie"), fake.read(HOSTS[0], visit, OK + b"lie").signature)
+    assert [each for each in fake.sent(Report) if each[0] != HOSTS[0]] == [
+        (host, proof) for host in HOSTS[1:]
+    ]
 
-    async def lie_first(host, body, answer):
-        if len(fake.sent(Report)) == 6:
-            reported.set()
-        return fake.read(host, body, OK + b"lie") if isinstance(body, Visit) and not body.at else answer()
 
-    fake.spoil = lie_first
+@pytest.mark.parametrize("failure", ["refusal", "allowance", "echo", "would write"])
+async def test_after_an_unconfirmed_check_every_answer_needs_a_confirmation(fake, get, monkeypatch, failure):
+    async def fail(host, visit):
+        if host == HOSTS[2] and fake.sent(Visit)[-3][0] == HOSTS[1]:
+            return fake.read(host, visit, OK + b"0")
+        if failure == "refusal":
+            await refuse()
+        if failure == "echo":
+            return fake.read(HOSTS[0], visit, OK + b"lie")
+        return Response(OK + b"lie", status=429 if failure == "allowance" else 409)
+
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    fix_order(monkeypatch)
+    lie(fake, refuse, fail)
+    assert (await get()).body == b"0"
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1 << 60)
+    assert [(await get()).body for _ in range(3)] == [b"0"] * 3
+    assert bool(fake.sent(Report)) == (failure == "would write")
+
+
+async def test_a_command_checks_every_read_and_shows_none_that_is_unconfirmed(fake):
+    lie(fake, refuse, refuse)
+    command = hosts.Hosts(fake, checks_every_read=True)
+    with pytest.raises(HttpError, match="No host confirms"):
+        await command.visit(HttpRequest("notes", "GET", b"/", []))
+    await command.close()
+
+
+async def test_a_lone_survivors_checked_answer_leaves_with_a_mark(fake, get, monkeypatch):
+    async def die(host, body, answer):
+        if host != HOSTS[0]:
+            raise HostNotReached("down")
+        return answer()
+
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    assert hosts.UNCHECKED not in (await get()).headers
+    fake.spoil = die
+    response = await get()
+    assert (response.body, response.headers[1:]) == (b"0", [(b"noria-stale", b"1"), hosts.UNCHECKED])
+
+
+async def test_an_accomplices_quick_confirmation_passes_a_lie_but_stops_no_report(fake, get, monkeypatch):
+    has_left = asyncio.Event()
+
+    async def answer(host, visit):
+        if host == HOSTS[2]:
+            await has_left.wait()
+        return fake.read(host, visit, OK + (b"lie" if host == HOSTS[1] else b"0"))
+
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    fix_order(monkeypatch)
+    lie(fake, None, answer)
     assert (await get()).body == b"lie"
-    await asyncio.wait_for(reported.wait(), 60)
-    (liar, visit), (checker, check) = fake.sent(Visit)
-    assert (checker != liar, check) == (True, replace(visit, at=fake.head.hash))
-    reports = {(host, report.response) for host, report in fake.sent(Report)}
-    assert reports == {(host, blake3(OK + data)) for host in HOSTS for data in (b"lie", b"0")}
+    has_left.set()
+    async with asyncio.timeout(60):
+        while len([host for host, _ in fake.sent(Report) if host == HOSTS[2]]) < 2:
+            await asyncio.sleep(0)
+
+
+async def test_two_colluding_hosts_pass_any_number_of_lies(fake, get, monkeypatch):
+    async def collude(host, body, answer):
+        if host == HOSTS[2]:
+            raise RequestRefused("this host lacks that head")
+        return fake.read(host, body, OK + b"lie") if isinstance(body, Visit) else answer()
+
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    fake.head = replace(fake.head, members=HOSTS[:2], counter=100)
+    fake.confirmed, fake.spoil = signed(fake.head, KEYS[:2]), collude
+    assert [(await get()).body for _ in range(5)] == [b"lie"] * 5
+    assert not fake.sent(Report)

@@ -11,6 +11,7 @@ from noria.hosting.hub.calls import app_id
 from noria.hosting.messages import Visit
 from noria.hosting.version import Update
 from noria.network.config import Budget
+from noria.network.errors import RequestRefused
 from noria.network.rate_limit import RateLimit
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
@@ -61,14 +62,32 @@ async def test_a_call_beyond_a_hosts_rate_waits_and_does_not_fail(fake, monkeypa
 
 
 async def test_slow_checks_of_one_application_stop_no_others(fake, get, monkeypatch):
-    with_slow_applications(fake, monkeypatch, ["slow"], lambda body: isinstance(body, Visit) and body.at)
+    hanging = with_slow_applications(
+        fake, monkeypatch, ["slow"], lambda body: isinstance(body, Visit) and body.at
+    )
     monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
-    monkeypatch.setattr(hosts, "CALLS_MAX", 2)
-    for name in ("slow", "slow", "slow", "notes"):
-        await get(name=name)
-    async with asyncio.timeout(10):
-        while not any(visit.at for _, visit in fake.sent(Visit)):
-            await asyncio.sleep(0.001)
+    flood = [asyncio.create_task(get(name="slow")) for _ in range(2 * hosts.CALLS_MAX)]
+    while not hanging:
+        await asyncio.sleep(0.001)
+    assert (await get()).body == b"0"
+    assert any(visit.at for _, visit in fake.sent(Visit))
+    for task in flood:
+        task.cancel()
+
+
+async def test_visits_to_other_applications_end_no_probation(fake, get, monkeypatch):
+    async def refuse_checks(host, body, answer):
+        if isinstance(body, Visit) and body.at:
+            raise RequestRefused("this host lacks that head")
+        return answer()
+
+    with_slow_applications(fake, monkeypatch, "abc", lambda _: False)
+    monkeypatch.setattr(hosts, "_KNOWN_MAX", 2)
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    fake.spoil = refuse_checks
+    assert (await get()).status == 503
+    monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1 << 60)
+    assert [(await get(name=name)).status for name in (*"abc", "notes")] == [200, 200, 200, 503]
 
 
 def deploy_repeats(fake, data, chunk_bytes) -> None:

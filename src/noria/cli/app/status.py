@@ -33,6 +33,7 @@ from noria.hosting.client.visiting import (
     read_status,
 )
 from noria.hosting.gateway.sites import Gateway
+from noria.hosting.hosts import UNCHECKED
 from noria.hosting.http_messages import Headers, HttpRequest
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
@@ -152,12 +153,14 @@ async def get(
         if include:
             show_piece(b"\n".join([b"HTTP/1.1 %d" % code, *map(b": ".join, headers), b"", b""]))
 
-    async with connected(node) as access, reaching(access) as (hosts, services):
+    async with connected(node) as access, reaching(access, checks_every_read=True) as (hosts, services):
         if await services.is_native(name):
             code = await fetch(services, request, keys.key, show_head, show_piece)
         else:
             response = await Gateway(hosts).answer(request)
             code = response.status
+            if UNCHECKED in response.headers:
+                warn("only one host answers, so no second one has checked this response")
             show_head(code, response.headers)
             show_piece(response.body)
             for fetch_piece in response.rest:

@@ -15,17 +15,24 @@ from noria.services.protocol import service_protocol
 
 
 @asynccontextmanager
-async def reaching(access: RpcAccess) -> AsyncIterator[tuple[Hosts, Services]]:
+async def reaching(
+    access: RpcAccess, *, checks_every_read: bool = False
+) -> AsyncIterator[tuple[Hosts, Services]]:
     """Start a peer that can visit applications, for the time of the block."""
     protocol = service_protocol(access.genesis_root)
-    async with open_links(access, protocol) as links, reaching_through(links) as reached:
+    async with (
+        open_links(access, protocol) as links,
+        reaching_through(links, checks_every_read=checks_every_read) as reached,
+    ):
         yield reached
 
 
 @asynccontextmanager
-async def reaching_through(links: Links) -> AsyncIterator[tuple[Hosts, Services]]:
+async def reaching_through(
+    links: Links, *, checks_every_read: bool = False
+) -> AsyncIterator[tuple[Hosts, Services]]:
     """Do the same with a peer that has started with the services' protocol."""
-    hosts = Hosts(links)
+    hosts = Hosts(links, checks_every_read=checks_every_read)
     services = Services(hosts, service_links(links))
     try:
         yield hosts, services
