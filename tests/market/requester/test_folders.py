@@ -533,8 +533,10 @@ async def test_a_receipt_names_the_folder_and_has_no_weight(make):
 async def test_a_wrong_file_or_a_claim_of_weight_bans_the_miner(make, fault, reason, local_runs):
     async with job_of(miner(0, **fault), miner(1), miner(2), local_runs=local_runs) as job:
         right(await ended(job.order(*inputs(6), folder=make())))
-        assert states(job) == ["banned", "ready", "ready"]
-        assert reason in job.runner.assignments[0].channel.reason
+        assert job.runner.scheduler.benched == {0}
+        if local_runs is not None or "lie" not in fault:
+            assert states(job) == ["banned", "ready", "ready"]
+            assert reason in job.runner.assignments[0].channel.reason
 
 
 @virtually

@@ -145,7 +145,8 @@ async def test_without_local_runs_a_third_miner_decides() -> None:
         wanted = job.order(*inputs(20))
         await job.results(wanted)
         right(wanted)
-        assert "different output" in await banned(job, 1)
+        assert job.runner.scheduler.benched == {1}
+        assert not job.runner.assignments[1].budget.is_banned
 
 
 async def test_two_miners_that_disagree_without_a_tie_breaker() -> None:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -43,7 +44,7 @@ class FakeAssignment:
         return self.is_up and not self.is_banned
 
     price = 1
-    is_at_cover = False
+    is_at_cover = is_over = False
 
     def slack(self) -> int:
         return 10**18
@@ -134,12 +135,17 @@ class Harness:
     """A scheduler with fake assignments and a manual clock."""
 
     def __init__(
-        self, assignments: int, replicas: int, local_runs: LocalExecution | None, sample: float = 0.0
+        self,
+        assignments: int,
+        replicas: int,
+        local_runs: LocalExecution | None,
+        sample: float = 0.0,
+        **options: Any,
     ) -> None:
         self.now = 0.0
         self.tasks: list[asyncio.Task[Any]] = []
         self.scheduler = Scheduler(
-            replicas, sample, local_runs=local_runs, spawn=self.spawn, clock=lambda: self.now
+            replicas, sample, local_runs=local_runs, spawn=self.spawn, clock=lambda: self.now, **options
         )
         self.assignments = [FakeAssignment(k, self.scheduler) for k in range(assignments)]
         for assignment in self.assignments:
@@ -149,8 +155,8 @@ class Harness:
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self.tasks.append(asyncio.get_running_loop().create_task(work))
 
-    def add(self) -> None:
-        wanted = TrackedUnit(b"unit %d" % len(self.wanted))
+    def add(self, **options: Any) -> None:
+        wanted = TrackedUnit(b"unit %d" % len(self.wanted), **options)
         DATA[wanted.unit.unit_id] = b"unit %d" % len(self.wanted)
         self.wanted.append(wanted)
         self.scheduler.add(wanted.unit)
@@ -158,7 +164,8 @@ class Harness:
 
     async def finish_local_runs(self) -> None:
         while self.tasks:
-            await self.tasks.pop()
+            with suppress(asyncio.CancelledError):
+                await self.tasks.pop()
 
     async def run_to_end(self) -> None:
         """Run all miners honestly until every unit has ended."""
@@ -186,13 +193,18 @@ STEPS = st.lists(
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_own_runs", [True, False])
-@given(steps=STEPS, replicas=st.integers(1, 3), assignments=st.integers(3, 4))
+@given(
+    steps=STEPS,
+    replicas=st.integers(1, 3),
+    assignments=st.integers(3, 4),
+    choose=st.sampled_from(["best", "lot"]),
+)
 @settings(max_examples=120)
 def test_each_unit_ends_once_whatever_happens(
-    has_own_runs: bool, steps: list[tuple[str, int]], replicas: int, assignments: int
+    has_own_runs: bool, steps: list[tuple[str, int]], replicas: int, assignments: int, choose: str
 ) -> None:
     async def play() -> None:
-        harness = Harness(assignments, replicas, TruthfulRuns() if has_own_runs else None)
+        harness = Harness(assignments, replicas, TruthfulRuns() if has_own_runs else None, choose=choose)
         for name, number in steps:
             assignment = harness.assignments[number % assignments]
             act: dict[str, Callable[[], None]] = {
@@ -214,7 +226,7 @@ def test_each_unit_ends_once_whatever_happens(
                 act[name]()
             await harness.finish_local_runs()
         await harness.run_to_end()
-        if sum(assignment.is_usable for assignment in harness.assignments) >= replicas:
+        if assignments - len(harness.scheduler.benched) >= replicas:
             assert all(wanted.completions == 1 for wanted in harness.wanted)
         harness.scheduler.fail_all(JobError("over"))
         for wanted in harness.wanted:
@@ -301,7 +313,9 @@ async def test_where_miners_decide_each_of_them_can_be_asked() -> None:
     for wanted in harness.wanted:
         settled: VerifiedResult = wanted.future.result()
         assert settled.output == wanted.expected.output
-    assert all(assignment.is_banned for assignment in liars)
+    # Two colluders are a majority too, so an outvoted miner only sits out.
+    assert harness.scheduler.benched == {assignment.index for assignment in liars}
+    assert not any(assignment.is_banned for assignment in liars)
 
 
 def wanted_by(assignment: FakeAssignment, number: int) -> bool:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Collection, Hashable
+from typing import Final
 
 from noria.market.requester.units import UnitState, WorkUnit
+
+PASSING_MAX: Final = 256
+"""So many later units may pass one that waits for its miners. More would hold up the results in order."""
 
 
 class Backlog:
@@ -17,9 +21,12 @@ class Backlog:
         """Priority units, oldest first."""
         self._waiting: deque[UnitState] = deque()
         self._deferred: dict[Hashable, deque[UnitState]] = {}
+        self._seated: dict[UnitState, frozenset[int]] = {}
+        """Units that wait for particular assignments."""
 
     def __len__(self) -> int:
-        return len(self._next) + len(self._waiting) + sum(map(len, self._deferred.values()))
+        deferred = sum(map(len, self._deferred.values()))
+        return len(self._next) + len(self._waiting) + len(self._seated) + deferred
 
     def add(self, state: UnitState, *, is_next: bool) -> None:
         """Queue a unit; with `is_next`, ahead of all units that have not started."""
@@ -35,6 +42,27 @@ class Backlog:
             if not state.ended:
                 return state
         return None
+
+    def wait_for(self, state: UnitState, indexes: Collection[int]) -> None:
+        """Set a unit aside until all these assignments have room."""
+        self._seated[state] = frozenset(indexes)
+
+    def is_too_far_ahead(self, state: UnitState) -> bool:
+        """Return whether a unit must not pass the first one that waits for its assignments."""
+        return state.age - next(iter(self._seated), state).age > PASSING_MAX
+
+    def pop_seated(self, with_room: set[int]) -> UnitState | None:
+        """Remove and return the first waiting unit whose assignments all have room."""
+        state = next((each for each, indexes in self._seated.items() if indexes <= with_room), None)
+        if state is not None:
+            del self._seated[state]
+        return state
+
+    def unseat(self) -> None:
+        """Queue the units that wait for assignments again, because their seats may have passed on."""
+        for state in self._seated:
+            self.add(state, is_next=True)
+        self._seated.clear()
 
     def defer(self, state: UnitState, kind: Hashable) -> None:
         """Hold a unit back until its kind is resumed."""

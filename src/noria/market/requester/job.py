@@ -38,6 +38,10 @@ from noria.market.requester.watchdog import Watchdog
 IDLE_SECONDS: Final = 0.05
 """Tick interval while there are no units; short, so that the first unit soon gets its caps."""
 PAUSED: Final = "no further call is ordered until the returned files can be written: make room on the disk"
+VOID: Final = (
+    "do not use the result that was returned for {}: a slower miner has contradicted it, and a second run "
+    "has not confirmed it. Submit the call again, with more replicas or a sample"
+)
 
 
 class JobRunner:
@@ -84,9 +88,13 @@ class JobRunner:
             keep=self.lifecycle.writer.keep,
             audit=config.audit,
             court=config.court,
+            choose=config.choose,
+            may_grow=config.may_grow,
+            patience=config.patience,
             accuse=self.lifecycle.writer.accuse,
             warn_replicas=notices.replicas,
             warn=notices.machine,
+            warn_void=lambda label: notices.miners(VOID.format(label)),
             is_paused=is_paused,
             clock=clock,
         )
@@ -153,8 +161,7 @@ class JobRunner:
         try:
             await self.lifecycle.run(self._watch_for_stall())
         finally:
-            if self.scheduler.reruns is not None:
-                self.scheduler.reruns.close()
+            self.scheduler.reruns.close()
 
     async def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""
@@ -186,6 +193,9 @@ class JobRunner:
             channel.budget.court_fuel = cover.rules.fuel_limit_max
         assignment = AssignmentState(channel, self.scheduler, index=len(self.scheduler.assignments))
         self.scheduler.assignments[assignment.index] = assignment
+        drawn = self.lifecycle.config.plan.drawn
+        places = [place for place, ticket in enumerate(drawn) if ticket.miner == channel.claimant.miner]
+        self.scheduler.seating.grant(assignment.index, places)
         if channel.earlier is not None:
             self.scheduler.continue_after(assignment.index, channel.earlier.last_unit)
         return assignment
@@ -205,6 +215,9 @@ class JobRunner:
         if self._is_draining and not self.scheduler.live:
             self.lifecycle.end()
         elif self.assignments:
+            for assignment in self.assignments:
+                if assignment.budget.raising:
+                    self.scheduler.excuse(assignment.index)
             self.scheduler.tick()
             self._rebalancer.tick()
         return TICK_SECONDS if self.scheduler.live else IDLE_SECONDS

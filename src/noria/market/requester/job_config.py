@@ -10,6 +10,7 @@ from noria.market.messages import VERSION, Allow, Hello
 from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.tickets import DrawRules
+from noria.market.requester.seating import Choice
 from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover
@@ -51,6 +52,8 @@ class JobConfig:
         The units that the court judges; None before the fork ``wages``, or if the job checks no results.
     may_grow
         Whether to draw more miners than `plan` asks for while units wait for busy ones.
+    choose
+        How each unit gets its miners.
     draw
         The rules of the client's draw; None if `plan` has its miners, or the contract draws them.
     """
@@ -71,6 +74,7 @@ class JobConfig:
     court: CourtLimits | None = None
     may_grow: bool = False
     takes_sealed_folders: bool = False
+    choose: Choice = "best"
     draw: DrawRules | None = None
 
     @property

@@ -7,7 +7,7 @@ from typing import Final
 from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX
 from noria.market.requester.errors import UnitRefused, first_of
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import AssignmentLink, UnitState
+from noria.market.requester.units import AssignmentLink, UnitState, count_seats
 
 SHORT_SECONDS: Final = 15.0
 """How long to wait for enough miners before local runs replace the missing replicas."""
@@ -51,7 +51,7 @@ class Placement:
         found = untried(state, usable)
         if state.unit and state.unit.upload_bytes > RELAYED_BLOB_BYTES_MAX:
             direct = [assignment for assignment in found if not assignment.is_relayed]
-            if len(direct) >= max(1, state.required - len(state.live())):
+            if len(direct) >= max(1, state.vacancies):
                 found = direct
         return [assignment for assignment in found if assignment.room() >= room]
 
@@ -61,7 +61,7 @@ class Placement:
         if len(within) == len(assignments):
             return assignments
         others = sum(not each.is_at_cover for each in self.candidates(state, self._table.usable(), 0))
-        if others >= max(1, state.required - len(state.live())):
+        if others >= max(1, state.vacancies):
             return within
         self.wants_cover = True
         return assignments if self.may_exceed_cover else within
@@ -78,7 +78,7 @@ class Placement:
         others = [
             each
             for each in self._table.assignments.values()
-            if each.index not in holders and not each.is_over
+            if each.index not in holders | self._table.bench.indexes and not each.is_over
         ]
         if not (objections := {each.objection(folder) for each in others} - {""}):
             return False
@@ -108,7 +108,7 @@ class Placement:
 
     def fall_back_to_local_run(self, state: UnitState, usable: list[AssignmentLink]) -> None:
         """Replace missing replicas with a local run if too few miners are left."""
-        reachable = len(untried(state, usable)) + len(state.live())
+        reachable = len(untried(state, usable)) + count_seats(state.live())
         if 1 <= reachable < state.required and not state.local_failed:
             state.required = reachable
             state.wants_local_run = self.is_substituting = True

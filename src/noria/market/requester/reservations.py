@@ -51,9 +51,9 @@ class Reservations:
 
     def funds(self) -> UnreservedFunds:
         """Return a snapshot of the unreserved money."""
-        return UnreservedFunds(
-            UNLIMITED if self._budget is None else self._budget.available, self._table.usable()
-        )
+        # A miner that sits out may still have units to be paid for.
+        connected = (each for each in self._table.assignments.values() if each.is_usable)
+        return UnreservedFunds(UNLIMITED if self._budget is None else self._budget.available, connected)
 
     def payable_fuel(self, replicas: int) -> int:
         """Return the fuel of a unit whose `replicas` would cost the whole budget, or `LONG_FUEL_MIN`."""
@@ -205,12 +205,12 @@ class Reservations:
                 state, [self._table.assignments[replica.index] for replica in replicas], reported[0]
             )
             return
-        # Fuel is deterministic, so one report is false. Replace the miners that demand more.
+        # Fuel is deterministic, so one report is false. Replace the miners that demand more. The liar may
+        # as well be one that demands less, to get rid of an honest miner, so this machine checks the result.
+        state.wants_local_run = True
         for replica, fuel in zip(replicas, reported, strict=True):
             if fuel > min(reported) and replica.claim is None:
-                replica.is_dropped = True
-                self._table.assignments[replica.index].cancel(replica)
-        self._table.request_replica(state)
+                self._table.drop(replica)
 
 
 class UnreservedFunds:

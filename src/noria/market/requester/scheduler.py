@@ -2,8 +2,11 @@
 
 The scheduler does no I/O and belongs to one event loop. It asks assignments to order, reveal and cancel
 replicas, and they report back. Each replica of a unit goes to a different assignment. The scheduler replaces
-a replica that fails or whose miner is lost or banned, and duplicates stragglers near the end of a job. It
-orders units oldest first, as long as the budget covers all units in flight.
+a replica that fails or whose miner is lost or banned. It orders units oldest first, as long as the budget
+covers all units in flight.
+
+Under the rule ``"best"``, a unit goes to the miners with the most room, and a straggler gets a duplicate.
+`noria.market.requester.seating` describes the other rule, ``"lot"``.
 """
 
 from __future__ import annotations
@@ -11,16 +14,20 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable, Coroutine, Hashable, Iterable
+from itertools import islice
+from secrets import SystemRandom
 from typing import Any, Final
 
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
+from noria.market.requester.overtaking import Overtaking
 from noria.market.requester.placement import Placement, untried
 from noria.market.requester.reservations import Reservations, UnreservedFunds
-from noria.market.requester.timeouts import StragglerDetector
+from noria.market.requester.seating import Choice, Seating
+from noria.market.requester.timeouts import PATIENCE_SECONDS, StragglerDetector
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import AssignmentLink, Claim, Replica, UnitState, WorkUnit
+from noria.market.requester.units import AssignmentLink, Claim, Replica, UnitState, WorkUnit, count_seats
 from noria.market.requester.verification.cover import WITH_FILES, CourtLimits
 from noria.market.requester.verification.evidence import Evidence
 from noria.market.requester.verification.local_execution import LocalExecution, random_sampler
@@ -63,19 +70,27 @@ class Scheduler:
         Lowest share of the units that a second miner checks, and a callback for evidence.
     court
         The units that the court judges. A job with audits runs all others on two miners.
-    warn, warn_replicas
-        Called once if a local run fails, and once for each reason to replace audits.
+    choose, may_grow
+        See `Seating`.
+    patience
+        See `Overtaking`.
+    warn, warn_void
+        See `ResultVerifier`.
+    warn_replicas
+        Called once for each reason to replace audits.
     is_paused
         Returns whether units that have not started must wait, because this machine cannot store results.
     clock, source
-        Monotonic time in seconds and the sample's random generator; tests replace them.
+        Monotonic time in seconds and the generator of the sample and the lot; tests replace them.
 
     Attributes
     ----------
     assignments
         Assignments by index. The owner adds them.
-    placement
-        Knows which miners may get a unit.
+    placement, seating
+        Know which miners may get a unit, and which hold its drawn seats.
+    benched
+        The assignments that get no units now, because they have stalled, were outvoted or are banned.
     busy_since
         Time since which there have always been units that wait for a busy miner; None if none waits.
     """
@@ -92,8 +107,12 @@ class Scheduler:
         keep: Callable[[VerifiedResult], None] = lambda _: None,
         audit: float = 0.0,
         court: CourtLimits | None = None,
+        choose: Choice = "best",
+        may_grow: bool = False,
+        patience: float = PATIENCE_SECONDS,
         accuse: Callable[[Evidence], None] = lambda _: None,
         warn: Callable[[str], None] = lambda _: None,
+        warn_void: Callable[[str], None] = lambda _: None,
         warn_replicas: Callable[[str], None] = lambda _: None,
         is_paused: Callable[[], bool] = bool,
         clock: Callable[[], float] = time.monotonic,
@@ -101,13 +120,12 @@ class Scheduler:
     ) -> None:
         self.replicas = replicas
         self.miners_min = 2 if audit else replicas
-        self._local_runs = local_runs
         self._clock = clock
         self.is_paused = is_paused
         self._court = court
         self._warn_replicas = warn_replicas
         self._objections: set[str] = set()
-        self._is_sampled = random_sampler(sample, source)
+        self._is_sampled = random_sampler(0 if local_runs is None else sample, source)
         self._estimates = estimates or FuelEstimates()
         self._probes = FuelProbes(
             self._estimates, local_runs, spawn=spawn, found=self._on_estimate, clock=clock
@@ -120,11 +138,14 @@ class Scheduler:
             self._table,
             self,
             local_runs,
+            estimates=self._estimates,
+            is_sampled=self._is_sampled,
             spawn=spawn,
             keep=keep,
             audit=audit,
             accuse=accuse,
             warn=warn,
+            warn_void=warn_void,
             clock=clock,
         )
         self._audits = self._verifier.audits
@@ -132,6 +153,11 @@ class Scheduler:
         self._stragglers = StragglerDetector()
         self._numbers: dict[int, int] = {}
         self.placement = Placement(self._table, can_run_locally=local_runs is not None)
+        self.seating = Seating(self._table, choose, may_grow=may_grow, source=source or SystemRandom())
+        self.benched = self._table.bench.indexes
+        self._overtaking = Overtaking(self._table, self._verifier, self._stragglers, patience, clock)
+        self.excuse = self._overtaking.excuse
+        self.on_decided = self._overtaking.on_decided
         self.busy_since: float | None = None
         self._is_filling = False
 
@@ -143,7 +169,7 @@ class Scheduler:
     @property
     def live(self) -> int:
         """Number of unfinished units."""
-        return len(self._table) + len(self.reruns or ())
+        return len(self._table) + len(self.reruns)
 
     @property
     def is_saturated(self) -> bool:
@@ -168,7 +194,7 @@ class Scheduler:
         if self._court is not None and not self._court_objection(unit, 0):
             unit.court_limit = self._court.fuel_limit_max - unit.offset
         self._probes.added(unit)
-        self._table.queue(unit, wants_local_run=self._local_runs is not None and self._is_sampled())
+        self._table.queue(unit, wants_local_run=self._is_sampled())
 
     def stop(self, unit: WorkUnit) -> None:
         """Cancel a unit: it fails with `CancelledError` unless it has ended."""
@@ -177,8 +203,7 @@ class Scheduler:
     def fail_all(self, error: Exception) -> None:
         """Fail all unfinished units."""
         self._table.fail_all(error)
-        if self.reruns:
-            self.reruns.fail_all(error)
+        self.reruns.fail_all(error)
 
     def _ended(self, state: UnitState, unit: WorkUnit) -> None:
         self._probes.ended(unit)
@@ -195,9 +220,7 @@ class Scheduler:
             unit = state.unit
             if unit is None or unit.kind != kind:
                 continue
-            is_silent = all(
-                replica.commitment is None and replica.claim is None for replica in state.replicas
-            )
+            is_silent = not any(replica.has_answered for replica in state.replicas)
             if is_silent and self._estimates.limit(unit) > state.fuel_limit:
                 # With its current limit the unit would only run out of fuel.
                 self._table.withdraw(state)
@@ -220,8 +243,7 @@ class Scheduler:
             self._is_filling = False
 
     def _fill(self) -> None:
-        if self.reruns:
-            self.reruns.start(self.add)
+        self.reruns.start(self.add)
         usable = self._table.usable()
         now = self._clock()
         # The wait starts with the first ready miner, so that a slow draw does not count as a shortage.
@@ -230,25 +252,49 @@ class Scheduler:
         funds = self._reservations.funds()
         self._replace_missing(usable, free, funds)
         free = free if self._audits is None else self._audits.admitted(free)
+        self._start_units(usable, free, funds, now)
+
+    def _start_units(
+        self, usable: list[AssignmentLink], free: list[AssignmentLink], funds: UnreservedFunds, now: float
+    ) -> None:
         backlog = self._table.backlog
-        while not self.is_paused() and (state := backlog.pop()) is not None:
-            unit = state.unit
-            assert unit is not None
-            if self._probes.must_wait(unit):
-                backlog.defer(state, unit.kind)
+        with_room = {each.index for each in free if each.room() > 0}
+        while not self.is_paused() and (state := backlog.pop_seated(with_room) or backlog.pop()) is not None:
+            if state.ended or self._is_deferred(state, usable, now):
                 continue
-            self._replicate_if_uncovered(state, unit, self._estimates.limit(unit))
-            if self.placement.lacks_miners(now):
-                self.placement.fall_back_to_local_run(state, usable)
-            if self.placement.lacks_takers(state):
-                backlog.defer(state, _UNPLACED)
-                continue
+            is_drawn = self.seating.is_drawn(state)
+            if is_drawn and backlog.is_too_far_ahead(state):
+                backlog.add(state, is_next=True)
+                break
+            if is_drawn:
+                holders = {each.index for each in self._holders(state)}
+                # Order all seats at once. Two miners could otherwise fill up with units that need the other.
+                if len(holders) == state.required and not holders <= with_room:
+                    backlog.wait_for(state, holders)
+                    continue
             if not self._order_missing(state, free, funds, at_least=state.required):
                 backlog.add(state, is_next=True)
                 is_busy = len(self.placement.candidates(state, free)) < state.required <= len(usable)
-                self.busy_since = (self.busy_since or now) if is_busy else None
+                self.busy_since = (self.busy_since or now) if is_busy and not is_drawn else None
                 return
+            if is_drawn:
+                with_room -= {index for index in holders if self.assignments[index].room() <= 0}
         self.busy_since = None
+
+    def _is_deferred(self, state: UnitState, usable: list[AssignmentLink], now: float) -> bool:
+        """Settle how many replicas a new unit needs, and set it aside if it cannot start yet."""
+        unit = state.unit
+        assert unit is not None
+        if self._probes.must_wait(unit):
+            self._table.backlog.defer(state, unit.kind)
+            return True
+        self._replicate_if_uncovered(state, unit, self._estimates.limit(unit))
+        if self.placement.lacks_miners(now):
+            self.placement.fall_back_to_local_run(state, usable)
+        if self.placement.lacks_takers(state):
+            self._table.backlog.defer(state, _UNPLACED)
+            return True
+        return False
 
     def _replicate_if_uncovered(self, state: UnitState, unit: WorkUnit, fuel_limit: int) -> bool:
         """Require a second replica if no penalty backs a unit's audit; return whether this adds one."""
@@ -287,13 +333,17 @@ class Scheduler:
                 self._verifier.verify(state)
             if _is_over(state):
                 continue
-            missing = state.required - len(state.live())
-            if missing <= 0:
+            _reseat_duplicate(state)
+            if state.vacancies <= 0:
                 self._maybe_reveal(state)
+                self._verifier.verify(state)
                 continue
             self._order_missing(state, free, funds, at_least=1)
-            if not _is_over(state) and state.required > len(state.live()):
+            if not _is_over(state) and state.vacancies > 0:
                 queue.append(state)
+                if any(each.room() <= 0 for each in untried(state, free)):
+                    # Miners that are full of units with a vacant seat would wait for each other.
+                    self._table.reveal_committed(state, self._clock())
 
     def has_others(self, state: UnitState) -> bool:
         """Return whether a usable assignment has not tried this unit yet."""
@@ -303,26 +353,31 @@ class Scheduler:
         self, state: UnitState, usable: list[AssignmentLink], funds: UnreservedFunds, *, at_least: int
     ) -> bool:
         """Order a unit's missing replicas; return whether `at_least` were ordered or the unit has ended."""
-        missing = state.required - len(state.live())
-        if self._audits is not None:
-            everybody = self.placement.within_cover(
-                state, self.placement.candidates(state, self._table.usable(), 0)
-            )
-            patience = self._stragglers.timeout(others_wait=False)
-            allowed = self._audits.narrow(state, everybody, self._clock(), patience)
-            usable = [assignment for assignment in allowed if assignment in usable]
-        assignments = self.placement.within_cover(state, self.placement.candidates(state, usable))
+        missing = state.vacancies
+        is_drawn = self.seating.is_drawn(state)
+        if is_drawn:
+            assignments = [each for each in self._holders(state) if each in usable and each.room() > 0]
+        else:
+            assignments = self.placement.within_cover(state, self.placement.candidates(state, usable))
+            assignments.sort(key=lambda each: (not each.is_at_cover, each.spare_capacity()), reverse=True)
         if len(assignments) < min(at_least, missing):
             return False
-        assignments.sort(key=lambda each: (not each.is_at_cover, each.spare_capacity()), reverse=True)
         chosen = self._reservations.choose(state, assignments, missing, funds)
         if not chosen:
             return state.ended
         if not state.replicas and not self._begin(state):
             return True
         for assignment in chosen:
-            self._order(state, assignment)
+            self._order(state, assignment, state.vacant_seat(), is_drawn=is_drawn)
         return True
+
+    def _holders(self, state: UnitState) -> list[AssignmentLink]:
+        """Return the miners to which the lot gives a unit's vacant seats."""
+        candidates: Iterable[AssignmentLink] = self.seating.next_in_order(state)
+        # Under "lot", a cartel could stay below the cover, and inherit the seats of those that reach it.
+        if not self.seating.is_lot:
+            candidates = self.placement.within_cover(state, list(candidates))
+        return list(islice(candidates, max(0, state.vacancies)))
 
     def _begin(self, state: UnitState) -> bool:
         unit = state.unit
@@ -351,7 +406,7 @@ class Scheduler:
         """Give an assignment only unit numbers above those that earlier programs have used."""
         self._numbers[index] = number
 
-    def _order(self, state: UnitState, assignment: AssignmentLink) -> None:
+    def _order(self, state: UnitState, assignment: AssignmentLink, seat: int, *, is_drawn: bool) -> None:
         # A miner stores every gap between its numbers, and refuses units once there are too many. A new index
         # starts above all others, because after a reorganisation it may stand for an earlier assignment.
         last = self._numbers.get(assignment.index) or max(self._numbers.values(), default=0)
@@ -360,38 +415,60 @@ class Scheduler:
         # An audit must look like any other order.
         commits = (state.required if self._audits is None else state.replicas_min) > 1
         replica = Replica(state, assignment.index, number, now, needs_commitment=commits, waits_since=now)
+        replica.seat = seat
+        replica.is_drawn = is_drawn
         state.replicas.append(replica)
         state.tried.add(assignment.index)
         assignment.order(replica)
 
     def tick(self) -> None:
         """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""
+        now = self._clock()
+        self._table.bench.release(now)
+        for index in self.seating.watch(now):
+            self.assignment_lost(index)
         self.placement.wants_cover = False
+        self._table.backlog.unseat()
         self._table.backlog.resume(_UNPLACED)
         self._table.backlog.resume_unless(self._probes.must_wait)
         self._reservations.shed_excess()
+        self._verifier.tick()
+        # While money is short, miners rightly keep their results.
+        if self.is_covered():
+            self._overtaking.tick()
         self.fill()
+        self._duplicate_stragglers(now)
+
+    def _duplicate_stragglers(self, now: float) -> None:
         free = self._undisputed(self._table.usable())
         funds = self._reservations.funds()
-        now = self._clock()
         usual = self._stragglers.timeout(others_wait=bool(self.waiting))
         patient = self._stragglers.timeout(others_wait=True)
         for state in list(self._table.active):
             if state.ended or len(state.live()) > state.required:
                 continue
-            since = [replica.waits_since for replica in state.live() if replica.waits_since is not None]
+            # A local run overtakes the others, so a duplicate would not help them.
+            waits = [
+                (replica.waits_since, replica.seat)
+                for replica in state.live()
+                if replica.waits_since is not None
+                and not replica.is_drawn
+                and not (replica.commitment is not None and self._verifier.can_run(state))
+            ]
+            since, seat = min(waits, default=(now, 0))
             waits_for_files = state.folder is not None and any(each.sent_at is None for each in state.live())
-            limit = patient if waits_for_files else usual
-            if (late := now - min(since, default=now) - limit) <= 0:
+            if (late := now - since - (patient if waits_for_files else usual)) <= 0:
                 continue
             willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
             if chosen := self.placement.within_cover(state, self.placement.candidates(state, willing)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
-                assignment = assignment if self._audits is None else self._audits.draw(chosen)
                 if funds.can_pay([assignment], state.need):
                     self.counts.replaced += 1
                     funds.reserve([assignment], state.need)
-                    self._order(state, assignment)
+                    self._order(state, assignment, seat, is_drawn=False)
+            elif now - since > patient and untried(state, free):
+                # The other miners may be full of units that all wait for this straggler.
+                self._table.reveal_committed(state, now)
 
     # ------------------------------------------------------------ events from assignments
 
@@ -409,18 +486,9 @@ class Scheduler:
         self._maybe_reveal(replica.state)
 
     def _maybe_reveal(self, state: UnitState) -> None:
-        if state.ended:
-            return
-        ready = [
-            replica for replica in state.live() if replica.commitment is not None or replica.claim is not None
-        ]
-        if len(ready) < state.required:
-            return
-        for replica in ready:
-            if replica.claim is None and not replica.reveal_requested:
-                replica.reveal_requested = True
-                replica.waits_since = self._clock()
-                self.assignments[replica.index].reveal(replica)
+        answered = [replica for replica in state.live() if replica.has_answered]
+        if not state.ended and count_seats(answered) >= state.required:
+            self._table.reveal_committed(state, self._clock())
 
     def on_claim(self, replica: Replica, claim: Claim) -> None:
         """Record a result that has a valid receipt."""
@@ -475,7 +543,7 @@ class Scheduler:
     def on_returned(self, replica: Replica) -> None:
         """Order a replica again that could not start, without counting a failure."""
         state = replica.state
-        replica.is_dropped = True
+        replica.is_dropped = replica.is_excused = True
         # A unit with a folder can return often, and must not go to a miner that has failed it each time.
         failed = set() if state.folder is None else state.tried - {replica.index}
         state.tried = failed | {other.index for other in state.live()}
@@ -500,14 +568,17 @@ class Scheduler:
     def on_unreadable(self, replica: Replica, error: ChunkUnavailable) -> None:
         """Fail a unit whose file has changed, unless enough other miners have the unit."""
         replica.is_dropped = True
-        if len(replica.state.live()) < replica.state.required:
+        if replica.state.vacancies > 0:
             self._table.fail(replica.state, error)
 
     def assignment_lost(self, index: int) -> None:
         """Move a lost assignment's unanswered replicas to other miners. The assignment may return."""
         for state in list(self._table.active):
             for replica in state.replicas:
-                if replica.index == index and replica.claim is None and not replica.is_dropped:
+                if replica.index != index or replica.claim is not None or replica.is_dropped:
+                    continue
+                # A drawn seat outlasts a short outage.
+                if not replica.is_drawn or self.seating.has_left(index):
                     replica.is_dropped = True
                     self._table.request_replica(state)
 
@@ -523,15 +594,15 @@ class Scheduler:
 
     def assignment_banned(self, index: int) -> None:
         """Discard a banned assignment's unverified claims, and doubt its returned results."""
-        if self.reruns is not None:
-            self.reruns.caught(index)
+        self._table.bench.add(index)
+        self._verifier.on_banned(index)
         concerned = [
             state for state in self._table.active if any(replica.index == index for replica in state.replicas)
         ]
         for state in concerned:
             for replica in state.replicas:
                 if replica.index == index:
-                    replica.is_dropped = True
+                    replica.is_dropped = replica.is_excused = True
                     replica.claim = None
             # A dispute with the banned miner no longer needs extra votes.
             state.required = min(state.required, state.replicas_min)
@@ -579,6 +650,14 @@ def _is_second_vote(replica: Replica, claim: Claim) -> bool:
         if other.claim.signed.receipt.miner == miner:
             return True
     return False
+
+
+def _reseat_duplicate(state: UnitState) -> None:
+    """Let a duplicate take a seat that a failure has vacated, but never a dispute's deciding vote."""
+    live = state.live()
+    if count_seats(live) < len(live) and (vacant := state.vacant_seat()) < state.replicas_min:
+        seats = [replica.seat for replica in live]
+        next(replica for replica in reversed(live) if seats.count(replica.seat) > 1).seat = vacant
 
 
 def _is_over(state: UnitState) -> bool:

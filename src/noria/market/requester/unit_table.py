@@ -7,6 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 
 from noria.market.requester.backlog import Backlog
+from noria.market.requester.bench import Bench
 from noria.market.requester.errors import JobClosed
 from noria.market.requester.units import AssignmentLink, Replica, UnitCounts, UnitState, WorkUnit
 from noria.market.requester.verification.agreement import Disputes
@@ -36,6 +37,8 @@ class UnitTable:
         Units sent to miners, in the order in which they started.
     disputes
         Units with conflicting claims.
+    bench
+        Assignments that get no units.
     """
 
     def __init__(self, replicas: int, ended: Callable[[UnitState, WorkUnit], None]) -> None:
@@ -47,6 +50,7 @@ class UnitTable:
         self.under_replicated: deque[UnitState] = deque()
         self.active: dict[UnitState, None] = {}
         self.disputes = Disputes()
+        self.bench = Bench()
         self._states: dict[WorkUnit, UnitState] = {}
 
     def __len__(self) -> int:
@@ -54,7 +58,8 @@ class UnitTable:
 
     def usable(self) -> list[AssignmentLink]:
         """Return the assignments that accept units now."""
-        return [assignment for assignment in self.assignments.values() if assignment.is_usable]
+        benched = self.bench.indexes
+        return [each for each in self.assignments.values() if each.is_usable and each.index not in benched]
 
     def in_flight(self) -> list[UnitState]:
         """Return the units with pending results, oldest first."""
@@ -78,9 +83,10 @@ class UnitTable:
         self.backlog.add(state, is_next=is_next)
         return state
 
-    def requeue(self, unit: WorkUnit, former: UnitState) -> None:
+    def requeue(self, unit: WorkUnit, former: UnitState, *, wants_local_run: bool) -> None:
         """Restart a unit whose state has ended, ahead of all units that have not started."""
-        state = self._add(unit, former.wants_local_run, age=former.age, is_next=True)
+        state = self._add(unit, wants_local_run, age=former.age, is_next=True)
+        state.order = former.order
         state.is_started = True
         state.first_at = former.first_at
 
@@ -89,12 +95,27 @@ class UnitTable:
         unit = state.unit
         assert unit is not None
         self.end(state)
-        self.requeue(unit, state)
+        self.requeue(unit, state, wants_local_run=state.wants_local_run)
 
     def request_replica(self, state: UnitState) -> None:
         """Record that a unit lacks a replica."""
         if not state.ended and state not in self.under_replicated:
             self.under_replicated.append(state)
+
+    def drop(self, replica: Replica) -> None:
+        """Give up a replica, cancel it if it has no result, and have its seat filled."""
+        replica.is_dropped = True
+        if replica.claim is None:
+            self.assignments[replica.index].cancel(replica)
+        self.request_replica(replica.state)
+
+    def reveal_committed(self, state: UnitState, now: float) -> None:
+        """Ask for the results to which a unit's live replicas have committed."""
+        for replica in state.live():
+            if replica.commitment is not None and replica.claim is None and not replica.reveal_requested:
+                replica.reveal_requested = True
+                replica.waits_since = now
+                self.assignments[replica.index].reveal(replica)
 
     # ------------------------------------------------------------ ending
 

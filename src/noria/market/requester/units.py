@@ -290,6 +290,12 @@ class Replica:
         When the order left for the miner; None while it waits.
     had_folder
         Whether the miner has confirmed an upload of its folder.
+    seat, is_drawn
+        Its seat, which it shares with its duplicates, and whether the lot has given it that seat.
+    is_late
+        Whether its miner has kept the unit waiting beyond the stuck limit.
+    is_excused
+        Whether the unit may be accepted although this replica has committed and not revealed.
     """
 
     state: UnitState
@@ -307,6 +313,28 @@ class Replica:
     signed: SignedReceipt | None = None
     sent_at: float | None = None
     had_folder: bool = False
+    seat: int = 0
+    is_drawn: bool = False
+    is_late: bool = False
+    is_excused: bool = False
+
+    @property
+    def has_answered(self) -> bool:
+        """Whether the miner has sent a commitment or a result."""
+        return self.commitment is not None or self.signed is not None
+
+
+def count_seats(replicas: Iterable[Replica]) -> int:
+    """Return the number of votes of some replicas. Duplicates share one."""
+    return len({replica.seat for replica in replicas})
+
+
+@dataclass(slots=True)
+class SeatOrder:
+    """The secret order in which miners get a unit's seats: places in the job's draw, and then assignments."""
+
+    tickets: list[int]
+    spares: list[int] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -370,6 +398,10 @@ class UnitState:
         The value of `required` without an audit, a dispute or a shortage of miners.
     on_late
         Handles a claim that differs from the accepted result; None if no claim is outstanding.
+    order
+        Decides the drawn seats; None before the first. All attempts share it, so a restart gains nothing.
+    is_audited
+        Whether a second miner checks the unit's only claim.
     """
 
     unit: WorkUnit | None
@@ -392,6 +424,8 @@ class UnitState:
     need: int = 0
     trial: Trial | None = None
     on_late: Callable[[Replica], None] | None = None
+    order: SeatOrder | None = None
+    is_audited: bool = False
     replicas_min: int = field(init=False)
     folder: FolderId | None = field(init=False)
 
@@ -402,6 +436,25 @@ class UnitState:
     def live(self) -> list[Replica]:
         """Return the replicas that have not been dropped."""
         return [replica for replica in self.replicas if not replica.is_dropped]
+
+    @property
+    def vacancies(self) -> int:
+        """The number of required seats without a live replica; negative if there are more."""
+        return self.required - count_seats(self.live())
+
+    def vacant_seat(self) -> int:
+        """Return the lowest seat without a live replica."""
+        taken = {replica.seat for replica in self.live()}
+        return min(set(range(len(taken) + 1)) - taken)
+
+    def withheld(self) -> list[Replica]:
+        """Return the replicas whose miners have committed to a result, but have not revealed one."""
+        revealed = {replica.index for replica in self.replicas if replica.signed is not None}
+        return [
+            replica
+            for replica in self.replicas
+            if replica.commitment is not None and not replica.is_excused and replica.index not in revealed
+        ]
 
 
 class AssignmentLink(Protocol):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from contextlib import suppress
 from tempfile import SpooledTemporaryFile
 from typing import Final, TypeAlias
@@ -17,6 +18,7 @@ class Spool:
 
     def __init__(self) -> None:
         self._file = SpooledTemporaryFile(MEMORY_BYTES_MAX)  # noqa: SIM115
+        self._discard = weakref.finalize(self, _discard, self._file)
         self._end = 0
         self._is_full = False
 
@@ -42,5 +44,9 @@ class Spool:
 
     def close(self) -> None:
         """Discard everything."""
-        with suppress(OSError):
-            self._file.close()
+        self._discard()
+
+
+def _discard(file: SpooledTemporaryFile[bytes]) -> None:
+    with suppress(OSError):
+        file.close()

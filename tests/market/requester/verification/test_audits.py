@@ -90,7 +90,8 @@ class User:
         return found
 
     def banned(self):
-        return [each.index for each in self.runner.assignments if each.channel.state == "banned"]
+        """Return the miners that are caught. Without a local run, they only sit out."""
+        return sorted(self.runner.scheduler.benched)
 
 
 @asynccontextmanager

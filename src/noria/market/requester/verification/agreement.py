@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from noria.market.requester.units import Claim, Replica, ResultKey, UnitState, WorkUnit, receipt_key
+from noria.market.requester.units import (
+    Claim,
+    Replica,
+    ResultKey,
+    UnitState,
+    WorkUnit,
+    count_seats,
+    receipt_key,
+)
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.types import Wei
 from noria.work.workers import Outcome
@@ -39,14 +47,14 @@ def find_agreement(replicas: Sequence[Replica], required: int, truth: ResultKey 
     replicas
         The unit's live replicas. Those without a claim are ignored.
     required
-        Number of claims that must agree.
+        Number of seats whose claims must agree. Each seat has one vote, however many replicas share it.
     truth
         Result of a local run, which overrides all claims.
 
     Returns
     -------
     Agreement
-        Has a key if the unit ran locally, if enough replicas agree and none differs, or if one disputed
+        Has a key if the unit ran locally, if enough seats agree and none differs, or if one disputed
         result has at least two votes and more than all others together.
     """
     votes: dict[ResultKey, list[Replica]] = {}
@@ -59,11 +67,11 @@ def find_agreement(replicas: Sequence[Replica], required: int, truth: ResultKey 
         return Agreement(truth, tuple(right), _all(votes), bool(votes))
     if not votes:
         return Agreement(None, (), (), False)
-    best = max(votes, key=lambda key: len(votes[key]))
+    best = max(votes, key=lambda key: count_seats(votes[key]))
     right = votes.pop(best)
     others = _all(votes)
-    enough = len(right) >= max(2, len(others) + 1) if is_disputed else len(right) >= required
-    if not enough or len(right) < min(required, 2):
+    needed = max(2, count_seats(others) + 1) if is_disputed else required
+    if count_seats(right) < needed:
         return Agreement(None, (), (), is_disputed)
     return Agreement(best, tuple(right), others, is_disputed)
 

@@ -36,6 +36,7 @@ class ReturnedUnit:
     reviser: Reviser
     receipts: dict[int, SignedReceipt]
     folder: FolderSource | None
+    label: str
     parts: tuple[tuple[Extent, BlobId | None], ...] = ()
     output: Extent | None = None
     """None if the disk could not take the unit."""
@@ -43,9 +44,13 @@ class ReturnedUnit:
 
 
 class Reruns:
-    """The results of one job that rest on miners alone. Its length is the number that wait to run again."""
+    """The results of one job that may have to run again. Its length is the number that wait for it.
 
-    def __init__(self, counts: UnitCounts) -> None:
+    `on_void` is called with the label of each result that turns out wrong, or cannot be checked.
+    """
+
+    def __init__(self, counts: UnitCounts, on_void: Callable[[str], None] = lambda _: None) -> None:
+        self._on_void = on_void
         self._counts = counts
         self._spool = Spool()
         self._blobs: dict[BlobId, Extent] = {}
@@ -70,6 +75,7 @@ class Reruns:
             unit.reviser,
             receipts,
             unit.folder,
+            unit.label,
         )
         # A full disk matters only if a miner is caught, and is reported then.
         with suppress(OSError):
@@ -155,6 +161,8 @@ class Reruns:
             is_confirmed = receipt_key(signed) == (result.status, blob_id(result.output), result.fuel)
             self._counts.rerun += 1
             self._counts.corrected += not is_confirmed
+        if not is_confirmed:
+            self._on_void(returned.label or f"unit 0x{signed.receipt.unit_id.hex()[:16]}")
         if not is_confirmed and returned.output is not None:
             with suppress(OSError):
                 output = self._spool.read(returned.output)

@@ -1,0 +1,127 @@
+"""Decide a unit on this machine if a miner keeps it waiting whose seat must not pass on (protocol 5.3).
+
+Two colluders can commit at once, so they would win every race against an honest miner. A late miner with a
+drawn seat or a commitment is therefore not replaced by another, but *overtaken* by a local run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from noria.market.requester.timeouts import STUCK_FACTOR, StragglerDetector
+from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.units import Replica, UnitState
+from noria.market.requester.verification.result_verifier import ResultVerifier
+
+REVEAL_SECONDS: Final = 5.0
+"""The least wait for a committed result. It takes a few round trips, and being late counts as a strike."""
+
+
+class Overtaking:
+    """Finds late replicas, and has the verifier run their units.
+
+    Parameters
+    ----------
+    table, verifier, stragglers
+        Belong to the `Scheduler`.
+    patience
+        Seconds to wait for a unit to which no miner has committed.
+    clock
+        Returns monotonic time in seconds.
+    """
+
+    def __init__(
+        self,
+        table: UnitTable,
+        verifier: ResultVerifier,
+        stragglers: StragglerDetector,
+        patience: float,
+        clock: Callable[[], float],
+    ) -> None:
+        self._table = table
+        self._verifier = verifier
+        self._stragglers = stragglers
+        self._patience = patience
+        self._clock = clock
+        self._excused_at: dict[int, float] = {}
+        self._running: UnitState | None = None
+
+    def excuse(self, index: int) -> None:
+        """Restart the clocks of an assignment's replicas, because its miner waits for this client."""
+        self._excused_at[index] = self._clock()
+
+    def tick(self) -> None:
+        """Handle the late replicas, oldest unit first. Call this periodically."""
+        usual = max(REVEAL_SECONDS, self._stragglers.timeout(others_wait=bool(self._table.backlog)))
+        stuck = self._stragglers.timeout(others_wait=True)
+        for state in list(self._table.active):
+            for replica in state.live():
+                limit = self._drawn_limit(state, stuck) if replica.is_drawn else usual
+                if not state.ended and not replica.is_dropped and self._waited(replica) > limit:
+                    self._on_late(replica)
+
+    def _waited(self, replica: Replica) -> float:
+        if replica.waits_since is None or not (replica.is_drawn or replica.commitment is not None):
+            return 0.0
+        return self._clock() - max(replica.waits_since, self._excused_at.get(replica.index, 0.0))
+
+    def _drawn_limit(self, state: UnitState, stuck: float) -> float:
+        # Without a local run, a late seat passes on. That weakens the lot, so it is the last resort.
+        if self._verifier.can_run(state) and any(each.has_answered for each in state.live()):
+            return stuck
+        return max(stuck, self._patience)
+
+    def _on_late(self, replica: Replica) -> None:
+        state = replica.state
+        replica.is_late = True
+        # The others' results free their miners' room, and show whether they have committed to a lie.
+        self._table.reveal_committed(state, self._clock())
+        if state.outcome is not None or not self._verifier.can_run(state):
+            self._pass_on(replica)
+        elif self._running is None or self._running.ended or not self._running.local_running:
+            # One run at a time leaves this machine free for disputes and samples.
+            self._running = state
+            self._verifier.run_locally(state)
+
+    def _pass_on(self, replica: Replica) -> None:
+        state = replica.state
+        if replica.is_drawn and state.outcome is None:
+            self._verifier.warn_unchecked("a late miner has passed its seat on")
+            self._table.drop(replica)
+            self._strike(replica)
+        self._verifier.verify(state)
+
+    def on_decided(self, state: UnitState, run_seconds: float) -> None:
+        """Count strikes for a unit that a local run has decided without finding a liar."""
+        for replica in state.replicas:
+            if self._is_to_blame(replica, run_seconds):
+                self._strike(replica)
+
+    def _is_to_blame(self, replica: Replica, run_seconds: float) -> bool:
+        state = replica.state
+        if replica in state.withheld():
+            # If no result has arrived, this machine's own line may be the cause.
+            return any(each.signed is not None for each in state.replicas)
+        if replica.is_dropped or replica.has_answered or not replica.is_late:
+            return False
+        # A miner may be merely slower than this machine, or busy with an earlier unit.
+        return self._waited(replica) > STUCK_FACTOR * run_seconds and self._is_oldest(replica)
+
+    def _is_oldest(self, replica: Replica) -> bool:
+        others = (each for state in self._table.active for each in state.live())
+        return not any(
+            each.index == replica.index and each.number < replica.number and not each.has_answered
+            for each in others
+        )
+
+    def _strike(self, replica: Replica) -> None:
+        """Count a strike, and take back the units of a miner that now sits out."""
+        if self._table.bench.strike(replica.index, self._clock()):
+            for state in list(self._table.active):
+                for each in state.live():
+                    if each.index == replica.index and each.claim is None:
+                        self._table.drop(each)
+                for each in state.replicas:
+                    # A miner could otherwise leave this machine all the units to which it has committed.
+                    each.is_excused |= each.index == replica.index

@@ -1,0 +1,124 @@
+"""Draw the miners of a unit by lot, so that no miner's speed or size wins a seat (protocol 5.3).
+
+A *seat* is the right to supply one of the claims that must agree. Each unit has a secret order of miners, and
+the first ones hold its seats. Only a holder's own failure or absence passes its seat on. All seats therefore
+go to a cartel only if the order begins with its members.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable, Iterator
+from typing import Final, Literal, TypeAlias
+
+from noria.market.requester.placement import untried
+from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.units import AssignmentLink, SeatOrder, UnitState
+
+Choice: TypeAlias = Literal["best", "lot"]
+"""How a job chooses each unit's miners: those with the most room, or by lot."""
+
+AWAY_SECONDS: Final = 12.0
+"""A miner that takes no units for this long passes its seats on. A reconnection takes less."""
+HOLDERS_MIN: Final = 4
+UNITS_PER_HOLDER: Final = 8
+"""The first units draw among `HOLDERS_MIN` miners, and so many units bring in one more.
+
+A small job thus uploads to few miners, whose batches then cover their gas. Growth depends on nothing else, or
+a cartel could stall until the job uses another of its members.
+"""
+
+
+class Seating:
+    """Knows who holds the drawn seats of each unit.
+
+    Parameters
+    ----------
+    table
+        The job's units and assignments.
+    choose
+        Under ``"best"``, only audits and reruns have drawn seats.
+    may_grow
+        Whether early units leave out the later tickets.
+    source
+        The generator of the orders, which miners must not be able to predict.
+    """
+
+    def __init__(self, table: UnitTable, choose: Choice, *, may_grow: bool, source: random.Random) -> None:
+        self.is_lot = choose == "lot"
+        self._table = table
+        self._may_grow = may_grow
+        self._random = source
+        self._owners: dict[int, int] = {}
+        self._away_since: dict[int, float] = {}
+        self._away: set[int] = set()
+
+    def grant(self, index: int, tickets: Iterable[int]) -> None:
+        """Give an assignment the tickets at these places of the job's draw. One without any is a spare."""
+        if self.is_lot:
+            # After a reorganisation, the miner's new assignment takes over its tickets.
+            self._owners = dict(sorted((self._owners | dict.fromkeys(tickets, index)).items()))
+
+    def is_drawn(self, state: UnitState) -> bool:
+        """Return whether the lot fills a unit's vacant seats."""
+        return self.is_lot or state.is_audited or (state.unit is not None and state.unit.is_rerun)
+
+    def watch(self, now: float) -> set[int]:
+        """Return the assignments that have become away since the last call. Call this periodically."""
+        replicas = (replica for state in self._table.active for replica in state.live())
+        at_work = {replica.index for replica in replicas if replica.claim is None}
+        since = {
+            index: self._away_since.get(index, now)
+            for index, assignment in self._table.assignments.items()
+            # Without a unit, a miner that offers no room could never be overtaken.
+            if not assignment.is_usable or (index not in at_work and assignment.room() <= 0)
+        }
+        self._away_since = since
+        before = self._away
+        self._away = {index for index in since if now - since[index] >= AWAY_SECONDS}
+        return self._away - before
+
+    def has_left(self, index: int) -> bool:
+        """Return whether an assignment's seats pass on."""
+        if index in self._table.bench.indexes or index in self._away:
+            return True
+        assignment = self._table.assignments[index]
+        return not assignment.is_usable and assignment.is_over
+
+    def next_in_order(self, state: UnitState) -> Iterator[AssignmentLink]:
+        """Yield the miners that may take a unit's vacant seats, in its order, even if they are busy."""
+        if not self._table.assignments:
+            return
+        indexes = self._indexes(state)
+        if state.unit is not None and (former := state.unit.former):
+            # A miner that has confirmed the doubted result would only repeat itself.
+            indexes.sort(key=former.__contains__)
+        for index in indexes:
+            if not self.has_left(index):
+                yield from untried(state, [self._table.assignments[index]])
+
+    def _indexes(self, state: UnitState) -> list[int]:
+        order = state.order = state.order or SeatOrder(self._shuffled_tickets(state))
+        holders = dict.fromkeys(self._owners[ticket] for ticket in order.tickets)
+        if len(holders) + len(order.spares) < len(self._table.assignments):
+            newcomers = sorted(self._table.assignments.keys() - holders.keys() - set(order.spares))
+            self._random.shuffle(newcomers)
+            order.spares += newcomers
+        return list(holders | dict.fromkeys(order.spares))
+
+    def _shuffled_tickets(self, state: UnitState) -> list[int]:
+        """Shuffle the tickets before the first one of a further holder, and append the rest.
+
+        Cutting the draw after a holder's first ticket would favour small miners.
+        """
+        tickets = list(self._owners)
+        most = max(HOLDERS_MIN, self._table.replicas + 1) + max(0, state.age - 1) // UNITS_PER_HOLDER
+        holders: set[int] = set()
+        early = []
+        for ticket in tickets:
+            holders.add(self._owners[ticket])
+            if self._may_grow and len(holders) > most:
+                break
+            early.append(ticket)
+        self._random.shuffle(early)
+        return early + tickets[len(early) :]

@@ -1,0 +1,272 @@
+"""No miner's speed, silence or claim decides who checks it, or whether it is checked."""
+
+import asyncio
+import random
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from noria.market.requester.backlog import PASSING_MAX
+from noria.market.requester.bench import BENCH_SECONDS, STRIKES_MAX
+from noria.market.requester.seating import AWAY_SECONDS, HOLDERS_MIN, UNITS_PER_HOLDER
+from noria.market.requester.timeouts import PATIENCE_SECONDS, STUCK_SECONDS
+from noria.market.requester.units import Claim
+from noria.work.units.receipts import Status
+from tests.market.requester.fakes import TruthfulRuns
+from tests.market.requester.test_scheduler import Harness
+
+RULES = pytest.mark.parametrize("choose", ["best", "lot"])
+
+
+def by_lot(assignments, replicas, local_runs, **options):
+    return Harness(assignments, replicas, local_runs, choose="lot", source=random.Random(1), **options)
+
+
+def holders(harness):
+    return [each for each in harness.assignments if each.replicas]
+
+
+def answer(*assignments, lie=False):
+    for assignment in assignments:
+        assignment.commit()
+    for assignment in assignments:
+        assignment.release(lie)
+
+
+async def wait(harness, seconds):
+    """Let time pass, with a tick before and after."""
+    harness.scheduler.tick()
+    harness.now += seconds
+    harness.scheduler.tick()
+    await harness.finish_local_runs()
+
+
+async def work(harness, assignments, seconds):
+    """Let only these miners answer, honestly."""
+    for _ in range(seconds):
+        for _ in range(4):
+            answer(*assignments)
+        await wait(harness, 1)
+
+
+def is_right(wanted):
+    return wanted.future.result().output == wanted.expected.output
+
+
+async def test_room_wins_no_seat():
+    harness = by_lot(4, 2, None)
+    large = harness.assignments[:2]
+    for assignment in large:
+        assignment.rooms = 500
+    for _ in range(600):
+        harness.add()
+    await work(harness, harness.assignments, 120)
+    pairs = Counter(
+        frozenset(each.receipt.k for each in unit.future.result().replicas) for unit in harness.wanted
+    )
+    assert len(pairs) == 6
+    assert all(70 <= count <= 130 for count in pairs.values())
+
+
+async def test_seats_follow_tickets_and_further_holders_join_only_with_the_number_of_units():
+    harness = by_lot(7, 1, None, may_grow=True)
+    for index, places in enumerate(([0, 2, 3, 6], [1], [4], [5], [7], [8], [])):
+        harness.scheduler.seating.grant(index, places)
+        harness.assignments[index].rooms = 2_000
+    for _ in range(UNITS_PER_HOLDER):
+        harness.add()
+    assert {each.index for each in holders(harness)} <= set(range(HOLDERS_MIN))
+    for _ in range(900):
+        harness.add()
+    large, *small, spare = (len(each.replicas) for each in harness.assignments)
+    assert (340 <= large <= 460, all(65 <= each <= 135 for each in small), spare) == (True, True, 0)
+
+
+async def test_only_so_many_units_pass_one_that_waits_for_its_miner():
+    harness = by_lot(2, 1, None)
+    full, large = harness.assignments
+    full.rooms, large.rooms = 1, 10_000
+    for _ in range(2 * PASSING_MAX):
+        harness.add()
+    assert PASSING_MAX / 3 < len(large.replicas) < PASSING_MAX * 2 / 3
+
+
+@pytest.mark.parametrize(("seconds", "passes_on"), [(AWAY_SECONDS - 1, False), (AWAY_SECONDS, True)])
+async def test_a_seat_outlasts_a_short_outage(seconds, passes_on):
+    harness = by_lot(3, 2, None)
+    harness.add()
+    holders(harness)[0].lose()
+    await wait(harness, seconds)
+    assert len(holders(harness)) == 2 + passes_on
+
+
+async def test_a_miner_that_offers_no_room_passes_its_seats_on():
+    harness = by_lot(3, 2, None)
+    harness.assignments[0].rooms = 0
+    for _ in range(10):
+        harness.add()
+    await work(harness, harness.assignments, int(AWAY_SECONDS) + 5)
+    assert all(map(is_right, harness.wanted))
+
+
+async def test_a_slow_holder_is_overtaken_by_this_machine_and_the_quick_liar_is_banned():
+    harness = by_lot(4, 2, TruthfulRuns())
+    harness.add()
+    liar, slow = holders(harness)
+    liar.commit()
+    await wait(harness, STUCK_SECONDS + 1)
+    assert holders(harness) == [liar, slow]
+    liar.release(lie=True)
+    assert is_right(harness.wanted[0])
+    assert harness.scheduler.benched == {liar.index}
+
+
+async def test_miners_that_finish_first_end_the_local_run():
+    class EndlessRuns:
+        async def run(self, *_):
+            await asyncio.Event().wait()
+
+    harness = by_lot(2, 2, EndlessRuns())
+    harness.add()
+    harness.now = PATIENCE_SECONDS + 1
+    harness.scheduler.tick()
+    await asyncio.sleep(0)
+    assert harness.scheduler.is_running_locally
+    answer(*harness.assignments)
+    await harness.finish_local_runs()
+    assert not harness.wanted[0].future.result().own_run
+
+
+@RULES
+@pytest.mark.parametrize("commits", [False, True])
+async def test_a_large_miner_that_stalls_costs_a_few_local_runs(choose, commits):
+    runs = TruthfulRuns()
+    harness = Harness(3, 2, runs, choose=choose, source=random.Random(1))
+    staller, *honest = harness.assignments
+    staller.rooms = 500
+    for _ in range(40):
+        harness.add()
+    while harness.scheduler.live and harness.now < 400:
+        for _ in range(8 * commits):
+            staller.commit()
+        await work(harness, honest, 1)
+    assert all(map(is_right, harness.wanted))
+    assert runs.runs <= 4 * STRIKES_MAX
+    assert harness.scheduler.benched <= {staller.index}
+
+
+async def test_a_miner_sits_out_longer_each_time():
+    harness = by_lot(3, 2, TruthfulRuns())
+    staller, *honest = harness.assignments
+    benched = []
+    for _ in range(int(6 * BENCH_SECONDS)):
+        harness.add()
+        await work(harness, honest, 1)
+        benched.append("x" if staller.index in harness.scheduler.benched else " ")
+    first, second, *_ = map(len, "".join(benched).split())
+    assert (first, second) == pytest.approx((BENCH_SECONDS, 2 * BENCH_SECONDS), abs=1)
+
+
+async def test_without_a_runtime_a_late_seat_passes_on_with_a_warning():
+    warnings = []
+    harness = by_lot(3, 2, None, warn=warnings.append)
+    harness.add()
+    holders(harness)[0].commit()
+    await wait(harness, PATIENCE_SECONDS - 1)
+    assert (len(holders(harness)), warnings) == (2, [])
+    await wait(harness, 2)
+    assert len(warnings) == 1
+    await harness.run_to_end()
+    assert is_right(harness.wanted[0])
+
+
+@RULES
+async def test_a_colluder_and_its_replacement_have_one_vote(choose):
+    harness = Harness(3, 2, TruthfulRuns(), choose=choose)
+    harness.add()
+    leaver, honest = holders(harness)
+    leaver.lose()
+    await wait(harness, AWAY_SECONDS)
+    (replacement,) = (each for each in holders(harness) if each not in (leaver, honest))
+    leaver.come_back()
+    answer(leaver, replacement, lie=True)
+    assert not harness.wanted[0].completions
+    honest.commit()
+    leaver.release(lie=True)
+    replacement.release(lie=True)
+    honest.release()
+    await harness.finish_local_runs()
+    assert is_right(harness.wanted[0])
+    assert harness.scheduler.benched == {leaver.index, replacement.index}
+
+
+@RULES
+async def test_a_commitment_that_is_never_revealed_brings_a_local_run(choose):
+    harness = Harness(3, 2, TruthfulRuns(), choose=choose)
+    harness.add()
+    honest, liar = holders(harness)
+    honest.commit()
+    honest.lose()
+    await wait(harness, AWAY_SECONDS)
+    answer(*(each for each in harness.assignments if each is not honest), lie=True)
+    await harness.finish_local_runs()
+    assert is_right(harness.wanted[0])
+    assert (liar.is_banned, honest.is_banned) == (True, False)
+
+
+@pytest.mark.parametrize("quick_one_lies", [False, True])
+async def test_a_late_claim_that_differs_brings_a_local_run_before_any_ban(quick_one_lies):
+    void = []
+    harness = Harness(3, 1, TruthfulRuns(), warn_void=void.append)
+    harness.add()
+    (slow,) = holders(harness)
+    (late,) = slow.replicas.values()
+    await wait(harness, STUCK_SECONDS + 1)
+    (quick,) = (each for each in holders(harness) if each is not slow)
+    quick.release(quick_one_lies)
+    harness.scheduler.on_claim(late, slow.claim(late, not quick_one_lies))
+    assert not harness.scheduler.benched
+    await work(harness, harness.assignments, 2)
+    assert (quick.is_banned, slow.is_banned, len(void)) == (
+        quick_one_lies,
+        not quick_one_lies,
+        quick_one_lies,
+    )
+
+
+async def test_neither_a_duplicate_nor_a_slow_auditor_decides_who_audits():
+    auditors = Counter()
+    for seed in range(90):
+        harness = Harness(4, 1, TruthfulRuns(), audit=1.0, source=random.Random(seed))
+        harness.add()
+        (audited,) = holders(harness)
+        await wait(harness, STUCK_SECONDS + 1)
+        assert len(holders(harness)) == 2
+        audited.release()
+        (auditor,) = holders(harness)
+        await wait(harness, STUCK_SECONDS + 1)
+        assert holders(harness) in ([auditor], [])
+        auditors[auditor.index] += 1
+    assert len(auditors) == 3
+    assert min(auditors.values()) >= 18
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+async def test_no_claim_raises_a_fuel_limit_without_a_local_run(replicas):
+    runs = TruthfulRuns()
+    harness = Harness(replicas, replicas, runs)
+    harness.add(long_limit=10**15, kind="f")
+    await harness.finish_local_runs()
+    harness.scheduler.fill()
+    for liar in harness.assignments:
+        liar.commit()
+    for liar in harness.assignments:
+        (replica,) = liar.replicas.values()
+        signed = liar.claim(replica, lie=True).signed
+        receipt = replace(signed.receipt, status=Status.OUT_OF_FUEL, fuel=replica.state.fuel_limit)
+        harness.scheduler.on_claim(replica, Claim(replace(signed, receipt=receipt), b"", b""))
+    await harness.finish_local_runs()
+    assert is_right(harness.wanted[0])
+    assert harness.wanted[0].future.result().fuel_limit < 10**15
+    assert all(liar.is_banned for liar in harness.assignments)
