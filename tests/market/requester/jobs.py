@@ -13,6 +13,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.seating import Choice
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.primitives.system import identity
@@ -101,6 +102,7 @@ async def running_job(
     court: CourtLimits | None = None,
     replicated: list[str] | None = None,
     may_grow: bool = False,
+    choose: Choice = "best",
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
     count = drawn or len(miners)
@@ -129,6 +131,7 @@ async def running_job(
         cover=cover,
         court=court,
         may_grow=may_grow,
+        choose=choose,
     )
     network = FakeNetwork([*miners, *(spare or [])], session_key.address)
     runner = JobRunner(

@@ -103,6 +103,7 @@ class JobRunner:
             self.scheduler,
             self.assignments,
             self.view,
+            self._rebalancer.exhaustion,
             patience=config.patience,
             notices=notices,
             clock=clock,

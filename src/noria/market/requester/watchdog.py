@@ -24,19 +24,25 @@ from noria.primitives.addresses import checksum_address
 REPORT_SECONDS: Final = 3.0
 """A miner that has been unreachable for this long causes a warning."""
 UNREACHABLE_SECONDS: Final = 20.0
-"""Time after the draw within which one miner must answer. It allows for drawing a replacement."""
+"""Least time after the draw before a job whose miners have never answered gives up."""
+ABSENT_REPORTS_MAX: Final = 4
+"""Most warnings about miners that have never answered. A job may draw dozens of them."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class Watchdog:
-    """Watches one job. The arguments belong to its `JobRunner`, which calls `tick` periodically."""
+    """Watches one job. The arguments belong to its `JobRunner`, which calls `tick` periodically.
+
+    `exhaustion` returns why no further miner can be drawn, or an empty string while one may come.
+    """
 
     def __init__(
         self,
         scheduler: Scheduler,
         assignments: Sequence[AssignmentState],
         view: Callable[[], JobView],
+        exhaustion: Callable[[], str],
         *,
         patience: float,
         notices: Notices,
@@ -45,6 +51,7 @@ class Watchdog:
         self._scheduler = scheduler
         self._assignments = assignments
         self._view = view
+        self._exhaustion = exhaustion
         self._notices = notices
         self._clock = clock
         self._patience = patience
@@ -84,6 +91,7 @@ class Watchdog:
         now = self._clock()
         longest = 0.0
         reasons = set()
+        absent = 0
         for assignment in self._assignments:
             channel = assignment.channel
             if channel.state is ChannelState.UNREACHABLE and channel.down_since is not None:
@@ -91,17 +99,24 @@ class Watchdog:
                 reason = channel.reason
                 longest = max(longest, seconds)
                 reasons.add(reason)
-                if seconds >= REPORT_SECONDS:
+                absent += not channel.workers
+                if seconds >= REPORT_SECONDS and (channel.workers or absent <= ABSENT_REPORTS_MAX):
                     miner = checksum_address(assignment.claimant.miner)
                     self._report(miner, f"miner {miner} gets no calls: {reason}")
         if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):
             return
         # Once a miner has answered, an outage is probably temporary and the full patience applies.
-        if not any(each.workers or each.state == "greeting" for each in self._view().assignments):
+        channels = [each.channel for each in self._assignments]
+        if any(
+            each.workers or each.state in (ChannelState.FINDING, ChannelState.GREETING) for each in channels
+        ):
+            return
+        if exhaustion := self._exhaustion():
             self._scheduler.fail_all(
                 MinersUnreachable(
-                    f"no miner of the job can be reached: {first_of(reasons)}. Check that the "
-                    "miners run and that no firewall blocks these ports; `noria price` tests the connections"
+                    f"no miner of the job can be reached: {first_of(reasons)}. No other can be drawn, "
+                    f"because {exhaustion}. Check that the miners run and that no firewall blocks these "
+                    "ports; `noria price` tests the connections"
                 )
             )
 
@@ -137,7 +152,8 @@ class Watchdog:
         is_moving = (
             not scheduler.live
             or scheduler.is_running_locally
-            or any(assignment.is_at_work for assignment in self._assignments)
+            # A benched miner has no units, whatever it reports.
+            or any(each.is_at_work and each.index not in scheduler.benched for each in self._assignments)
         )
         progress = (counts.done, counts.failed, counts.stopped, counts.messages, len(self._assignments))
         self._timer.observe((signs, progress), is_moving=is_moving)
@@ -146,6 +162,8 @@ class Watchdog:
         if self._timer.is_over:
             view = self._view()
             message = stalled_message(explain(view), self._timer.waited)
+            if exhaustion := self._exhaustion():
+                message += f" No other miner can be drawn, because {exhaustion}."
             LOGGER.warning("job %s has stalled", view.job)
             self._timer.reset()
             scheduler.fail_all(JobStalled(message))
