@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -11,9 +12,11 @@ import pytest
 from noria import Executor
 from noria.client.job import thread
 from noria.client.job.handle import JobHandle
+from noria.client.job.miner_choice import with_choice
 from noria.client.job.setup import Connected
 from noria.client.providers.rpc_access import ChainFacts
 from noria.client.wallet import Wallet
+from noria.market.requester.job_config import JobConfig
 from noria.market.requester.verification.cover import Cover
 from noria.market.requester.verification.local_execution import PoolExecution
 from noria.network.peers import PeerId
@@ -149,7 +152,12 @@ def world(
     async def nothing(*_: Any) -> list[Any]:
         return []
 
+    async def without_client_draw(*arguments: Any, **options: Any) -> JobConfig:
+        """The fake contract hires the miners in their order, on which the tests rely."""
+        return replace(await with_choice(*arguments, **options), draw=None)
+
     monkeypatch.setattr(thread, "connect", connect)
+    monkeypatch.setattr(thread, "with_choice", without_client_draw)
     monkeypatch.setattr(thread, "watch_finality", nothing)
     monkeypatch.setattr(thread, "fund", nothing)
     monkeypatch.setattr(thread, "close_orphaned_jobs", nothing)

@@ -119,7 +119,7 @@ def test_jobs_survive_a_partition(market: Market) -> None:
     assert_no_offences(market.network)
 
 
-@pytest.mark.parametrize("state", ["assigning", "running", "closing"])
+@pytest.mark.parametrize("state", ["running", "closing"])
 def test_the_requesters_node_restarts(market: Market, state: str) -> None:
     node = market.network.nodes[1]
     user = market.user()

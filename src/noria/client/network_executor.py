@@ -50,6 +50,7 @@ from noria.work.workers import Outcome
 if TYPE_CHECKING:
     from noria.client.estimates.network import NetworkEstimate
     from noria.client.local_executor import LocalExecutor
+    from noria.market.requester.seating import Choice
     from noria.market.requester.status import JobView
 
 P = ParamSpec("P")
@@ -82,7 +83,8 @@ class Executor(futures.Executor):
         Number of miners that run each call; 2 by default, and 1 with `audit` or `confidential`. They commit
         to their results before any is revealed.
     confidence
-        Minimum probability that a result is correct. Selects the cheapest `replicas` and `sample`.
+        Minimum probability that a result is correct. Selects the cheapest `replicas` and `sample`, and
+        implies ``choose="lot"`` unless `miners` lists addresses.
     liars
         Share of dishonest miners that `confidence` assumes, 0 to 1.
     sample
@@ -96,8 +98,13 @@ class Executor(futures.Executor):
     max_price
         Highest price per fuel: ``"0.01 gwei"``, or wei as an integer. Defaults to 8 times the floor price.
     miners
-        Number of miners to draw, or addresses of miners to hire directly. By default the job draws four, and
-        up to 16 while calls wait for busy miners. An empty list draws miners too, with a warning.
+        Number of miners to draw, or addresses of miners to hire directly. By default the job begins with
+        four, and a long one uses up to 16. An empty list draws miners too, with a warning.
+    choose
+        ``"lot"`` gives each call to miners at random, so that colluders cannot seek each other. ``"best"``
+        prefers miners with room, which is faster among unequal machines. The default is ``"lot"`` on open
+        networks, and ``"best"`` on a local network, in a group, and for named miners or enclaves. See
+        `docs/reference/compute/choosing-miners.md`.
     deadline
         Seconds from now after which any account may close the job.
     patience
@@ -106,7 +113,7 @@ class Executor(futures.Executor):
     linger
         Seconds for which the job stays open after `shutdown`, so that the next executor with the same terms
         starts at once, **on the same miners**. 0 draws new miners and closes at once. The default is 600 in
-        terminals and notebooks on a local network or a group's, and else 0.
+        terminals and notebooks on a local network or a group's, and else 0, as it is under the lot.
     fuel_limit
         Maximum fuel per call. By default a call gets what it needs, as far as the budget can pay.
     runtime
@@ -177,6 +184,7 @@ class Executor(futures.Executor):
         dispute: bool | None = None,
         max_price: str | int | None = None,
         miners: int | Sequence[Address | str] | None = None,
+        choose: Choice | None = None,
         deadline: float | None = None,
         patience: float = PATIENCE_SECONDS,
         linger: str | float | None = None,
@@ -239,6 +247,7 @@ class Executor(futures.Executor):
             dispute=dispute,
             max_price=max_price,
             miners=miners,
+            choose=choose,
             deadline=deadline,
             patience=patience,
             fuel_limit=fuel_limit,

@@ -136,12 +136,13 @@ def test_a_job_is_shown_without_a_chain_too(
     done = run("show", "5")
     assert done.returncode == 1
     assert_one_line_error(done, 1, "no node answers")
-    add(journal, 7, "running", view(problem="all is lost"))
+    add(journal, 7, "running", view(problem="all is lost", choose="lot"))
     # The command falls back to the job's own node, which is also unreachable.
     monkeypatch.delenv("NORIA_NODE")
     shown = run("show")
     assert shown.returncode == 0, shown
     assert "state:      left, all is lost" in shown.stdout
+    assert "choose:     lot" in shown.stdout
     assert f"{checksum_address(MINER.address)} 3 units, 0.1 NOR earned; ready" in shown.stdout
     assert "on-chain state unavailable" in shown.stderr
     assert json.loads(run("show", "7", "--json").stdout)["chain"] is None

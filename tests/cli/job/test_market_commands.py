@@ -359,6 +359,8 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         (["--max-price", "1"], 2, "--max-price"),
         (["--function", "nothing"], 1, "no function 'nothing'"),
         (["--confidence", "0.9", "--replicas", "2"], 2, "remove --replicas"),
+        (["--choose", "fast"], 2, "--choose"),
+        (["--confidence", "0.9", "--choose", "best"], 2, "--choose must be the lot"),
     ],
 )
 def test_an_invalid_job(run: Run, tmp_path: Path, arguments: list[str], code: int, words: str) -> None:

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from noria import Executor, NativeExecutor, Pool
 from noria.bindings.access import TransactionRefused
 from noria.bindings.market.calls import publish_call
 from noria.bindings.market.job_on_chain import read_job_on_chain
@@ -19,6 +20,7 @@ from noria.market.requester.errors import NotFunded
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.lifecycle.ending import end_job
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import InvalidOption
 from tests.contracts.market import DEVELOPER, PINNED, PROGRAM, REQUESTER, SESSION, Market, key_of, market_spec
 from tests.contracts.network import address, up_to_wages, without_wages
 from tests.market.chains import EngineAccess
@@ -93,6 +95,31 @@ def test_an_empty_list_of_miners_draws_them_with_a_warning(miners, public, is_pu
         settings = settings_of("1 NOR", JobOptions(miners=miners, public=public), warns_of_waits=False)
     assert (settings.named, settings.miners, settings.public) == ((), 4, is_public)
     assert ("is public" in str(caught.pop().message)) == is_public
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"choose": "fast"}, 'must be "lot" or "best"'),
+        ({"choose": "best", "confidence": 0.9}, "must be the lot"),
+    ],
+)
+def test_an_unknown_rule_is_refused_and_so_is_one_that_breaks_the_confidence(options, words):
+    with pytest.raises(InvalidOption, match=f"^choose {words}"):
+        Executor(**options)
+    with pytest.raises(InvalidOption, match=f"^choose {words}"):
+        Pool(**options)
+
+
+def test_enclaves_get_the_lot_only_on_request_and_native_calls_never():
+    def rule(**options):
+        return settings_of(
+            "1 NOR", {"confidential": EnclaveRule(simulated=True), **options}, warns_of_waits=False
+        )
+
+    assert (rule().choose, rule(choose="lot").choose, rule(confidence=0.9).choose) == ("best", "lot", "lot")
+    with pytest.raises(InvalidOption, match=r"^choose needs the sandbox"):
+        NativeExecutor(choose="lot")
 
 
 TEXT = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"

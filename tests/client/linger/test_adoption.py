@@ -127,7 +127,7 @@ async def test_any_other_term_needs_a_new_job(world):
         assert not await scripts.adopts(plan=replace(config.plan, **{name: value})), name
     other_chain = replace(config.domain, genesis_root=bytes(32))
     policy = {"sample": 0.5, "audit": 0.1, "may_grow": True, "court": CourtLimits(1), "domain": other_chain}
-    for name, value in policy.items():
+    for name, value in (policy | {"choose": "lot"}).items():
         assert not await scripts.adopts(**{name: value}), name
     assert not await scripts.adopts(max_price=1)
     assert await scripts.lingering().claim(config, SimpleNamespace(requester=bytes(20))) is None

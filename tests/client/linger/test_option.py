@@ -31,6 +31,11 @@ def test_the_default_needs_a_person_and_a_quick_refund(monkeypatch):
     assert seconds() == 600
 
 
+@pytest.mark.parametrize("options", [{"choose": "lot"}, {"confidence": 0.99}])
+def test_a_job_under_the_lot_lingers_only_on_request(options):
+    assert (seconds(**options), seconds(5, **options), seconds(choose="best")) == (0, 5, 600)
+
+
 def test_the_variable_replaces_the_default(monkeypatch):
     for text, expected in {"off": 0, "0": 0, "90": 90}.items():
         monkeypatch.setenv("NORIA_LINGER", text)

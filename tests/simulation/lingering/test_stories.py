@@ -18,7 +18,7 @@ from noria.market.requester.journal import JobJournal
 from noria.primitives.types import NOR
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.laptop import WALLET
-from tests.simulation.jobs.steps import Congest, Cut, FillDisk, Kill, Pause, Reorganise, Stall, Wait
+from tests.simulation.jobs.steps import Congest, Cut, FillDisk, Kill, Pause, Reorganise, Restart, Stall, Wait
 from tests.simulation.kernel.client import simulate
 from tests.simulation.kernel.trace import TRACE
 from tests.simulation.lingering.desk import COST, Market
@@ -65,7 +65,7 @@ def check(story, *arguments):
 async def each_script_has_its_own_costs_and_none_sends_a_transaction(world):
     async def look(desk):
         rows = desk.rows()
-        assert await desk.chain.direct.access.nonce(WALLET.address) == 2  # The opening and the draw.
+        assert await desk.chain.direct.access.nonce(WALLET.address) == 1  # The opening.
         assert [job_values(row)["state"] for row in rows] == ["lingering", "adopted", "adopted"]
         assert "lingers for" in str(explain_job(rows[0], None))
         with closing(JobJournal()) as journal:
@@ -229,7 +229,9 @@ async def a_job_whose_ending_is_reverted_for_good_is_closed_again(world):
         # The transaction returns to the mempool, but its number then names the stranger's job.
         await Reorganise(6, renumbers=True).play(desk)
 
-    steps = [Market(1), Script(), Pause(1.5), Kill(), Cancel(), Wait(), Look(revert_the_ending), Pause(5)]
+    # No miner answers, so the job waits for the contract's draw, and its closing ends it at once.
+    steps = [Market(1), Restart(0, 2), Script(), Pause(1.5), Kill(), Cancel(), Wait()]
+    steps += [Look(revert_the_ending), Pause(5)]
     desk = await play(world, [*steps, job_is(2, JobState.OPEN)])
     assert desk.rows()[0].number == 2
 

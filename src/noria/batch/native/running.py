@@ -23,6 +23,7 @@ from noria.primitives.system import require_linux
 
 _SANDBOX_OPTIONS: Final = (
     "confidence",
+    "choose",
     "liars",
     "sample",
     "audit",

@@ -79,6 +79,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
         yield "enclaves", line
     if answer["native"]:
         yield "checks", answer["native"]
+    if answer.get("choose"):
+        yield "choose", answer["choose"]
     about = "about " if "created" in answer["unverified"] else ""
     yield "opened", f"{about}{answer['created']} by {answer['requester']}"
     budget = short_amount(int(answer["budget_wei"]))

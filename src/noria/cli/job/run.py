@@ -129,6 +129,7 @@ def _sandbox_options(
 ) -> dict[str, object]:
     return {
         "confidence": terms.confidence,
+        "choose": terms.choose,
         "audit": terms.audit,
         "dispute": terms.dispute,
         "fuel": terms.fuel,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
@@ -36,7 +36,7 @@ class Terms:
             min=0,
             max=1,
             help="Minimum probability that a result is correct. Sets the number of replicas and the share "
-            "of units re-executed locally.",
+            "of units re-executed locally, and implies --choose lot.",
         ),
     ] = None
     audit: Annotated[
@@ -59,7 +59,15 @@ class Terms:
             min=1,
             max=16,
             help="Number of miners to draw for the job.",
-            show_default="4, or replicas + 1 if greater; up to 16 while units wait",
+            show_default="4, or replicas + 1 if greater; up to 16 in a long job",
+        ),
+    ] = None
+    choose: Annotated[
+        Literal["lot", "best"] | None,
+        typer.Option(
+            help="Give each unit to miners by lot, which holds against colluders, or to the best miners, "
+            "which is faster among unequal machines.",
+            show_default="lot on open networks, else best",
         ),
     ] = None
     deadline: Annotated[
@@ -95,6 +103,7 @@ class Terms:
             "dispute": self.dispute,
             "max_price": None if self.max_price is None else amount_option(self.max_price, "--max-price"),
             "miners": self.miners,
+            "choose": self.choose,
             "deadline": self.deadline,
             "fuel_limit": None if self.fuel is None else parse_fuel(self.fuel),
             "seed": seed,

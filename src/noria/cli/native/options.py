@@ -20,6 +20,7 @@ _REMEDIES: Final = {
     "output": f"redirect standard output with >, or keep files with --output-dir. {_IF_OF_COMMAND}",
     "receipts": "list them with `noria job receipts`",
     "fuel": "set --time-limit",
+    "choose": "a native call goes to any machine that has room for it, so remove the option",
     **dict.fromkeys(("confidence", "audit", "dispute"), "only --replicas 2 compares native results"),
 }
 

@@ -9,7 +9,7 @@ import warnings
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final, TypedDict
+from typing import TYPE_CHECKING, Final, TypedDict
 
 from noria.bindings.market.calls import MINERS_MAX
 from noria.client.job.programs import RUNTIME, GivenProgram
@@ -23,6 +23,9 @@ from noria.primitives.amounts import parse_amount
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import FUEL_MAX, Address, Wei
 from noria.work.runtimes import SCIENCE, Runtime, pinned
+
+if TYPE_CHECKING:
+    from noria.market.requester.seating import Choice
 
 REPLICAS: Final = 2
 MINERS_MIN: Final = 4
@@ -44,6 +47,7 @@ class JobOptions(TypedDict, total=False):
     dispute: bool | None
     max_price: str | int | None
     miners: int | Sequence[Address | str] | None
+    choose: Choice | None
     deadline: float | None
     patience: float
     fuel_limit: int | None
@@ -82,6 +86,10 @@ class JobThreadSettings:
     logs: bool = False
     may_grow: bool = False
     """Whether the user has left the number of miners open."""
+    choose: Choice | None = None
+    """The rule that gives units to miners; None for the default of its chain."""
+    has_confidence: bool = False
+    """Whether `choice` follows from a confidence that the user has asked for."""
     patience_seconds: float = PATIENCE_SECONDS
     linger_seconds: float | None = 0.0
     """How long the job waits for the next program; None for the default of its chain."""
@@ -158,6 +166,8 @@ def settings_of(
         public=public,
         developer=_developer_of(developer),
         may_grow=miners is None,
+        choose=_choose_of(options, has_named=bool(named)),
+        has_confidence=options.get("confidence") is not None,
         rule=rule,
         logs=check_logs(options.get("logs", False), is_confidential=rule is not None),
         title=options.get("title") or program_name(),
@@ -189,6 +199,24 @@ def _developer_of(developer: object) -> Address | None:
         return _address_of(developer)
     except ValueError as error:
         raise InvalidOption("developer", f"must be an address from `noria program list`: {error}") from None
+
+
+def _choose_of(options: JobOptions, *, has_named: bool) -> Choice | None:
+    choose = options.get("choose")
+    if choose not in (None, "lot", "best"):
+        raise InvalidOption("choose", f'must be "lot" or "best", not {choose!r:.40}')
+    if has_named:
+        return choose or "best"
+    if options.get("confidence") is None:
+        # A search names the enclaves of a confidential job, so that no draw stands behind a lot.
+        return choose if options.get("confidential") is None else choose or "best"
+    if choose == "best":
+        raise InvalidOption(
+            "choose",
+            "must be the lot for a confidence to hold, because colluding miners can make themselves the "
+            "best: remove one of the two",
+        )
+    return "lot"
 
 
 def _audit_of(options: JobOptions) -> float:

@@ -23,6 +23,7 @@ from noria.bindings.market.job_on_chain import refund_seconds
 from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.guard import guarded
 from noria.client.job.loop import JobLoop
+from noria.client.job.miner_choice import with_choice
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.runtime_download import download_program, obtain_runtime
 from noria.client.job.settings import JobThreadSettings
@@ -291,6 +292,7 @@ class JobThread:
                 connected, config, search, settings.rule, self.job_key, banned, has_files
             )
             self.custody = config.custody
+        config = await with_choice(connected, config, settings, has_wages=self.has_wages)
         chain = connected.job_contract(self.wallet)
         if self._lingering is not None:
             if (adopted := await self._lingering.claim(config, chain)) is None:

@@ -33,7 +33,8 @@ def linger_of(linger: object, settings: JobThreadSettings) -> float | None:
         return 0.0
     if text:
         return _checked(LINGER_VARIABLE, text)
-    return None if _is_interactive() else 0.0
+    # A cartel can keep a job from lingering. Over several programs, it would thus choose among the lots.
+    return None if _is_interactive() and settings.choose != "lot" else 0.0
 
 
 def seconds_on(close_blocks: int, linger_seconds: float | None) -> float:

@@ -43,8 +43,9 @@ def terms_of(config: JobConfig, max_price: int | None) -> bytes:
     del plan["drawn"], plan["spares"]
     terms = [FORMAT, plan, config.sample, config.audit, config.may_grow, config.rules, config.court]
     # Only the lot adds terms, so that a job of release 0.4.0 counts as one with ``choose="best"``.
-    if config.draw is not None and config.draw.is_lot:
-        terms += ["lot", config.draw.floor is not None]
+    if config.choose == "lot":
+        discards_dearest = config.draw is not None and config.draw.floor is not None
+        terms += [config.choose, discards_dearest]
     return msgspec.json.encode(terms)
 
 

@@ -181,6 +181,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         answer |= {
             "replicas": view.replicas,
             "sample": view.sample,
+            "choose": view.choose or None,
             "max_price_wei": view.max_price,
             "problem": view.problem,
             "places": [

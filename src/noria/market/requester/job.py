@@ -241,6 +241,7 @@ class JobRunner:
             sample=self._config.sample,
             audit=self._config.audit,
             confidential=self._config.protection,
+            choose=self._config.choose,
             waiting=self.scheduler.waiting,
             problem=self.lifecycle.problem or (PAUSED if self.scheduler.is_paused() else ""),
             **{name: value for name, value in counts.items() if name in JobView.__struct_fields__},

@@ -24,7 +24,7 @@ SILENT_SECONDS: Final = 5.0
 """The explanation mentions a miner that has not answered for this long."""
 SHOWN_UPLOAD_BYTES: Final = 1_000_000
 """Smaller uploads end too soon to be shown."""
-_RULES: Final = {"lot": "its units go to miners by lot", "best": "its units go to the best miners"}
+_RULES: Final = {"lot": "miners chosen by lot", "best": "miners chosen by speed"}
 _NOT_READY: Final = {
     "finding": ("no-contact", "has no known address yet{because}"),
     "unreachable": ("unreachable", "cannot be reached{because}"),

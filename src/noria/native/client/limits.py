@@ -24,6 +24,7 @@ SIGNAL_SECONDS: Final = 60
 UNVERIFIED: Final = "needs the sandbox, because nobody can check a native call: use replicas=2, or Executor"
 REFUSED: Final = {
     **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
+    "choose": "needs the sandbox, because a native call goes to any machine that has room for it: remove it",
     "confidential": "needs the sandbox, because the miners read a native call's data: use Executor",
     "detach": "needs miners, and holds for a whole job: pass it to NativeExecutor() itself",
     "gpu_price": "needs miners, because calls on this machine are free: remove it",

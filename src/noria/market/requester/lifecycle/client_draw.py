@@ -9,7 +9,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.market.requester.assignment.connection import WorkTransport
-from noria.market.requester.errors import JobError, JobStalled, MinersUnreachable, NoMiners, first_of
+from noria.market.requester.errors import MinersUnreachable, NoMiners, first_of
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.live_market import LiveMarket
@@ -21,8 +21,13 @@ from noria.primitives.types import Address, Wei
 
 SILENT_SECONDS: Final = 20.0
 """A lot draws again for this long while no miner answers, because miners may be restarting."""
-REDRAW_SECONDS: Final = (1.0, 30.0)
+REDRAW_SECONDS: Final = (1.0, 10.0)
 """First and longest pause between such draws."""
+RESTING: Final = "all miners that answer are resting or paused"
+UNREACHABLE: Final = (
+    "no drawn miner can be reached: {}. Check that the miners run and that no firewall blocks these ports; "
+    "`noria price` tests the connections"
+)
 
 
 class ClientDraw:
@@ -32,8 +37,6 @@ class ClientDraw:
     ----------
     is_asking
         Whether a draw is under way.
-    problem
-        Why the job must draw again; empty if it need not.
     """
 
     def __init__(
@@ -46,32 +49,33 @@ class ClientDraw:
     ) -> None:
         assert config.draw is not None
         self.is_asking = False
-        self.problem = ""
         self._market = LiveMarket(access, transport, config.protocol)
         self._rules = config.draw
         self._plan = config.plan
-        self._patience = config.patience
+        self._is_patient = config.patience > PATIENCE_SECONDS
         self._warn = warn
         self._clock = clock
         self._outcome = DrawOutcome(())
 
-    async def plan(self, banned: Container[Address]) -> JobPlan:
+    async def plan(self, banned: Container[Address], show: Callable[[str], None]) -> JobPlan:
         """Return the plan with its tickets, and draw them if there are none.
 
-        Under ``choose="best"``, a plan without tickets leaves the draw to the contract.
+        Under ``choose="best"``, a plan without tickets leaves the draw to the contract. A lot draws again
+        instead, and meanwhile passes the reason to `show`. Only the caller limits a wait for resting miners,
+        or one with a raised patience.
 
         Raises
         ------
-        NoMiners, MinersUnreachable, JobStalled, ChainAccessError
+        NoMiners, MinersUnreachable, ChainAccessError
             If a lot gets no ticket.
         """
         if not self._outcome.tickets:
             self.is_asking = True
             try:
-                self._outcome = await (self._lot(banned) if self._rules.is_lot else self._best(banned))
+                self._outcome = await (self._lot(banned, show) if self._rules.is_lot else self._best(banned))
             finally:
                 self.is_asking = False
-                self.problem = ""
+                show("")
                 self._market.disconnect_others(self._outcome.miners)
             self._warn_if_thin()
         plan = self._plan
@@ -99,39 +103,24 @@ class ClientDraw:
         lacks_resting = outcome.has_resting and len(outcome.tickets) < self._rules.miners
         return DrawOutcome(()) if lacks_resting or not outcome.tickets else outcome
 
-    async def _lot(self, banned: Container[Address]) -> DrawOutcome:
+    async def _lot(self, banned: Container[Address], show: Callable[[str], None]) -> DrawOutcome:
         """Draw until there is a ticket. A draw without any shows nothing that a cartel could select by."""
         began = self._clock()
         backoff = Backoff(*REDRAW_SECONDS)
         while not (outcome := await draw_tickets(self._market, self._rules, banned)).tickets:
             self._market.disconnect_others(())
-            error = self._error_of(outcome)
-            if self._clock() - began >= self._seconds_to_wait(outcome):
-                raise error
-            self.problem = str(error)
+            if not outcome.asked:
+                raise NoMiners(
+                    f"no miner can be drawn that asks {format_amount(Wei(self._plan.max_price))} per fuel or "
+                    "less: raise max_price (`noria price` lists current prices), or wait for more miners"
+                )
+            problem = RESTING if outcome.has_resting else UNREACHABLE.format(first_of(set(outcome.problems)))
+            # A rest ends by itself, and a user who has raised the patience wants to wait for the miners.
+            if not (outcome.has_resting or self._is_patient) and self._clock() - began >= SILENT_SECONDS:
+                raise MinersUnreachable(problem)
+            show(problem)
             await asyncio.sleep(backoff.next_pause())
         return outcome
-
-    def _seconds_to_wait(self, outcome: DrawOutcome) -> float:
-        if not outcome.asked:
-            return 0.0
-        # A rest ends by itself, and a user who has raised the patience wants to wait for the miners.
-        return self._patience if outcome.has_resting or self._patience > PATIENCE_SECONDS else SILENT_SECONDS
-
-    def _error_of(self, outcome: DrawOutcome) -> JobError:
-        if not outcome.asked:
-            return NoMiners(
-                f"no miner can be drawn that asks {format_amount(Wei(self._plan.max_price))} per fuel or "
-                "less: raise max_price (`noria price` lists current prices), or wait for more miners"
-            )
-        if outcome.has_resting:
-            return JobStalled(
-                "all miners that answer are resting or paused: try again later, or wait longer (patience=…)"
-            )
-        return MinersUnreachable(
-            f"no drawn miner can be reached: {first_of(set(outcome.problems))}. Check that the miners run "
-            "and that no firewall blocks these ports; `noria price` tests the connections"
-        )
 
     def _warn_if_thin(self) -> None:
         outcome = self._outcome

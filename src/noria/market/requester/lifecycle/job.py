@@ -124,7 +124,9 @@ class JobLifecycle(Generic[A]):
         self._workload = workload
         self._notices = notices
         self._draw = Draw(chain, self.tasks)
-        self._client_draw = config.draw and ClientDraw(chain.access, transport, config, notices.miners, clock)
+        self._client_draw: ClientDraw | None = None
+        if config.draw is not None:
+            self._client_draw = ClientDraw(chain.access, transport, config, notices.miners, clock)
         self._tracker = Tracker(chain, config, self.roster)
         self._opening_may_come = False
         self._balance: int | None = None
@@ -153,7 +155,6 @@ class JobLifecycle(Generic[A]):
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
         config = self.config
-        asking = self._client_draw if self._client_draw and self._client_draw.is_asking else None
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
@@ -171,8 +172,8 @@ class JobLifecycle(Generic[A]):
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
             assignments=tuple(assignment.view() for assignment in self.roster.current),
-            problem=asking.problem if asking else self.problem,
-            is_asking=asking is not None,
+            problem=self.problem,
+            is_asking=self._client_draw is not None and self._client_draw.is_asking,
             seconds=round(self.clock() - self._began_at, 1),
         )
 
@@ -256,23 +257,18 @@ class JobLifecycle(Generic[A]):
         self.writer.begin()
         await self._read_balance()
         if self._client_draw is None:
-            await self._send_opening()
+            await self._open_on_chain()
         else:
             await self._draw_and_open(self._client_draw)
-        if self._tracker.opened is None:
-            return
-        LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
-        self.state = "running" if self.config.plan.hired else "assigning"
-        self.writer.write(self._workload.view, force=True)
-        if not self.ended.is_set():
-            with suppress(ChainAccessError):  # `_follow_chain` tries again.
-                await self._on_head(self._tracker.opened.block)
 
     async def _draw_and_open(self, draw: ClientDraw) -> None:
         """Open the job with the client's tickets, unless it ends during the draw."""
 
+        def show(problem: str) -> None:
+            self.problem = problem
+
         async def take_tickets() -> None:
-            self.roster.plan = await draw.plan(self.writer.bans())
+            self.roster.plan = await draw.plan(self.writer.bans(), show)
             self.config = replace(self.config, plan=self.roster.plan)
 
         for reopenings in range(REOPENINGS_MAX + 1):
@@ -280,7 +276,7 @@ class JobLifecycle(Generic[A]):
             if self.ended.is_set():
                 return
             try:
-                await self._send_opening()
+                await self._open_on_chain()
             except OpeningReverted as error:
                 LOGGER.info("%s", error)
                 has_changed = await draw.remove_withdrawn()
@@ -289,7 +285,7 @@ class JobLifecycle(Generic[A]):
             else:
                 return
 
-    async def _send_opening(self) -> None:
+    async def _open_on_chain(self) -> None:
         head = await self.chain.head()
         self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
         # However the wait ends, a later block may include the transaction and lock the budget.
@@ -299,6 +295,12 @@ class JobLifecycle(Generic[A]):
         except JobError as error:
             self._opening_may_come = isinstance(error, OpeningOverdue)
             raise
+        LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
+        self.state = "running" if self.config.plan.hired else "assigning"
+        self.writer.write(self._workload.view, force=True)
+        if not self.ended.is_set():
+            with suppress(ChainAccessError):  # `_follow_chain` tries again.
+                await self._on_head(self._tracker.opened.block)
 
     # ------------------------------------------------------------ parking
 

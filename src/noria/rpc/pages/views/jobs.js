@@ -107,7 +107,7 @@ async function terms(found) {
       found.program && ["Program", (await programNames())(found.program)],
       ["Opened in block", blockLink(found.opened_block)],
       ["Highest price", [hourlyPrice(found.max_price_wei), " per core-hour"]],
-      ["Miners", `${count(found.miners)}, ${found.directed ? "named by the requester" : "drawn by the chain"}`],
+      ["Miners", `${count(found.miners)}, ${found.directed ? "chosen by the requester" : "drawn by the chain"}`],
       ["Royalty", [hourlyPrice(found.royalty_wei), " per core-hour, on top of the miners' prices"]],
       ["Replicas", count(found.replicas)],
       ["Public", found.public ? "yes" : "no"],

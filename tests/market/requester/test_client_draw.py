@@ -1,0 +1,408 @@
+"""Whole jobs that draw their own miners from the real contracts, with miners in memory and virtual time."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from noria.bindings.access import MinerContact
+from noria.bindings.market.values import JobState
+from noria.bindings.market.views import read_assignments, read_job, read_job_count
+from noria.bindings.sending import TransactionSender
+from noria.client.job.miner_choice import with_choice
+from noria.client.job.settings import settings_of
+from noria.client.job.setup import Connected
+from noria.execution.spec.genesis import origin_root
+from noria.execution.system_contracts import MINER_REGISTRY
+from noria.market.requester.errors import JobStalled, MinersUnreachable, NoMiners
+from noria.market.requester.job import JobRunner
+from noria.market.requester.job_config import JobConfig
+from noria.market.requester.job_contract import JobContract, JobPlan
+from noria.market.requester.lifecycle.notices import Notices
+from noria.market.requester.lifecycle.parking import ParkedJob
+from noria.market.requester.status import explain, shortfalls
+from noria.primitives.types import NOR
+from tests.contracts.market import REQUESTER, SESSION, Market, key_of, market_spec
+from tests.contracts.network import bls_key, genesis_miner, possession, with_wages, without_wages
+from tests.market.chains import EngineAccess
+from tests.market.requester import fakes
+from tests.market.requester.fakes import PRICE, FakeMiner, FakeNetwork, TrackedUnit
+from tests.virtual_time import run_virtually
+
+FUNDED_MINERS = 6
+"""The first miners have accounts with money, so they can change their terms."""
+both_rules = pytest.mark.parametrize("choose", ["lot", "best"])
+
+
+class Chain(EngineAccess):
+    """Makes a block for each transaction, and every second that a job waits for one."""
+
+    facts = SimpleNamespace(parameters={"close_blocks": 8})
+
+    def __init__(self, market, miners):
+        super().__init__(market)
+        self.peers = {miner.address: miner.peer for miner in miners}
+        self.before_sending = []
+
+    async def send(self, raw):
+        if self.before_sending:
+            self.before_sending.pop(0)()
+        return await super().send(raw)
+
+    async def wait_head(self, after, timeout_seconds):
+        if self.market.block <= after:
+            await asyncio.sleep(1)
+        return await super().wait_head(after, timeout_seconds)
+
+    async def contact(self, miner):
+        return MinerContact(self.peers[miner], (f"/dns/{self.peers[miner]}/tcp/30400",))
+
+
+class World:
+    def __init__(self, path, monkeypatch, count, forks):
+        self.miners = [FakeMiner(number) for number in range(count)]
+        for number, miner in enumerate(self.miners[:FUNDED_MINERS]):
+            miner.key = key_of(number)
+        spec = market_spec(0)
+        origin = origin_root(spec.name, spec.chain_id, spec.timestamp)
+        registered = [
+            genesis_miner(
+                0,
+                address=miner.address,
+                bls_key=bls_key(number).public_key,
+                proof_of_possession=possession(origin, miner.address, number),
+                ask_price=PRICE,
+            )
+            for number, miner in enumerate(self.miners)
+        ]
+        self.market = Market.start(path, forks(replace(spec, miners=tuple(registered))))
+        self.chain = Chain(self.market, self.miners)
+        self.warnings = []
+        monkeypatch.setattr(fakes, "DOMAIN", self.market.domain)
+        monkeypatch.setattr(fakes, "ROOT", self.chain.genesis_root)
+
+    async def config(self, **options):
+        settings = settings_of("1 NOR", options, warns_of_waits=False)
+        plan = JobPlan(
+            program=fakes.PROGRAM,
+            details=b"",
+            budget=NOR,
+            share=NOR // 128,
+            max_price=options.get("max_price", 2 * PRICE),
+            miners=settings.miners,
+            replicas=settings.choice.replicas,
+            public=True,
+            named=settings.named,
+        )
+        config = JobConfig(
+            plan=plan,
+            sample=0.0,
+            session_key=SESSION,
+            domain=self.market.domain,
+            rules=fakes.RULES,
+            protocol=fakes.PROTOCOL,
+            patience=settings.patience_seconds,
+            may_grow=settings.may_grow,
+        )
+        connected = Connected(self.chain)
+        return await with_choice(connected, config, settings, has_wages=await connected.has_wages())
+
+    @asynccontextmanager
+    async def job(self, **options):
+        """Run a job with one unit, whose result is `self.result`."""
+        self.network = FakeNetwork(self.miners, SESSION.address)
+        runner = JobRunner(
+            JobContract(self.chain, TransactionSender(self.chain, key_of(REQUESTER))),
+            self.network,
+            await self.config(**options),
+            local_runs=fakes.TruthfulRuns(),
+            notices=Notices(miners=self.warnings.append),
+            clock=asyncio.get_running_loop().time,
+        )
+        unit = TrackedUnit(b"input")
+        self.result = unit.future
+        runner.add(unit.unit)
+        running = asyncio.create_task(runner.run())
+        try:
+            yield runner
+        finally:
+            await runner.close(hurry=True)
+            await running
+
+    async def finishes(self, seconds=30):
+        async with asyncio.timeout(seconds):
+            return (await self.result).output == fakes.truth(b"input", 10**8).output
+
+    async def transactions(self):
+        return await self.chain.nonce(key_of(REQUESTER).address)
+
+    def send_as_miner(self, number, signature, *arguments, value=0):
+        self.market.network.await_registry()
+        self.market.network.send(number, MINER_REGISTRY, signature, *arguments, value=value)
+
+    def asks(self, number, price):
+        self.send_as_miner(number, "update(bytes,uint256,uint256)", b"peer", 100, price)
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    worlds = []
+
+    def start(count, forks=with_wages):
+        worlds.append(World(tmp_path / str(len(worlds)), monkeypatch, count, forks))
+        return worlds[-1]
+
+    yield start
+    for world in worlds:
+        world.market.network.engine.close()
+
+
+@pytest.mark.long
+@both_rules
+@pytest.mark.parametrize("jobs", [3, pytest.param(100, marks=pytest.mark.soak)])
+def test_all_jobs_finish_although_nine_in_ten_miners_are_absent(start, choose, jobs):
+    world = start(50)
+    for miner in world.miners[5:]:
+        miner.is_up = False
+
+    async def story():
+        for _ in range(jobs):
+            async with world.job(choose=choose) as runner:
+                assert await world.finishes()
+                assert runner.view().substituted == 0
+
+    run_virtually(story())
+    assert any("draws found a miner that is ready to work" in each for each in world.warnings)
+
+
+@both_rules
+def test_one_transaction_hires_the_holders_and_the_other_connections_close(start, choose):
+    world = start(30)
+
+    async def story():
+        async with world.job(choose=choose) as runner:
+            assert await world.finishes(1)
+            plan = runner.lifecycle.config.plan
+            job = await read_job(world.chain, 1)
+            assert (job.directed, job.public, job.replicas, plan.named) == (True, True, 2, ())
+            assert tuple(row.miner for row in await read_assignments(world.chain, 1)) == plan.hired
+            assert len(plan.drawn) == (14 if choose == "lot" else 4)
+            assert job.miners * job.share <= NOR // 32
+            assert world.network.connected == {world.chain.peers[miner] for miner in plan.hired}
+            view = runner.view()
+            assert (view.is_directed, view.choose, shortfalls(view), world.warnings) == (
+                False,
+                choose,
+                [],
+                [],
+            )
+            assert ("by lot" in explain(view).summary) == (choose == "lot")
+            parked = msgspec.json.decode(msgspec.json.encode(runner.lifecycle.parked()), type=ParkedJob)
+            assert parked.configure(await world.config(choose=choose)).plan == plan
+
+    run_virtually(story())
+
+
+@both_rules
+def test_a_single_miner_is_enough_to_open_a_job_with_two_replicas(start, choose):
+    world = start(1)
+
+    async def story():
+        async with world.job(choose=choose) as runner:
+            assert await world.finishes(60)
+            assert runner.view().substituted == 1
+
+    run_virtually(story())
+
+
+@both_rules
+@pytest.mark.parametrize("trick", ["too dear", "unbonds", "unbonds and returns"])
+def test_a_holder_that_makes_the_opening_revert_loses_only_its_own_tickets(start, choose, trick):
+    world = start(FUNDED_MINERS)
+    send = world.chain.send
+
+    async def story():
+        async with world.job(choose=choose) as runner:
+            first = []
+
+            def change_terms():
+                first.extend(runner.lifecycle.config.plan.drawn)
+                number = [each.address for each in world.miners].index(first[0].miner)
+                if trick == "too dear":
+                    world.asks(number, 3 * PRICE)
+                else:
+                    world.send_as_miner(number, "unbond(uint256)", 1_000)
+                return number
+
+            async def send_among_tricks(raw):
+                world.chain.send = send
+                number = change_terms()
+                name = await send(raw)
+                if trick == "unbonds and returns":
+                    world.send_as_miner(number, "add_bond()", value=1_000)
+                return name
+
+            world.chain.send = send_among_tricks
+            assert await world.finishes()
+            kept = tuple(each for each in first if each.miner != first[0].miner)
+            assert runner.lifecycle.config.plan.drawn == kept
+            assert await read_job_count(world.chain) == 1
+
+    run_virtually(story())
+
+
+@both_rules
+def test_a_holder_that_raises_its_price_within_the_limit_gets_no_units(start, choose):
+    world = start(FUNDED_MINERS)
+
+    async def story():
+        async with world.job(choose=choose) as runner:
+
+            def raise_price():
+                holder = runner.lifecycle.config.plan.hired[0]
+                world.asks([each.address for each in world.miners].index(holder), PRICE + 1)
+
+            world.chain.before_sending.append(raise_price)
+            assert await world.finishes()
+            view = runner.view().assignments[0]
+            assert (view.state, view.reason) == ("closed", "it has raised its price since the draw")
+            assert view.allowed == "0"
+
+    run_virtually(story())
+
+
+def switch_off(miner):
+    miner.is_up = False
+
+
+def rest(miner):
+    miner.behaviour.workers = 0
+
+
+def resume(miner):
+    miner.is_up = True
+    miner.behaviour.workers = 4
+
+
+@pytest.mark.parametrize(
+    ("trouble", "options", "error", "words", "seconds"),
+    [
+        (resume, {"max_price": PRICE - 1}, NoMiners, "raise max_price", 0),
+        (switch_off, {}, MinersUnreachable, "on port 30400", 20),
+        (rest, {"patience": 10}, JobStalled, "resting", 10),
+    ],
+)
+def test_a_lot_without_a_ticket_fails_before_it_locks_money(start, trouble, options, error, words, seconds):
+    world = start(3)
+    for miner in world.miners:
+        trouble(miner)
+
+    async def story():
+        began = asyncio.get_running_loop().time()
+        async with world.job(choose="lot", **options):
+            with pytest.raises(error, match=words):
+                await world.result
+            assert seconds <= asyncio.get_running_loop().time() - began <= 2 * seconds
+        assert await world.transactions() == 0
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize(
+    ("trouble", "options", "seconds"),
+    [(switch_off, {}, 10), (switch_off, {"patience": 900}, 100), (rest, {}, 100)],
+)
+def test_a_lot_waits_for_miners_that_come_later(start, trouble, options, seconds):
+    world = start(3)
+    for miner in world.miners:
+        trouble(miner)
+
+    async def story():
+        async with world.job(choose="lot", **options) as runner:
+            await asyncio.sleep(seconds)
+            assert [each.name for each in explain(runner.view()).reasons] == ["problem", "asking-miners"]
+            for miner in world.miners:
+                resume(miner)
+            assert await world.finishes(60)
+
+    run_virtually(story())
+
+
+def test_a_job_that_ends_during_its_draw_sends_nothing(start):
+    world = start(3)
+    for miner in world.miners:
+        switch_off(miner)
+
+    async def story():
+        async with asyncio.timeout(3), world.job(choose="lot") as runner:
+            await asyncio.sleep(2)
+        assert (runner.state, await world.transactions()) == ("closed", 0)
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize(
+    ("troubles", "options", "forks"),
+    [
+        ([switch_off] * 3, {}, with_wages),
+        ([rest, resume, resume], {}, with_wages),
+        ([resume] * 3, {"max_price": PRICE - 1}, with_wages),
+        ([resume] * 3, {}, without_wages),
+    ],
+    ids=["nobody answers", "a needed miner rests", "all are too dear", "before wages"],
+)
+def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_that(
+    start, troubles, options, forks
+):
+    world = start(3, forks)
+    for trouble, miner in zip(troubles, world.miners, strict=True):
+        trouble(miner)
+
+    async def story():
+        async with world.job(**options) as runner:
+            await asyncio.sleep(0.5)
+            job = await read_job(world.chain, 1)
+            assert (job.state, job.directed, runner.state) == (JobState.OPEN, False, "assigning")
+
+    run_virtually(story())
+
+
+def test_best_uses_a_silent_miner_once_it_is_back(start):
+    world = start(3)
+    switch_off(world.miners[2])
+
+    async def story():
+        async with world.job(miners=3) as runner:
+            assert await world.finishes(1)
+            resume(world.miners[2])
+            await asyncio.sleep(5)
+            assert [each.state for each in runner.view().assignments] == ["ready"] * 3
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize(
+    ("close_blocks", "forks", "options", "choose", "draw"),
+    [
+        (64, with_wages, {}, "best", "first"),
+        (65, with_wages, {}, "lot", "discarding"),
+        (65, with_wages, {"choose": "best"}, "best", "first"),
+        (65, without_wages, {}, "best", None),
+        (64, with_wages, {"choose": "lot"}, "lot", "discarding"),
+        (64, without_wages, {"confidence": 0.99}, "lot", "plain"),
+        (65, with_wages, {"confidence": 0.99, "choose": "lot"}, "lot", "plain"),
+        (65, with_wages, {"miners": [bytes(20), b"1" * 20]}, "best", None),
+        (65, with_wages, {"miners": [bytes(20), b"1" * 20], "confidence": 0.9}, "best", None),
+        (64, with_wages, {"miners": [bytes(20), b"1" * 20], "choose": "lot"}, "lot", None),
+    ],
+)
+def test_the_network_and_the_options_select_the_rule(start, close_blocks, forks, options, choose, draw):
+    world = start(1, forks)
+    world.chain.facts = SimpleNamespace(parameters={"close_blocks": close_blocks})
+    config = run_virtually(world.config(**options))
+    rules = config.draw
+    kind = rules and ("first" if not rules.is_lot else "plain" if rules.floor is None else "discarding")
+    assert (config.choose, kind) == (choose, draw)
