@@ -98,7 +98,8 @@ class FuelEstimates:
         with self._lock:
             known = self._kinds.get(unit.kind)
         for limit in (unit.base_limit, min(unit.court_limit, unit.long_limit)):
-            if known is None or (known.beyond < limit and known.most <= limit):
+            # A miner may have billed a unit with a smaller offset for its whole limit, unchecked.
+            if known is None or (known.beyond < limit and known.most <= limit + unit.offset):
                 return limit
         return unit.long_limit
 

@@ -67,7 +67,7 @@ class Overtaking:
         return self._clock() - max(replica.waits_since, self._excused_at.get(replica.index, 0.0))
 
     def _drawn_limit(self, state: UnitState, stuck: float) -> float:
-        # Without a local run, a late seat passes on. That weakens the lot, so it is the last resort.
+        # Without a local run, a late seat gets a duplicate. That weakens the lot, so it is the last resort.
         if self._verifier.can_run(state) and any(each.has_answered for each in state.live()):
             return stuck
         return max(stuck, self._patience)
@@ -78,22 +78,17 @@ class Overtaking:
         # The others' results free their miners' room, and show whether they have committed to a lie.
         self._table.reveal_committed(state, self._clock())
         if state.outcome is not None or not self._verifier.can_run(state):
-            self._pass_on(replica)
+            if replica.is_drawn and state.outcome is None:
+                # The scheduler adds a duplicate. Cancelling the replica would never let a long unit finish.
+                self._verifier.warn_unchecked("a late miner now shares its seat with another")
+            self._verifier.verify(state)
         elif self._running is None or self._running.ended or not self._running.local_running:
             # One run at a time leaves this machine free for disputes and samples.
             self._running = state
             self._verifier.run_locally(state)
 
-    def _pass_on(self, replica: Replica) -> None:
-        state = replica.state
-        if replica.is_drawn and state.outcome is None:
-            self._verifier.warn_unchecked("a late miner has passed its seat on")
-            self._table.drop(replica)
-            self._strike(replica)
-        self._verifier.verify(state)
-
     def on_decided(self, state: UnitState, run_seconds: float) -> None:
-        """Count strikes for a unit that a local run has decided without finding a liar."""
+        """Count strikes for a unit that a local run or a duplicate has decided without finding a liar."""
         for replica in state.replicas:
             if self._is_to_blame(replica, run_seconds):
                 self._strike(replica)

@@ -154,6 +154,8 @@ class Scheduler:
         self._numbers: dict[int, int] = {}
         self.placement = Placement(self._table, can_run_locally=local_runs is not None)
         self.seating = Seating(self._table, choose, may_grow=may_grow, source=source or SystemRandom())
+        self.is_lot = self.seating.is_lot
+        self._patience = patience
         self.benched = self._table.bench.indexes
         self._overtaking = Overtaking(self._table, self._verifier, self._stragglers, patience, clock)
         self.excuse = self._overtaking.excuse
@@ -325,6 +327,8 @@ class Scheduler:
         queue = self._table.under_replicated
         for _ in range(min(len(queue), LOOK_AHEAD)):
             state = queue.popleft()
+            if state.failures and state.vacancies > 0 and not self.has_others(state):
+                state.tried = {replica.index for replica in state.live()}
             if not state.ended and self.placement.lacks_miners(self._clock()):
                 self.placement.fall_back_to_local_run(state, usable)
                 self._verifier.verify(state)
@@ -346,8 +350,10 @@ class Scheduler:
                     self._table.reveal_committed(state, self._clock())
 
     def has_others(self, state: UnitState) -> bool:
-        """Return whether a usable assignment has not tried this unit yet."""
-        return bool(untried(state, self._table.usable()))
+        """Return whether a miner that has not left has not tried this unit yet."""
+        # Miners that are still connecting count, or the quickest one could fail units by refusing them.
+        others = untried(state, list(self.assignments.values()))
+        return not all(self.seating.has_left(each.index) for each in others)
 
     def _order_missing(
         self, state: UnitState, usable: list[AssignmentLink], funds: UnreservedFunds, *, at_least: int
@@ -445,30 +451,44 @@ class Scheduler:
         usual = self._stragglers.timeout(others_wait=bool(self.waiting))
         patient = self._stragglers.timeout(others_wait=True)
         for state in list(self._table.active):
-            if state.ended or len(state.live()) > state.required:
+            if state.ended or (straggler := self._straggler(state, now)) is None:
                 continue
-            # A local run overtakes the others, so a duplicate would not help them.
-            waits = [
-                (replica.waits_since, replica.seat)
-                for replica in state.live()
-                if replica.waits_since is not None
-                and not replica.is_drawn
-                and not (replica.commitment is not None and self._verifier.can_run(state))
-            ]
-            since, seat = min(waits, default=(now, 0))
+            since = straggler.waits_since or 0.0
             waits_for_files = state.folder is not None and any(each.sent_at is None for each in state.live())
             if (late := now - since - (patient if waits_for_files else usual)) <= 0:
                 continue
             willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
+            if straggler.is_drawn:
+                successor = next(self.seating.next_in_order(state), None)
+                willing = [each for each in willing if each is successor]
             if chosen := self.placement.within_cover(state, self.placement.candidates(state, willing)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
                 if funds.can_pay([assignment], state.need):
                     self.counts.replaced += 1
                     funds.reserve([assignment], state.need)
-                    self._order(state, assignment, seat, is_drawn=False)
+                    self._order(state, assignment, straggler.seat, is_drawn=straggler.is_drawn)
             elif now - since > patient and untried(state, free):
                 # The other miners may be full of units that all wait for this straggler.
                 self._table.reveal_committed(state, now)
+
+    def _straggler(self, state: UnitState, now: float) -> Replica | None:
+        """Return the replica that has kept a unit waiting longest, among those that may get a duplicate."""
+        live = state.live()
+        # A duplicate may stall too. The waits grow, because the unit may simply be long.
+        duplicates = len(live) - state.required
+        if duplicates > 0 and now - live[-1].ordered_at < duplicates * self._patience:
+            return None
+        can_run = self._verifier.can_run(state)
+        answered = {replica.seat for replica in live if replica.waits_since is None}
+
+        def needs_duplicate(replica: Replica) -> bool:
+            # A local run overtakes a drawn or committed replica instead.
+            if replica.is_drawn:
+                return replica.is_late and not can_run
+            return replica.commitment is None or not can_run
+
+        waiting = [each for each in live if each.seat not in answered and needs_duplicate(each)]
+        return min(waiting, key=lambda replica: replica.waits_since or 0.0, default=None)
 
     # ------------------------------------------------------------ events from assignments
 
@@ -525,13 +545,10 @@ class Scheduler:
             unit.cap_long_limit(FORMER_FUEL_MAX)
             self._table.withdraw(state)
             return
-        if not others:
-            if refused:
-                self._table.fail(
-                    state, UnitRefused(f"no miner accepts the unit: {'; '.join(state.failures[-3:])}")
-                )
-                return
-            state.tried = {other.index for other in state.live()}
+        if refused and not others:
+            reasons = "; ".join(state.failures[-3:])
+            self._table.fail(state, UnitRefused(f"no miner accepts the unit: {reasons}"))
+            return
         if len(state.failures) >= FAILURES_MAX:
             reasons = "; ".join(dict.fromkeys(state.failures))
             self._table.fail(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Container, Coroutine
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Protocol
@@ -34,6 +34,7 @@ from noria.market.requester.verification.findings import Finding, finding_of, re
 from noria.market.requester.verification.local_execution import LocalExecution, run_unit
 from noria.market.requester.verification.reruns import Reruns, ReturnedUnit
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
+from noria.primitives.types import Address
 from noria.work.files.source import ChunkUnavailable
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
@@ -44,6 +45,8 @@ LOGGER: Final = logging.getLogger("noria.jobs")
 class VerifierEvents(Protocol):
     """The verifier's interface to `noria.market.requester.scheduler.Scheduler`."""
 
+    is_lot: bool
+
     def fill(self) -> None:
         """Order as many replicas as capacity and budget allow."""
         ...
@@ -53,7 +56,7 @@ class VerifierEvents(Protocol):
         ...
 
     def has_others(self, state: UnitState) -> bool:
-        """Return whether a usable assignment has not tried this unit yet."""
+        """Return whether a miner that has not left has not tried this unit yet."""
         ...
 
     def learn(self, unit: WorkUnit, outcome: Outcome, *, is_short: bool) -> None:
@@ -61,7 +64,7 @@ class VerifierEvents(Protocol):
         ...
 
     def on_decided(self, state: UnitState, run_seconds: float) -> None:
-        """Handle a unit that a local run has decided without finding a liar."""
+        """Handle a unit that has been decided, without finding a liar, by a run of so many seconds."""
         ...
 
 
@@ -203,6 +206,9 @@ class ResultVerifier:
                 if replica is not audited:
                     self._table.drop(replica)
             state.tried = {audited.index}
+            # A miner that has inherited the unit from an accomplice would know who comes first in its order.
+            state.order = None
+            state.failures.clear()
         # A held payment would betray the audit, and miners that audit each other could deadlock.
         self._table.pay(audited)
         state.required = 2
@@ -242,11 +248,15 @@ class ResultVerifier:
         if self.audits is not None:
             self.audits.ended(state)
         if (finding := finding_of(state, unit)) is not None:
-            for _, signed in receipts_of(state, unit):
-                self._report(finding, signed)
+            receipts = receipts_of(state, unit)
+            liars = {signed.receipt.miner for index, signed in receipts if index in self._liars}
+            for _, signed in receipts:
+                self._report(finding, signed, liars)
 
-    def _report(self, finding: Finding, signed: SignedReceipt) -> None:
+    def _report(self, finding: Finding, signed: SignedReceipt, liars: Container[Address] = ()) -> None:
         found = finding.against(signed)
+        # If nothing decides between two miners, the word of a known liar is no evidence against the other.
+        found = [evidence for evidence in found if evidence.receipt.miner in liars] or found
         self._table.counts.invalid += bool(found)
         for evidence in found:
             self._accuse(evidence)
@@ -354,7 +364,7 @@ class ResultVerifier:
             self._table.counts.replicated += state.replicas_min > self._table.replicas
         receipts = receipts_of(state, unit)
         wrong = [(index, each) for index, each in receipts if receipt_key(each) != agreement.key]
-        if result.own_run and not wrong:
+        if not wrong and (result.own_run or any(replica.is_late for replica in state.replicas)):
             self._scheduler.on_decided(state, outcome.seconds)
         # Only a unit with an outstanding claim keeps its input.
         is_outstanding = any(map(_may_still_claim, state.replicas))
@@ -387,10 +397,12 @@ class ResultVerifier:
         self._scheduler.learn(unit, outcome, is_short=is_short)
 
     def _on_outvoted(self, index: int) -> None:
-        """Give a miner no more units. It is not banned, because two colluders are a majority of three."""
+        """Distrust a miner. It is not banned, because two colluders are a majority of three."""
         self.warn_unchecked("a majority of miners has decided a difference")
-        self._table.bench.add(index)
-        self.reruns.caught(index)
+        # Under the lot, a cartel could otherwise take over the job by outvoting one miner after another.
+        if self.audits is not None or not self._scheduler.is_lot:
+            self._table.bench.add(index)
+            self.reruns.caught(index)
 
 
 def _may_still_claim(replica: Replica) -> bool:
