@@ -1,0 +1,125 @@
+"""Wrong results stay within the stated bounds, over many seeded jobs with the client's own draw.
+
+The results of one job share its tickets, so the standard error comes from the jobs' shares. Each test has
+enough jobs for a factor of 1.5 to lie six standard errors above the bound, and draws its line halfway.
+"""
+
+import random
+from math import comb, sqrt
+from statistics import fmean, stdev
+
+import pytest
+
+from noria.market.requester.verification import audits
+from noria.market.requester.verification.policy import wrong_probability
+from tests.simulation.collusion.light import HIRED, Contest, LightJob, Population, wrong_share
+from tests.virtual_time import run_virtually
+
+LONG = 60
+LARGE = 120
+"""A job with so many units uses all its tickets in the end."""
+UNDERCUT_FACTORS = {1: 1.14, 2: 1.32, 3: 1.54}
+
+
+def mean_of(jobs, play):
+    """Return the mean of ``await play(dice)`` and its standard error."""
+
+    async def play_all():
+        dice = random.Random(1)
+        return [await play(dice) for _ in range(jobs)]
+
+    found = run_virtually(play_all())
+    return fmean(found), stdev(found) / sqrt(jobs)
+
+
+def check(contest, population, jobs, bound, *, least):
+    mean, error = mean_of(jobs, lambda dice: wrong_share(contest, population, dice))
+    print(f"{contest}: {mean:.4f} ± {error:.4f} of at most {bound:.4f}")
+    assert 6 * error <= 0.5 * bound, "the test has too few jobs"
+    # The lower limit shows that the cartel does lie.
+    assert least * bound <= mean <= 1.25 * bound
+
+
+def soak(*arguments):
+    return pytest.param(*arguments, marks=[pytest.mark.soak, pytest.mark.timeout(1_200)])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("share", "contest", "jobs"),
+    [
+        (0.3, Contest(units=8), 650),
+        soak(0.3, Contest(units=8, seconds=LONG, tactic="stall"), 650),
+        soak(0.3, Contest(units=8, tactic="fail"), 650),
+        soak(0.3, Contest(units=8, seconds=LONG, tactic="leave"), 650),
+        soak(0.3, Contest(units=LARGE), 170),
+        soak(0.3, Contest(units=LARGE, seconds=LONG, tactic="stall"), 170),
+        soak(0.3, Contest(replicas=1, sample=0.5, units=1), 1_000),
+        soak(0.3, Contest(replicas=3, units=8), 2_200),
+        soak(0.1, Contest(replicas=1, units=8, seconds=LONG), 650),
+        soak(0.1, Contest(units=8), 5_000),
+        soak(0.1, Contest(units=8, seconds=LONG, tactic="stall"), 5_000),
+        soak(0.1, Contest(units=LARGE), 1_000),
+    ],
+)
+def test_the_lot_keeps_its_bound(share, contest, jobs):
+    bound = wrong_probability(contest.replicas, contest.sample, share)
+    # A member that stalls or leaves loses seats.
+    check(contest, Population(share), jobs, bound, least=0.75 if contest.tactic == "rush" else 0.3)
+
+
+@pytest.mark.parametrize(
+    ("share", "contest", "jobs"),
+    [soak(0.3, Contest(replicas=1, units=8), 150), soak(0.3, Contest(units=8), 500)],
+)
+def test_a_cartel_that_undercuts_gains_at_most_the_stated_factor(share, contest, jobs):
+    bound = UNDERCUT_FACTORS[contest.replicas] * wrong_probability(contest.replicas, 0, share)
+    check(contest, Population(share, undercuts=True), jobs, bound, least=0.75)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("share", "contest", "jobs"),
+    [
+        (0.3, Contest(choose="best", units=8, seconds=LONG, tactic="stall"), 130),
+        soak(0.3, Contest(choose="best", units=LARGE), 130),
+        soak(0.1, Contest(choose="best", units=8), 2_200),
+        soak(0.1, Contest(choose="best", units=LARGE, seconds=LONG, tactic="stall"), 2_200),
+    ],
+)
+def test_the_best_miners_keep_their_bound(share, contest, jobs):
+    bound = comb(HIRED, contest.replicas) * share**contest.replicas
+    check(contest, Population(share), jobs, bound, least=0.1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("colluders", "audit", "tactic", "jobs"),
+    [
+        (2, 0.25, "relay", 40),
+        soak(1, 0.05, "rush", 300),
+        soak(2, 0.05, "rush", 200),
+        soak(3, 0.05, "rush", 100),
+    ],
+)
+def test_audits_leave_few_wrong_results_for_each_colluder(monkeypatch, colluders, audit, tactic, jobs):
+    # Early audits are more frequent, so a liar waits until the probability has fallen to its share.
+    monkeypatch.setattr(audits, "audit_probability", lambda share, _: share)
+    secret = random.Random(2)
+    monkeypatch.setattr(audits, "SystemRandom", lambda: secret)
+    caught = audit * (HIRED - colluders) / (HIRED - 1)
+    best = round(1 / caught)
+    bound = colluders * best * (1 - caught) ** best
+    # If a relay made a lie safe, the members would do best to tell as many as they can.
+    lies = 4 * best if tactic == "relay" else best
+    contest = Contest(
+        replicas=1, audit=audit, units=(6 if tactic == "relay" else 5) * lies, tactic=tactic, lies=lies
+    )
+    places = list(range(HIRED))
+
+    def play(dice):
+        return LightJob(contest, [place < colluders for place in places], places, dice).wrong_results()
+
+    mean, error = mean_of(jobs, play)
+    print(f"{colluders} of {HIRED}, {tactic}: {mean:.1f} ± {error:.1f} remain of at most {bound:.1f}")
+    assert 0 < mean <= bound + 3 * error

@@ -1,0 +1,151 @@
+"""Ways to take the verifier's defences out. Each invariant must catch one of them."""
+
+from noria.market.requester import scheduler
+from noria.market.requester.fuel_estimation import FuelEstimates
+from noria.market.requester.overtaking import Overtaking
+from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.seating import Seating
+from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.units import UnitState
+from noria.market.requester.verification import agreement, result_verifier
+from noria.market.requester.verification.result_verifier import ResultVerifier
+
+
+def each_replica_votes() -> None:
+    for module in (agreement, scheduler):
+        module.count_seats = lambda replicas: len(list(replicas))
+
+
+def commitments_are_not_awaited() -> None:
+    UnitState.withheld = lambda state: []
+
+
+def a_majority_bans() -> None:
+    ResultVerifier._on_outvoted = lambda verifier, index: verifier._scheduler.ban(index, "it is outvoted")
+
+
+def a_majority_benches() -> None:
+    ResultVerifier._on_outvoted = lambda verifier, index: verifier._table.bench.add(index)
+
+
+def a_duplicate_audits() -> None:
+    start = ResultVerifier._start_audit
+
+    def keep_duplicates(verifier, state, found) -> bool:
+        verifier._table.drop = lambda replica: None
+        try:
+            return start(verifier, state, found)
+        finally:
+            del verifier._table.drop
+
+    ResultVerifier._start_audit = keep_duplicates
+    # The duplicate then takes the auditor's seat.
+    UnitState.vacancies = property(lambda state: state.required - len(state.live()))
+    agreement.count_seats = result_verifier.count_seats = lambda replicas: len(list(replicas))
+
+
+def the_idlest_miner_audits() -> None:
+    Seating.is_drawn = lambda seating, state: seating.is_lot and not state.is_audited
+
+
+def an_audit_keeps_the_units_order() -> None:
+    start = ResultVerifier._start_audit
+
+    def keep_order(verifier, state, found) -> bool:
+        order = state.order
+        is_audited = start(verifier, state, found)
+        state.order = order
+        return is_audited
+
+    ResultVerifier._start_audit = keep_order
+
+
+def a_shortage_is_believed() -> None:
+    ResultVerifier._raises_limit = lambda *_: False
+
+
+def a_bill_raises_the_limit() -> None:
+    limit = FuelEstimates.limit
+
+    def without_offset(estimates, unit) -> int:
+        offset, unit.offset = unit.offset, 0
+        found = limit(estimates, unit)
+        unit.offset = offset
+        return found
+
+    FuelEstimates.limit = without_offset
+
+
+def attempts_share_a_sample() -> None:
+    accept = ResultVerifier._accept
+
+    def repeat_the_draw(verifier, state, found) -> None:
+        verifier._is_sampled = lambda: state.wants_local_run
+        accept(verifier, state, found)
+
+    ResultVerifier._accept = repeat_the_draw
+
+
+def room_wins_seats() -> None:
+    create = Seating.__init__
+    Seating.__init__ = lambda seating, table, _, **options: create(seating, table, "best", **options)
+
+
+def a_late_seat_passes_on() -> None:
+    Overtaking._on_late = lambda self, replica: self._table.drop(replica)
+
+
+def a_restart_draws_again() -> None:
+    requeue = UnitTable.requeue
+
+    def forget_order(table, unit, former, **options) -> None:
+        former.order = None
+        requeue(table, unit, former, **options)
+
+    UnitTable.requeue = forget_order
+
+
+def every_overtaken_miner_is_blamed() -> None:
+    Overtaking._is_to_blame = lambda _, replica, seconds: replica.is_late
+
+
+def a_liar_is_a_witness() -> None:
+    report = ResultVerifier._report
+    ResultVerifier._report = lambda verifier, finding, signed, *_: report(verifier, finding, signed)
+
+
+def one_duplicate_is_enough() -> None:
+    straggler = Scheduler._straggler
+
+    def only_first(self, state, now):
+        return straggler(self, state, now) if len(state.live()) <= state.required else None
+
+    Scheduler._straggler = only_first
+
+
+def only_connected_miners_count() -> None:
+    Scheduler.has_others = lambda self, state: bool(scheduler.untried(state, self._table.usable()))
+
+
+VARIANTS = {
+    each.__name__: each
+    for each in (
+        each_replica_votes,
+        commitments_are_not_awaited,
+        a_majority_bans,
+        a_majority_benches,
+        a_duplicate_audits,
+        the_idlest_miner_audits,
+        an_audit_keeps_the_units_order,
+        a_shortage_is_believed,
+        a_bill_raises_the_limit,
+        attempts_share_a_sample,
+        room_wins_seats,
+        a_late_seat_passes_on,
+        a_restart_draws_again,
+        every_overtaken_miner_is_blamed,
+        a_liar_is_a_witness,
+        one_duplicate_is_enough,
+        only_connected_miners_count,
+    )
+}
