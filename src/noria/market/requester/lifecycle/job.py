@@ -444,13 +444,13 @@ class JobLifecycle(Generic[A]):
             self._pending_top_ups -= 1
         self._set_total(self.budget.total + amount)
 
-    async def refill(self, share: int = 0) -> None:
-        """Replace what earlier programs have spent, if pending raises or a new miner's `share` need it."""
+    async def refill(self) -> None:
+        """Replace what earlier programs have spent, if pending raises need it."""
         if not self._inherited_wei:
             return
         async with self._refilling:
             job = await self._tracker.find()
-            if job is None or job.free >= share + self.budget.free - self.budget.available:
+            if job is None or job.free >= self.budget.free - self.budget.available:
                 return
             # A raise between the two requests makes this too small, never too large.
             caps = sum(row.cap for row in await self.chain.assignments(job.number))
