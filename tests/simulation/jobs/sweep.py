@@ -152,12 +152,12 @@ class User:
     def _watch_stragglers(self) -> None:
         order = Scheduler._order
 
-        def note_and_order(scheduler, state, link) -> None:
+        def note_and_order(scheduler, state, *seat, **kind) -> None:
             is_late = scheduler._clock() - state.first_at > STRAGGLER_SECONDS
             if is_late and len(state.live()) == state.required:
                 data = b"".join(part.data for part in state.unit.parts)
                 self.programs[-1].stragglers.add(calls.number_of(data))
-            order(scheduler, state, link)
+            order(scheduler, state, *seat, **kind)
 
         Scheduler._order = note_and_order
 
