@@ -107,8 +107,8 @@ class ColludingAssignment(TimedAssignment):
         work = asyncio.create_task(self.miner.processor.run(entry.data, entry.unit.fuel_limit))
         try:
             await errand.move("order")
-            if errand.lie() is None:
-                await work
+            while errand.lie() is None and not work.done():
+                await asyncio.wait([work, errand.secret.joined], return_when=asyncio.FIRST_COMPLETED)
             outcome = errand.lie() or work.result()
         finally:
             work.cancel()

@@ -59,10 +59,10 @@ def draw(dice: random.Random) -> list:
         count = dice.choice((2, 5, 10) if max(seconds) > 5 else (2, 8, 20, 40))
         pace = dice.choice((0, 0, 0.2, 1))
         timeline += [Submit(count, seconds, pace, dice.random() < 0.15), Pause(dice.choice((0, 5, 15)))]
-    if dice.random() < 0.25:
+    if dice.random() < 0.35:
         slow = SlowDown(dice.randrange(4), dice.choice((3, 20)), dice.choice((5, 30)))
-        outage = Outage(dice.randrange(4), dice.choice((3, 13, 40)))
-        timeline.insert(dice.randint(0, len(timeline)), dice.choice((slow, outage)))
+        outage = Outage(dice.randrange(4), dice.choice((3, 13, 40)), dice.choice((2, 8, 12)))
+        timeline.insert(dice.randrange(0, len(timeline), 2), dice.choice((slow, outage, outage)))
     if dice.random() < 0.25:
         timeline.insert(dice.randint(0, len(timeline)), strategy.pop(dice.randrange(len(strategy))))
     return [hire, *strategy, *timeline]
@@ -122,6 +122,7 @@ def _habits(dice: random.Random, members: int) -> list[Callable[[], object]]:
         lambda: habits.Hold(seconds(), True, when=dice.choice(("alone", "too few")), member=member()),
         lambda: habits.Hold(seconds(), True, **move()),
         lambda: habits.Leave(seconds(), dice.random() < 0.3, **move()),
+        lambda: habits.Leave(dice.choice((14, 28)), when=dice.choice(("alone", "too few")), member=member()),
         lambda: habits.Fail(dice.choice(("machine", "machine", "cancelled", "fuel-limit")), **move()),
         lambda: habits.Refuse(dice.choice(refusals), **scope()),
         lambda: habits.Demand(dice.choice((0.5, 1, 1_000)), seconds(), **move()),

@@ -47,12 +47,13 @@ class SlowDown:
 
 @dataclass(frozen=True)
 class Outage:
-    """Take an honest miner off the network."""
+    """Take an honest miner off the network, `after` so many seconds. The story goes on meanwhile."""
 
     honest: int
     seconds: float
+    after: float = 0
 
     async def play(self, stage: JobStage) -> None:
         miner = stage.honest[self.honest % len(stage.honest)]
         stage.troubled.add(miner.name)
-        miner.leave(self.seconds)
+        asyncio.get_running_loop().call_later(self.after, miner.leave, self.seconds)
