@@ -185,12 +185,18 @@ class Reservations:
                 self._table.withdraw(later[-1])
                 continue
             if states:
-                self._resolve_unaffordable(states[-1])
+                self._resolve_unaffordable(max(reversed(states), key=_highest_demand))
             return
 
     def _resolve_unaffordable(self, state: UnitState) -> None:
         """Fail an unaffordable unit, unpaid, once all its miners report the same fuel."""
         replicas = state.live()
+        # A straggler whose duplicate has answered holds money too, and may never report.
+        answered = {replica.seat for replica in replicas if replica.has_answered}
+        if stragglers := [each for each in replicas if each.seat in answered and not each.has_answered]:
+            for replica in stragglers:
+                self._table.drop(replica)
+            return
         reported = [
             replica.asked if replica.claim is None else replica.claim.signed.receipt.fuel
             for replica in replicas
@@ -211,6 +217,10 @@ class Reservations:
         for replica, fuel in zip(replicas, reported, strict=True):
             if fuel > min(reported) and replica.claim is None:
                 self._table.drop(replica)
+
+
+def _highest_demand(state: UnitState) -> int:
+    return max((replica.asked for replica in state.live() if replica.claim is None), default=0)
 
 
 class UnreservedFunds:

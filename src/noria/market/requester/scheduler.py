@@ -439,11 +439,19 @@ class Scheduler:
         self._table.backlog.resume_unless(self._probes.must_wait)
         self._reservations.shed_excess()
         self._verifier.tick()
-        # While money is short, miners rightly keep their results.
-        if self.is_covered():
-            self._overtaking.tick()
+        if not self.is_covered():
+            self._excuse_unpaid()
+        self._overtaking.tick()
         self.fill()
         self._duplicate_stragglers(now)
+
+    def _excuse_unpaid(self) -> None:
+        """Excuse the miners that wait for money. One miner's demand must not excuse another's silence."""
+        for state in self._table.active:
+            for replica in state.live():
+                # After a local run, the unit need not wait for money.
+                if replica.asked and replica.claim is None and state.outcome is None:
+                    self.excuse(replica.index)
 
     def _duplicate_stragglers(self, now: float) -> None:
         free = self._undisputed(self._table.usable())
@@ -474,12 +482,13 @@ class Scheduler:
     def _straggler(self, state: UnitState, now: float) -> Replica | None:
         """Return the replica that has kept a unit waiting longest, among those that may get a duplicate."""
         live = state.live()
+        answered = {replica.seat for replica in live if replica.waits_since is None}
+        waiting = [replica for replica in live if replica.seat not in answered]
         # A duplicate may stall too. The waits grow, because the unit may simply be long.
-        duplicates = len(live) - state.required
-        if duplicates > 0 and now - live[-1].ordered_at < duplicates * self._patience:
+        duplicates = len(waiting) - count_seats(waiting)
+        if duplicates and now - waiting[-1].ordered_at < duplicates * self._patience / 2:
             return None
         can_run = self._verifier.can_run(state)
-        answered = {replica.seat for replica in live if replica.waits_since is None}
 
         def needs_duplicate(replica: Replica) -> bool:
             # A local run overtakes a drawn or committed replica instead.
@@ -487,8 +496,9 @@ class Scheduler:
                 return replica.is_late and not can_run
             return replica.commitment is None or not can_run
 
-        waiting = [each for each in live if each.seat not in answered and needs_duplicate(each)]
-        return min(waiting, key=lambda replica: replica.waits_since or 0.0, default=None)
+        return min(
+            filter(needs_duplicate, waiting), key=lambda replica: replica.waits_since or 0.0, default=None
+        )
 
     # ------------------------------------------------------------ events from assignments
 
