@@ -6,7 +6,7 @@ from noria.work.workers import Outcome
 
 FIRST_LIMIT = 100_000_000
 COURT_LIMIT = 1_000_000_000
-LONG_LIMIT = 100_000_000_000
+LONG_LIMIT = 1_000_000_000_000
 FUEL_PER_SECOND = 500_000
 """A unit that is not heavy thus fits the first limit."""
 HEAVY_FUEL = 400_000_000

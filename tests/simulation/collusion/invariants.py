@@ -64,6 +64,8 @@ class Referee:
     def __init__(self, world: World, hire: Hire) -> None:
         self._require = world.require
         self._hire = hire
+        # Without a runtime, two of three replicas are a majority.
+        self._votes_needed = hire.replicas if hire.has_runtime else min(2, hire.replicas)
         self._spared = self._unchecked = 0
         """The draws of the sample that have spared a unit, and the results accepted without a local run."""
         self._audits: dict[tuple[bytes, int], AuditRecord] = {}
@@ -110,7 +112,8 @@ class Referee:
         if miner not in record.ordered:
             record.ordered.append(miner)
         if self._hire.has_runtime:
-            most = calls.COURT_LIMIT if unit.kind == "heavy" else calls.FIRST_LIMIT
+            second = calls.LONG_LIMIT if self._hire.tight else calls.COURT_LIMIT
+            most = second if unit.kind == "heavy" else calls.FIRST_LIMIT
             self._require(unit.fuel_limit <= most, "no claim raises a fuel limit", record.data.decode())
         if not unit.is_rerun and (audit := self._audits.get((record.data, unit.fuel_limit))):
             # Members that have had the unit could otherwise know who comes next.
@@ -161,9 +164,9 @@ class Referee:
         name = record.data.decode()
         signers = {each.receipt.miner for each in result.replicas}
         self._require(not result.own_run, "a local run decides", name)
-        # Without a runtime, two of three replicas are a majority.
-        needed = hire.replicas if hire.has_runtime else min(2, hire.replicas)
-        self._require(len(signers) >= needed, "a wrong result needs a colluder for each replica", name)
+        self._require(
+            len(signers) >= self._votes_needed, "a wrong result needs a colluder for each replica", name
+        )
         if hire.has_runtime:
             is_contradicted = any((each.name, result.fuel_limit) in record.answered for each in stage.honest)
             self._require(not is_contradicted, "an honest answer is never outvoted", name)
@@ -194,15 +197,27 @@ class Referee:
             # The client believes four miners that a unit cannot run, or all that are left.
             has_all_left = bool(self.stage.troubled or self.stage.warnings)
             return has_all_left or sum(isinstance(each, Colluder) for each in record.ordered) >= FAILURES_MAX
+        if isinstance(result, BudgetSpent | JobStalled) and self._has_cartel_the_budget():
+            return True
         if isinstance(result, JobStalled):
             # Without a runtime, majorities can push the honest miners out.
             return bool(self.stage.warnings and self.stage.runner.scheduler.benched)
         if isinstance(result, NoAgreement):
             return not self._hire.has_runtime
         if isinstance(result, BudgetSpent):
-            # Lies about fuel that nobody checks are paid.
-            return self._hire.tight and self.stage.runner.budget.spent > self.stage.runner.budget.total // 2
+            # The client believes the replicas of a unit if they agree on its fuel.
+            shares = (
+                sum(isinstance(each, Colluder) for each in unit.ordered) for unit in self.stage.units.values()
+            )
+            return self._hire.tight and max(shares) >= self._votes_needed
         return isinstance(result, VerifiedResult)
+
+    def _has_cartel_the_budget(self) -> bool:
+        """Return whether demands have moved most of the money into the cartel's caps, where it must stay."""
+        runner = self.stage.runner
+        members = {member.address for member in self.stage.cartel.members}
+        caps = sum(each.budget.cap for each in runner.assignments if each.claimant.miner in members)
+        return 2 * caps > runner.budget.total
 
     def _pools(self) -> list[list[TimedMiner]]:
         """Return each set of tickets among which a unit may have drawn its miners."""

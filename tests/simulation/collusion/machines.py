@@ -5,6 +5,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from msgspec import structs
+
 from noria.market.messages import Collected, Failure, Hello, ResultCommitment, decode_answer, decode_request
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.network.errors import PeerNotConnected, RequestTimeout
@@ -99,12 +101,15 @@ class TimedAssignment(FakeAssignment):
         entries = (self.entries.get(number) for number in numbers)
         return [ResultCommitment(each.unit.number, each.seal) for each in entries if each and each.seal]
 
+    def running(self) -> int:
+        return sum(entry.seal is None and entry.outcome is None for entry in self.units.values())
+
     def news(self) -> bool:
         has_seals = any(seal.number not in self._told for seal in self._seals())
         return bool(self.results or self.failures or has_seals or self.needed() > self._told_needed)
 
     def answer(self, *, empty: bool = False) -> Collected:
-        answer = super().answer(empty=empty)
+        answer = structs.replace(super().answer(empty=empty), running=self.running())
         if not empty:
             answer.seals[:] = self._seals()
             self._told.update(seal.number for seal in answer.seals)
@@ -117,7 +122,7 @@ class TimedMiner(FakeMiner):
 
     def __init__(self, number: int, workers: int, slowness: float, latency: float) -> None:
         # An offer that waits for its approval would end every poll at once.
-        super().__init__(number, Behaviour(workers=workers, tells_running=True, offers_every=10**9))
+        super().__init__(number, Behaviour(workers=workers, offers_every=10**9))
         self.name = f"miner{number}"
         self.processor = Processor(workers, slowness)
         self.latency = latency

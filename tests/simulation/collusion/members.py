@@ -120,6 +120,10 @@ class ColludingAssignment(TimedAssignment):
         await errand.move("reveal")
         self.deliver(entry, outcome)
 
+    def running(self) -> int:
+        """A member always claims to be at work, so that the job does not give up on it."""
+        return len(self.units)
+
     def needed(self) -> int:
         return self.earned + PRICE * max(self.demands.values()) if self.demands else super().needed()
 

@@ -58,7 +58,10 @@ def draw(dice: random.Random) -> list:
     for _ in range(dice.randint(1, 3)):
         count = dice.choice((2, 5, 10) if max(seconds) > 5 else (2, 8, 20, 40))
         pace = dice.choice((0, 0, 0.2, 1))
-        timeline += [Submit(count, seconds, pace, dice.random() < 0.15), Pause(dice.choice((0, 5, 15)))]
+        timeline += [
+            Submit(count, seconds, pace, dice.random() < (0.7 if hire.tight else 0.15)),
+            Pause(dice.choice((0, 5, 15))),
+        ]
     if dice.random() < 0.35:
         slow = SlowDown(dice.randrange(4), dice.choice((3, 20)), dice.choice((5, 30)))
         outage = Outage(dice.randrange(4), dice.choice((3, 13, 40)), dice.choice((2, 8, 12)))

@@ -25,7 +25,7 @@ PATIENCE_SECONDS = 120
 """Less than the default, which would only make stalls dearer to simulate."""
 SLOWNESS = (0.6, 1.5)
 """The range of ordinary machines, as the factor on a unit's time."""
-TIGHT_BUDGET = 3 * calls.LONG_LIMIT * PRICE // 2
+TIGHT_BUDGET = calls.LONG_LIMIT * PRICE // 2
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,8 @@ class Hire:
 
     `tickets` lists places in `miners`, in the order of the draws. Without it, each miner counts as one.
     With `has_offsets`, each unit's limits are a little lower, as those of a program's repeated inputs are.
-    A `tight` budget pays for all honest work, but not for two units that burn the long limit.
+    A `tight` budget pays for all honest work, but not for a unit that burns the long limit. Its
+    chain has no court, so heavy units get that limit at once.
     """
 
     miners: str = "HHHH"
@@ -101,7 +102,7 @@ class JobStage:
     def _runner(self) -> JobRunner:
         hire = self.hire
         count = len(hire.miners)
-        budget = TIGHT_BUDGET if hire.tight else 100 * NOR
+        budget = TIGHT_BUDGET if hire.tight else 10_000 * NOR
         plan = JobPlan(
             program=PROGRAM,
             details=b"",
@@ -122,12 +123,12 @@ class JobStage:
             protocol=PROTOCOL,
             patience=PATIENCE_SECONDS,
             audit=hire.audit,
-            court=CourtLimits(calls.COURT_LIMIT),
+            court=None if hire.tight else CourtLimits(calls.COURT_LIMIT),
             may_grow=hire.may_grow,
             choose=hire.choose,
         )
         return JobRunner(
-            FakeChain(self.miners, spare=self.miners[count:], block_seconds=2),
+            FakeChain(self.miners, spare=self.miners[count:], block_seconds=2, money=budget),
             TimedNetwork(self.miners, config.session_key.address, self._on_answer),
             config,
             local_runs=self.runtime if hire.has_runtime else None,

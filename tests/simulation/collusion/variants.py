@@ -1,13 +1,13 @@
 """Ways to take the verifier's defences out. Each invariant must catch one of them."""
 
-from noria.market.requester import scheduler
+from noria.market.requester import reservations, scheduler
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.overtaking import Overtaking
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.seating import Seating
 from noria.market.requester.unit_table import UnitTable
 from noria.market.requester.units import UnitState
-from noria.market.requester.verification import agreement, result_verifier
+from noria.market.requester.verification import agreement
 from noria.market.requester.verification.result_verifier import ResultVerifier
 
 
@@ -32,16 +32,13 @@ def a_duplicate_audits() -> None:
     start = ResultVerifier._start_audit
 
     def keep_duplicates(verifier, state, found) -> bool:
-        verifier._table.drop = lambda replica: None
+        verifier._table.drop = lambda replica: setattr(replica, "seat", 1)
         try:
             return start(verifier, state, found)
         finally:
             del verifier._table.drop
 
     ResultVerifier._start_audit = keep_duplicates
-    # The duplicate then takes the auditor's seat.
-    UnitState.vacancies = property(lambda state: state.required - len(state.live()))
-    agreement.count_seats = result_verifier.count_seats = lambda replicas: len(list(replicas))
 
 
 def the_idlest_miner_audits() -> None:
@@ -123,6 +120,25 @@ def one_duplicate_is_enough() -> None:
     Scheduler._straggler = only_first
 
 
+def a_demand_excuses_everybody() -> None:
+    Scheduler._excuse_unpaid = lambda self: [self.excuse(index) for index in self.assignments]
+
+
+def only_the_newest_demand_counts() -> None:
+    reservations._highest_demand = lambda state: 0
+
+
+def a_late_replica_is_cancelled() -> None:
+    on_late = Overtaking._on_late
+
+    def cancel(self, replica) -> None:
+        on_late(self, replica)
+        if not self._verifier.can_run(replica.state):
+            self._table.drop(replica)
+
+    Overtaking._on_late = cancel
+
+
 def only_connected_miners_count() -> None:
     Scheduler.has_others = lambda self, state: bool(scheduler.untried(state, self._table.usable()))
 
@@ -146,6 +162,9 @@ VARIANTS = {
         every_overtaken_miner_is_blamed,
         a_liar_is_a_witness,
         one_duplicate_is_enough,
+        a_demand_excuses_everybody,
+        only_the_newest_demand_counts,
+        a_late_replica_is_cancelled,
         only_connected_miners_count,
     )
 }

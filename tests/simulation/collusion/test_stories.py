@@ -1,0 +1,133 @@
+"""Recorded stories. Each breaks an invariant without one of the client's defences, and none with it."""
+
+import pytest
+
+from tests.simulation.collusion.habits import (
+    FOR_EVER,
+    Announce,
+    Demand,
+    Fail,
+    Hold,
+    Leave,
+    Lie,
+    Outrun,
+    Refuse,
+)
+from tests.simulation.collusion.scenario import SCENARIO
+from tests.simulation.collusion.stage import Hire
+from tests.simulation.collusion.steps import Outage, Submit
+from tests.simulation.jobs.steps import Pause
+
+BOTH = Lie(when="shared")
+AUDITED = {"replicas": 1, "audit": 1.0}
+UNTIL_DUPLICATED = Hold(FOR_EVER, for_accomplice=True, when="alone")
+MAJORITY = [Hire("CCHHH", replicas=3, has_runtime=False), BOTH, Submit(8)]
+STORIES = {
+    "each_replica_votes": (
+        "an honest miner keeps its seat",
+        [Hire("CCHH"), BOTH, Leave(14, when="alone"), Submit(5, (40,))],
+    ),
+    "commitments_are_not_awaited": (
+        "an honest answer is never outvoted",
+        [Hire("CH", "C", choose="best"), BOTH, UNTIL_DUPLICATED, Outage(0, 40, after=9), Submit(1)],
+    ),
+    "a_majority_bans": ("no honest miner is banned", MAJORITY),
+    "a_majority_benches": ("no honest miner of ordinary speed is benched", MAJORITY),
+    "a_duplicate_audits": (
+        "an auditor is drawn after the claim",
+        [Hire("CCHH", choose="best", **AUDITED), BOTH, UNTIL_DUPLICATED, Submit(10, pace=4)],
+    ),
+    "the_idlest_miner_audits": (
+        "no habit wins an audit",
+        [Hire("CCHHHHH", choose="best", **AUDITED), Announce(30, 512), Outrun(0.01), Submit(50, (0.1,))],
+    ),
+    "an_audit_keeps_the_units_order": (
+        "an auditor is drawn after the claim",
+        [Hire("CCHH", **AUDITED), Fail("machine", when="alone"), Lie(when="later"), Submit(6)],
+    ),
+    "a_shortage_is_believed": (
+        "no claim raises a fuel limit",
+        [Hire("CHH", replicas=1), Lie("status"), Submit(6)],
+    ),
+    "a_bill_raises_the_limit": (
+        "no claim raises a fuel limit",
+        [Hire("CHH", replicas=1, has_offsets=True), Lie("fuel"), Submit(6), Pause(8), Submit(1)],
+    ),
+    "attempts_share_a_sample": (
+        "each result has its own draw of the sample",
+        [Hire("HH", replicas=1, sample=0.3), Submit(8, (12,), is_heavy=True)],
+    ),
+    "room_wins_seats": (
+        "no habit wins a seat",
+        [Hire("CCHHHH"), Announce(30, 512), Lie(when="enough"), Submit(30, (0.1,))],
+    ),
+    "a_late_seat_passes_on": (
+        "an honest miner keeps its seat",
+        [Hire("CH", replicas=1), Lie(), Submit(3, (190,))],
+    ),
+    "a_restart_draws_again": (
+        "an honest miner keeps its seat",
+        [Hire("CH", replicas=1, has_runtime=False), Lie(), Submit(6, (4,), is_heavy=True)],
+    ),
+    "every_overtaken_miner_is_blamed": (
+        "no honest miner of ordinary speed is benched",
+        [Hire("CCHH"), Outrun(0.01), Submit(24, (0.1, 0.1, 60))],
+    ),
+    "a_liar_is_a_witness": (
+        "no honest miner is accused",
+        [Hire("CHH", choose="best", replicas=1), Lie("status"), Submit(2)],
+    ),
+    "only_connected_miners_count": (
+        "each unit gets a result",
+        [Hire("CHH", replicas=1), Refuse("input-too-large"), Submit(6)],
+    ),
+    "one_duplicate_is_enough": (
+        "the job finishes",
+        [Hire("CCHH", choose="best", replicas=1), Announce(30, 512), Hold(FOR_EVER), Submit(1)],
+    ),
+    "a_late_replica_is_cancelled": (
+        "each unit gets a result",
+        [Hire("HHH", replicas=1, has_runtime=False), Submit(1, (190,))],
+    ),
+    "a_demand_excuses_everybody": (
+        "the job finishes",
+        [
+            Hire("CCHH", tight=True),
+            Demand(1, FOR_EVER, at="reveal", when="shared", member=0),
+            Hold(FOR_EVER, at="reveal", when="shared", member=1),
+            Submit(8, is_heavy=True),
+        ],
+    ),
+    "only_the_newest_demand_counts": (
+        "the job finishes",
+        [Hire("CHHH", tight=True), Demand(1, FOR_EVER, at="reveal"), Submit(8, is_heavy=True)],
+    ),
+}
+SEEDS = {"a_duplicate_audits": 6}
+"""Stories that need other lots than those of seed 1."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("variant", STORIES)
+def test_a_story_holds(variant):
+    outcome = SCENARIO.run(SEEDS.get(variant, 1), STORIES[variant][1])
+    assert not outcome.invariant, str(outcome)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "variant",
+    [
+        # A job that never finishes takes seconds to simulate.
+        pytest.param(variant, marks=[pytest.mark.soak] * (invariant == "the job finishes"))
+        for variant, (invariant, _) in STORIES.items()
+    ],
+)
+def test_an_invariant_catches_its_variant(variant):
+    invariant, steps = STORIES[variant]
+    outcome = SCENARIO.run(SEEDS.get(variant, 1), steps, variant)
+    assert outcome.invariant == invariant, str(outcome)
+
+
+def test_every_variant_has_a_story():
+    assert STORIES.keys() == SCENARIO.variants.keys()
