@@ -98,9 +98,9 @@ def job_of(case: Case) -> JobRunner:
         plan=plan, sample=0, session_key=key, domain=fakes.DOMAIN, rules=fakes.RULES, protocol=fakes.PROTOCOL
     )
     if case.choose == "lot":
-        from noria.market.requester.job_contract import Ticket
+        from noria.market.requester.job_contract import DrawTicket
 
-        drawn = tuple(Ticket(each.address, fakes.PRICE) for each in tickets)
+        drawn = tuple(DrawTicket(each.address, fakes.PRICE) for each in tickets)
         config = replace(config, choose="lot", plan=replace(plan, drawn=drawn))
     chain = fakes.FakeChain(miners, block_seconds=1.0)
     network = SteadyNetwork(miners, key.address)

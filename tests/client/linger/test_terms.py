@@ -6,7 +6,7 @@ import msgspec
 
 from noria.client.linger.snapshot import terms_of
 from noria.market.requester.job_config import JobConfig
-from noria.market.requester.job_contract import JobPlan, Ticket
+from noria.market.requester.job_contract import DrawTicket, JobPlan
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.tickets import DrawRules
 from noria.market.requester.verification.claim_checks import ClaimRules
@@ -48,6 +48,6 @@ def test_the_terms_hold_the_rule_and_the_discard_but_not_the_tickets():
     plain = replace(BEST, choose="lot", draw=replace(RULES, is_lot=True))
     discarding = replace(plain, draw=replace(plain.draw, floor=1))
     assert len({terms_of(each, None) for each in (BEST, plain, discarding)}) == 3
-    drawn = replace(PLAN, drawn=(Ticket(bytes(20), 1),), spares=(Ticket(b"1" * 20, 1),))
+    drawn = replace(PLAN, drawn=(DrawTicket(bytes(20), 1),), spares=(DrawTicket(b"1" * 20, 1),))
     later = replace(discarding, plan=drawn, draw=replace(discarding.draw, floor=2))
     assert terms_of(later, None) == terms_of(discarding, None)

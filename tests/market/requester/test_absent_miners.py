@@ -12,7 +12,7 @@ from noria.bindings.market.calls import ASSIGNMENTS_MAX
 from noria.market.requester.errors import JobStalled, MinersUnreachable
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
-from noria.market.requester.job_contract import Ticket
+from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.rebalancing import REFUSALS_MAX
 from noria.market.requester.watchdog import ABSENT_REPORTS_MAX
 from tests.contracts.market import SESSION, Market, key_of, market_spec
@@ -192,7 +192,7 @@ async def test_on_the_real_contract_a_directed_job_reaches_the_last_two_miners(c
     for number, miner in enumerate(miners):
         miner.key = key_of(number)
         chain.contacts[miner.address] = MinerContact(miner.peer, (f"/dns/{miner.peer}/tcp/30400",))
-    drawn = tuple(Ticket(miner.address, PRICE) for miner in miners[:2])
+    drawn = tuple(DrawTicket(miner.address, PRICE) for miner in miners[:2])
     config = JobConfig(
         plan=replace(PLAN, program=fakes.PROGRAM, drawn=drawn),
         sample=0.0,

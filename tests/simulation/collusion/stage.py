@@ -8,7 +8,7 @@ from noria.market.messages import Collected
 from noria.market.requester.budget import first_share
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
-from noria.market.requester.job_contract import JobPlan, Ticket
+from noria.market.requester.job_contract import DrawTicket, JobPlan
 from noria.market.requester.lifecycle.notices import Notices
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
@@ -112,7 +112,7 @@ class JobStage:
             miners=count,
             replicas=2 if hire.audit else hire.replicas,
             public=True,
-            drawn=tuple(Ticket(self.miners[place].address, PRICE) for place in hire.tickets),
+            drawn=tuple(DrawTicket(self.miners[place].address, PRICE) for place in hire.tickets),
         )
         config = JobConfig(
             plan=plan,

@@ -62,7 +62,7 @@ LOCKED: Final = "Each open job locks its whole budget"
 
 
 @dataclass(frozen=True, slots=True)
-class Ticket:
+class DrawTicket:
     """One draw of a miner that has answered, with its ask price in wei per fuel at that time."""
 
     miner: Address
@@ -109,8 +109,8 @@ class JobPlan:
     named: tuple[Address, ...] = ()
     deadline: int = 0
     developer: Address | None = None
-    drawn: tuple[Ticket, ...] = ()
-    spares: tuple[Ticket, ...] = ()
+    drawn: tuple[DrawTicket, ...] = ()
+    spares: tuple[DrawTicket, ...] = ()
 
     @property
     def hired(self) -> tuple[Address, ...]:

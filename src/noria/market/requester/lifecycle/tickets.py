@@ -20,7 +20,7 @@ from noria.bindings.access import MinerContact
 from noria.bindings.market.values import DrawnMiner
 from noria.market.requester.assignment.connection import NotReachable
 from noria.market.requester.errors import plain_text
-from noria.market.requester.job_contract import Ticket
+from noria.market.requester.job_contract import DrawTicket
 from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.types import ZERO_ADDRESS, Address
 
@@ -100,8 +100,8 @@ class DrawOutcome:
         Whether a miner answered that it takes no work at present.
     """
 
-    tickets: tuple[Ticket, ...]
-    spares: tuple[Ticket, ...] = ()
+    tickets: tuple[DrawTicket, ...]
+    spares: tuple[DrawTicket, ...] = ()
     asked: int = 0
     answered: int = 0
     problems: frozenset[str] = frozenset()
@@ -147,7 +147,7 @@ async def without_withdrawn(market: MinerMarket, outcome: DrawOutcome) -> DrawOu
     miners = outcome.miners
     prices = dict(zip(miners, await asyncio.gather(*map(market.price, miners)), strict=True))
 
-    def is_kept(ticket: Ticket) -> bool:
+    def is_kept(ticket: DrawTicket) -> bool:
         price = prices[ticket.miner]
         return price is not None and price <= ticket.price
 
@@ -157,13 +157,13 @@ async def without_withdrawn(market: MinerMarket, outcome: DrawOutcome) -> DrawOu
 
 async def _draw_lot(
     draws: _DrawSequence, rules: DrawRules, dice: Random
-) -> tuple[list[Ticket], list[Ticket]]:
+) -> tuple[list[DrawTicket], list[DrawTicket]]:
     """Return the tickets and spares of ``choose="lot"``.
 
     The number of tickets is fixed. Drawing until there are enough holders would favour small miners.
     """
 
-    def is_enough(tickets: Sequence[Ticket]) -> bool:
+    def is_enough(tickets: Sequence[DrawTicket]) -> bool:
         # If only one of all miners answers, further tickets change nothing.
         return len(tickets) >= TICKETS or (draws.has_met_all and len(_first_tickets(tickets)) <= 1)
 
@@ -179,7 +179,7 @@ async def _draw_lot(
     return tickets, others[: wanted - len(holders)]
 
 
-async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[Ticket], list[Ticket]]:
+async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[DrawTicket], list[DrawTicket]]:
     """Return the tickets and spares of ``choose="best"``.
 
     If too few miners answer, silent ones fill the job, because they may come back while it runs.
@@ -188,7 +188,7 @@ async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[Tick
     return tickets, _first_tickets(draws.silent)[: rules.miners - len(tickets)]
 
 
-def _without_dearest(tickets: Sequence[Ticket], floor: int | None, dice: Random) -> list[Ticket]:
+def _without_dearest(tickets: Sequence[DrawTicket], floor: int | None, dice: Random) -> list[DrawTicket]:
     """Discard the dearest of a full set of tickets, if they ask more than the floor. A lot breaks ties."""
     if floor is None or len(tickets) < TICKETS:
         return list(tickets)
@@ -197,15 +197,15 @@ def _without_dearest(tickets: Sequence[Ticket], floor: int | None, dice: Random)
     return [each for index, each in enumerate(tickets) if index not in dearest or each.price <= floor]
 
 
-def _before_further_holder(tickets: Sequence[Ticket], holders: int) -> list[Ticket]:
+def _before_further_holder(tickets: Sequence[DrawTicket], holders: int) -> list[DrawTicket]:
     """Return the tickets that precede the first ticket of holder number `holders` + 1."""
     further = _first_tickets(tickets)[holders:]
     return list(tickets[: tickets.index(further[0])] if further else tickets)
 
 
-def _first_tickets(tickets: Iterable[Ticket]) -> list[Ticket]:
+def _first_tickets(tickets: Iterable[DrawTicket]) -> list[DrawTicket]:
     """Return each miner's first ticket, in order."""
-    first: dict[Address, Ticket] = {}
+    first: dict[Address, DrawTicket] = {}
     for ticket in tickets:
         first.setdefault(ticket.miner, ticket)
     return list(first.values())
@@ -223,8 +223,8 @@ class _DrawSequence:
     def __init__(
         self, market: MinerMarket, registered: int, max_price: int, banned: Container[Address], dice: Random
     ) -> None:
-        self.tickets: list[Ticket] = []
-        self.silent: dict[Ticket, str] = {}
+        self.tickets: list[DrawTicket] = []
+        self.silent: dict[DrawTicket, str] = {}
         self.asked = 0
         self.has_resting = False
         self._market = market
@@ -242,16 +242,16 @@ class _DrawSequence:
         """Whether the draws that have been read include every registered miner."""
         return self._includes_all(self._draws[: self._read])
 
-    async def answering(self, count: int) -> list[Ticket]:
+    async def answering(self, count: int) -> list[DrawTicket]:
         """Return the first tickets of the first `count` miners that answer, or of as many as there are."""
 
-        def is_enough(tickets: Sequence[Ticket]) -> bool:
+        def is_enough(tickets: Sequence[DrawTicket]) -> bool:
             return len(_first_tickets(tickets)) >= count or len(tickets) >= SEARCHED_TICKETS
 
         await self.read_until(lambda tickets: is_enough(tickets) or self.has_met_all)
         return _first_tickets(self.tickets)[:count]
 
-    async def read_until(self, is_enough: Callable[[Sequence[Ticket]], bool]) -> None:
+    async def read_until(self, is_enough: Callable[[Sequence[DrawTicket]], bool]) -> None:
         """Read further draws until the tickets are enough, or `DRAWS_MAX` draws have been read."""
         while not is_enough(self.tickets) and self._read < DRAWS_MAX:
             if self._read == len(self._draws):
@@ -267,19 +267,21 @@ class _DrawSequence:
         await stop_tasks(self._answers.values())
 
     async def _wait_for(
-        self, answer: asyncio.Task[int | NotReachable], is_enough: Callable[[Sequence[Ticket]], bool]
+        self, answer: asyncio.Task[int | NotReachable], is_enough: Callable[[Sequence[DrawTicket]], bool]
     ) -> None:
         """Wait for an answer. Meanwhile, ask further miners if those that have answered would not do."""
         while not answer.done():
             await asyncio.wait([answer], timeout=LOOK_AHEAD_SECONDS)
             if answer.done() or self._includes_all(self._draws):
                 continue
-            if not is_enough([Ticket(each.miner, each.price) for each in self._draws if self._offers(each)]):
+            if not is_enough(
+                [DrawTicket(each.miner, each.price) for each in self._draws if self._offers(each)]
+            ):
                 await self._double()
 
     def _record(self, drawn: DrawnMiner) -> None:
         answer = self._answers[drawn.miner].result()
-        ticket = Ticket(drawn.miner, drawn.price)
+        ticket = DrawTicket(drawn.miner, drawn.price)
         self.asked += 1
         if isinstance(answer, NotReachable):
             self.silent[ticket] = str(answer)
