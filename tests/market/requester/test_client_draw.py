@@ -348,11 +348,11 @@ def test_a_job_that_ends_during_its_draw_sends_nothing(start):
     ("troubles", "options", "forks"),
     [
         ([switch_off] * 3, {}, with_wages),
-        ([rest, resume, resume], {}, with_wages),
+        ([rest] * 3, {}, with_wages),
         ([resume] * 3, {"max_price": PRICE - 1}, with_wages),
         ([resume] * 3, {}, without_wages),
     ],
-    ids=["nobody answers", "a needed miner rests", "all are too dear", "before wages"],
+    ids=["nobody answers", "all rest", "all are too dear", "before wages"],
 )
 def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_that(
     start, troubles, options, forks
@@ -366,6 +366,76 @@ def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_tha
             await asyncio.sleep(0.5)
             job = await read_job(world.chain, 1)
             assert (job.state, job.directed, runner.state) == (JobState.OPEN, False, "assigning")
+
+    run_virtually(story())
+
+
+def rests_like_an_old_miner(miner, monkeypatch):
+    """Offer workers and take units, but start none."""
+    miner.behaviour.delay_seconds = 10_000
+    answer = fakes.FakeAssignment.answer
+
+    def with_note(self, **options):
+        found = answer(self, **options)
+        if self.miner is miner and self.units:
+            return msgspec.structs.replace(
+                found, queued=len(self.units), note="this miner rests until Monday"
+            )
+        return found
+
+    monkeypatch.setattr(fakes.FakeAssignment, "answer", with_note)
+
+
+@pytest.mark.parametrize("choose", ["lot", "best", "named"])
+def test_only_a_user_who_names_a_resting_miner_of_an_old_release_waits_for_it(start, monkeypatch, choose):
+    world = start(3)
+    options = {"miners": [each.address for each in world.miners]} if choose == "named" else {"choose": choose}
+
+    async def story():
+        async with world.job(**options) as runner:
+            index = await first_with_a_unit(runner)
+            await asyncio.sleep(1)
+            view = runner.view().assignments[index]
+            assert view.state == ("ready" if choose == "named" else "closed")
+            assert world.result.done() == (choose != "named")
+
+    async def first_with_a_unit(runner):
+        while not (busy := [each for each in runner.view().assignments if each.ordered]):
+            await asyncio.sleep(0)
+        address = runner.assignments[busy[0].index].claimant.miner
+        rests_like_an_old_miner(next(each for each in world.miners if each.address == address), monkeypatch)
+        return busy[0].index
+
+    run_virtually(story())
+
+
+def test_a_job_closes_the_duplicate_that_a_reorganisation_makes_of_its_reverted_opening(start):
+    world = start(FUNDED_MINERS)
+    network = world.market.network
+    send = world.chain.send
+    sent = []
+
+    async def record(raw):
+        sent.append(raw)
+        return await send(raw)
+
+    async def story():
+        network.await_registry()
+        fork = network.engine.head.hash
+        world.chain.send = record
+        async with world.job() as runner:
+
+            def withdraw():
+                holder = runner.lifecycle.config.plan.hired[0]
+                world.asks([each.address for each in world.miners].index(holder), 3 * PRICE)
+
+            world.chain.before_sending.append(withdraw)
+            assert await world.finishes()
+            network.engine.set_head(fork)
+            for raw in list(sent):
+                await send(raw)
+            assert await read_job_count(world.chain) == 2
+        assert [(await read_job(world.chain, number)).state for number in (1, 2)] == [JobState.CLOSING] * 2
 
     run_virtually(story())
 

@@ -123,7 +123,25 @@ def test_a_quick_answer_gains_no_ticket(rules, seed):
     dice = random.Random(seed)
     even = [dice.choice([Miner(), REFUSING]) for _ in range(200)]
     uneven = [replace(each, seconds=dice.choice([0, 0.1, 2, 4.9])) for each in even]
-    assert draw(Market(uneven), rules, seed)[0] == draw(Market(even), rules, seed)[0]
+    expected = draw(Market(even), rules, seed)[0]
+    outcome = draw(Market(uneven), rules, seed)[0]
+    if rules.is_lot:
+        assert outcome == expected
+    else:
+        # A miner whose refusal comes late may keep a place, but no other miner gains one.
+        answering = tuple(each for each in outcome.tickets if even[number_of(each.miner)].workers)
+        assert answering == expected.tickets[: len(answering)]
+        assert len(answering) >= rules.replicas
+
+
+@pytest.mark.parametrize("running", [1, 2, 3, 4, 9])
+def test_best_does_not_wait_for_a_machine_that_is_switched_off(running):
+    market = Market([SWITCHED_OFF, *[Miner(seconds=0.01)] * running])
+    for seed in range(10):
+        market.drawn = []
+        outcome, seconds = draw(market, BEST, seed)
+        assert seconds < 0.6
+        assert numbers(outcome.tickets) == list(dict.fromkeys(market.drawn))[:4]
 
 
 @both_rules

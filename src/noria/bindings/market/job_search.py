@@ -6,6 +6,7 @@ and anybody can open a job with a session key that it has seen in a block or in 
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from noria.bindings.access import ChainAccessError, HistoryAccess
@@ -33,7 +34,13 @@ class IncompleteSearch(ChainAccessError):
 
 
 async def search_job(
-    access: HistoryAccess, requester: Address, session_key: Address, *, number: int | None, block: int | None
+    access: HistoryAccess,
+    requester: Address,
+    session_key: Address,
+    *,
+    number: int | None,
+    block: int | None,
+    skipped: Container[int] = (),
 ) -> Job | None:
     """Return the job of this requester with this session key, or None if the chain does not have it.
 
@@ -41,6 +48,8 @@ async def search_job(
     ----------
     number, block
         The job's last known number, and the block in which it was opened or sent; None if unknown.
+    skipped
+        Numbers of jobs that the search passes over.
 
     Raises
     ------
@@ -53,12 +62,13 @@ async def search_job(
         head = await access.head()
         first = max(0, head.number - LOG_BLOCKS if block is None else block - REORGANISED_BLOCKS)
         hints, is_complete = await _opened_by(access, requester, first, head.number)
+        hints = [hint for hint in hints if hint not in skipped]
         hints.sort(key=lambda hint: abs(hint - (number or 0)))
         if logs_are_hints(access):
             del hints[HINTS_MAX:]
         job = await _first_of(access, hints, requester, session_key)
         if job is None and not is_complete:
-            job = await _scan(access, requester, session_key, first, number or 0)
+            job = await _scan(access, requester, session_key, first, number or 0, skipped)
         # A reorganisation during the search can move the job to a number that was read already.
         if job is not None or await is_canonical(access, head):
             return job
@@ -90,7 +100,12 @@ async def _opened_by(
 
 
 async def _scan(
-    access: HistoryAccess, requester: Address, session_key: Address, first_block: int, near: int
+    access: HistoryAccess,
+    requester: Address,
+    session_key: Address,
+    first_block: int,
+    near: int,
+    skipped: Container[int],
 ) -> Job | None:
     """Read the jobs since a block. If they are too many, read those around the number `near`."""
     count = await read_job_count(access)
@@ -102,7 +117,7 @@ async def _scan(
         low, high = (middle + 1, high) if job and job.opened_block < first_block else (low, middle)
     start = max(low, min(near - SCANNED_MAX // 2, count + 1 - SCANNED_MAX))
     numbers = list(range(start, count + 1)[:SCANNED_MAX])
-    job = await _first_of(access, numbers, requester, session_key)
+    job = await _first_of(access, [each for each in numbers if each not in skipped], requester, session_key)
     if job is None and len(numbers) < count + 1 - low:
         raise IncompleteSearch(
             "too many jobs to search without their events: name a node that has the job's block with --node"

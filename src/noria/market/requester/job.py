@@ -192,9 +192,10 @@ class JobRunner:
         if (cover := self._config.cover) is not None:
             channel.budget.cover = cover.rules.cover
             channel.budget.court_fuel = cover.rules.fuel_limit_max
-        assignment = AssignmentState(channel, self.scheduler, index=len(self.scheduler.assignments))
-        self.scheduler.assignments[assignment.index] = assignment
         drawn = self.lifecycle.config.plan.drawn
+        index = len(self.scheduler.assignments)
+        assignment = AssignmentState(channel, self.scheduler, index=index, skips_resting=bool(drawn))
+        self.scheduler.assignments[index] = assignment
         places = [place for place, ticket in enumerate(drawn) if ticket.miner == channel.claimant.miner]
         self.scheduler.seating.grant(assignment.index, places)
         if channel.earlier is not None:

@@ -45,6 +45,8 @@ FUEL_PER_SECOND_MAX: Final = 2 * 10**11
 WORK_SECONDS: Final = 30.0
 """How long a miner's report of work in progress stays valid. Polls are much more frequent."""
 BUSY_WAIT_MILLISECONDS: Final = 5_000
+RESTING_NOTE: Final = "this miner rests"
+"""Only the beginning of its note shows that a miner of release 0.4.0 rests. It still offers its workers."""
 
 
 class AssignmentState:
@@ -59,6 +61,9 @@ class AssignmentState:
     index
         Its index in the scheduler, which is never used twice. After a reorganisation, it can differ from
         `claimant.index`, which the chain and the miner know.
+    skips_resting
+        Whether to end the assignment if the miner rests before its first result. The miner would have refused
+        the job, but it cannot tell the client's draw from a user who names it and wants to wait.
 
     Attributes
     ----------
@@ -74,7 +79,9 @@ class AssignmentState:
         The folders that the miner has, lacks or refuses.
     """
 
-    def __init__(self, channel: MinerChannel, events: AssignmentEvents, *, index: int) -> None:
+    def __init__(
+        self, channel: MinerChannel, events: AssignmentEvents, *, index: int, skips_resting: bool = False
+    ) -> None:
         # Other miners or local runs can replace a miner that has stopped mining.
         channel.attach(self, (*FINAL_REFUSALS, "not-mining"))
         self.channel = channel
@@ -96,6 +103,9 @@ class AssignmentState:
         # The miner's latest report. `_needed` is the voucher total that releases its next result.
         self._running = self._queued = self._held = self._needed = 0
         self._note = ""
+        self._skips_resting = skips_resting
+        self._has_accepted = False
+        self._wants_note = False
         self._lacks_key = channel.terms.custody is not None
         self._number_at_key = 0
         self._wants_flush = False
@@ -354,6 +364,11 @@ class AssignmentState:
     def on_accepted(self, count: int) -> None:
         """Count accepted units as queued until the miner's next report."""
         self._queued += count
+        if count and self._skips_resting and not self._has_accepted:
+            # A resting miner has no news, so its note would come only at the end of a long poll.
+            self._has_accepted = True
+            self._wants_note = True
+            self.channel.has_news.set()
 
     def on_miner_unable(self, reason: str, message: str) -> None:
         """End the assignment of a miner that is closing or cannot load the program."""
@@ -390,6 +405,9 @@ class AssignmentState:
         flush = self._wants_flush
         self._wants_flush = False
         wait = BUSY_WAIT_MILLISECONDS if self._replicas.all else IDLE_WAIT_MILLISECONDS
+        if self._wants_note:
+            self._wants_note = False
+            wait = 0
         poll = self.channel.poll(
             Collect,
             wait,
@@ -424,6 +442,9 @@ class AssignmentState:
         if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
             self.channel.has_news.set()
         self.channel.consider_offers(answer)
+        has_worked = self.budget.received or answer.held or answer.seals
+        if self._skips_resting and answer.note.startswith(RESTING_NOTE) and not has_worked:
+            self.channel.close(answer.note)
         self._events.fill()
         return downloads
 

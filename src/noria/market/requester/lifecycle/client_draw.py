@@ -93,15 +93,13 @@ class ClientDraw:
     async def _best(self, banned: Container[Address]) -> DrawOutcome:
         """Draw, or return no miners where only the contract's draw lets the job wait for its miners.
 
-        That draw is repeated until a miner registers or the node answers. A resting miner refuses its jobs
-        until it can work, whereas it would let the units of a job that names it wait.
+        That draw is repeated until a miner registers or the node answers.
         """
         try:
             outcome = await draw_tickets(self._market, self._rules, banned)
         except ChainAccessError:
             return DrawOutcome(())
-        lacks_resting = outcome.has_resting and len(outcome.tickets) < self._rules.miners
-        return DrawOutcome(()) if lacks_resting or not outcome.tickets else outcome
+        return outcome if outcome.tickets else DrawOutcome(())
 
     async def _lot(self, banned: Container[Address], show: Callable[[str], None]) -> DrawOutcome:
         """Draw until there is a ticket. A draw without any shows nothing that a cartel could select by."""

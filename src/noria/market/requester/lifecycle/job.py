@@ -129,6 +129,7 @@ class JobLifecycle(Generic[A]):
             self._client_draw = ClientDraw(chain.access, transport, config, notices.miners, clock)
         self._tracker = Tracker(chain, config, self.roster)
         self._opening_may_come = False
+        self._reverted_since: int | None = None
         self._balance: int | None = None
         self._pending_top_ups = 0
         self._raise_at = 0.0
@@ -294,6 +295,8 @@ class JobLifecycle(Generic[A]):
             self._tracker.opened = await self.chain.open(self.config.plan, self.config.session_key.address)
         except JobError as error:
             self._opening_may_come = isinstance(error, OpeningOverdue)
+            if isinstance(error, OpeningReverted) and error.was_included and self._reverted_since is None:
+                self._reverted_since = head.number
             raise
         LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
         self.state = "running" if self.config.plan.hired else "assigning"
@@ -511,6 +514,7 @@ class JobLifecycle(Generic[A]):
                     await self._park_or_close()
             elif not self._opening_may_come:
                 self.state = "failed" if self._has_failed else "closed"
+            await self._close_duplicates()
         finally:
             for assignment in self.roster.current:
                 assignment.channel.close()
@@ -554,6 +558,13 @@ class JobLifecycle(Generic[A]):
             if not self._has_failed:
                 self.problem = f"the job could not be closed on chain yet: {reason}"
             LOGGER.warning("job %s could not be closed on chain yet: %s", self.number, reason)
+
+    async def _close_duplicates(self) -> None:
+        if self._reverted_since is not None:
+            # Job recovery finds those that this leaves, once the job's row is closed.
+            with suppress(ChainAccessError, TimeoutError):
+                async with asyncio.timeout(CLOSE_SECONDS):
+                    await self._tracker.close_duplicates(self._reverted_since)
 
     async def _read_closed_job(self) -> None:
         """Make the last snapshot agree with the chain."""

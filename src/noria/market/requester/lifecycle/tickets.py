@@ -4,7 +4,7 @@ The client draws miners by capacity with secret seeds, and asks each of them onc
 offers a worker is a *ticket*, so a large miner can hold several. A cartel with a share p of the answering
 capacity thus holds each ticket with probability p.
 
-The outcome depends only on the order of the draws and on who answers in time, never on who answers first.
+A miner's place follows from the order of the draws, and no quicker answer can take it away.
 This module does no I/O of its own: it reaches the chain and the miners through a `MinerMarket`.
 """
 
@@ -37,6 +37,8 @@ ASKED_AT_ONCE: Final = 64
 """A requester's transport has room for 256 dials, and a miner may have several addresses."""
 LOOK_AHEAD_SECONDS: Final = 1.0
 """The draws double if an answer takes this long, so that the waits for absent miners overlap."""
+HURRY_SECONDS: Final = 0.5
+"""Under ``choose="best"``, a draw that can do without a slow miner waits only this long for its answer."""
 
 
 class MinerMarket(Protocol):
@@ -123,7 +125,7 @@ async def draw_tickets(
 ) -> DrawOutcome:
     """Draw a job's tickets and spares. The miners must not be able to predict `dice`."""
     dice = dice or SystemRandom()
-    draws = _DrawSequence(market, await market.count(), rules.max_price, banned, dice)
+    draws = _DrawSequence(market, await market.count(), rules, banned, dice)
     try:
         tickets, spares = await (_draw_lot(draws, rules, dice) if rules.is_lot else _draw_first(draws, rules))
     finally:
@@ -132,7 +134,7 @@ async def draw_tickets(
         tuple(tickets),
         tuple(spares),
         asked=draws.asked,
-        answered=len(draws.tickets),
+        answered=draws.answered,
         problems=frozenset(draws.silent.values()),
         has_resting=draws.has_resting,
     )
@@ -216,20 +218,22 @@ class _DrawSequence:
 
     Attributes
     ----------
-    tickets, silent, asked, has_resting
+    tickets, silent, asked, answered, has_resting
         What the draws that have been read have shown. `silent` gives the reason for each missing answer.
     """
 
     def __init__(
-        self, market: MinerMarket, registered: int, max_price: int, banned: Container[Address], dice: Random
+        self, market: MinerMarket, registered: int, rules: DrawRules, banned: Container[Address], dice: Random
     ) -> None:
         self.tickets: list[DrawTicket] = []
         self.silent: dict[DrawTicket, str] = {}
         self.asked = 0
+        self.answered = 0
         self.has_resting = False
         self._market = market
         self._registered = registered
-        self._max_price = max_price
+        self._rules = rules
+        self._is_hurried = False
         self._banned = banned
         self._dice = dice
         self._draws: list[DrawnMiner] = []
@@ -270,22 +274,40 @@ class _DrawSequence:
         self, answer: asyncio.Task[int | NotReachable], is_enough: Callable[[Sequence[DrawTicket]], bool]
     ) -> None:
         """Wait for an answer. Meanwhile, ask further miners if those that have answered would not do."""
-        while not answer.done():
-            await asyncio.wait([answer], timeout=LOOK_AHEAD_SECONDS)
-            if answer.done() or self._includes_all(self._draws):
+        is_lot = self._rules.is_lot
+        while not (answer.done() or self._is_hurried):
+            await asyncio.wait([answer], timeout=LOOK_AHEAD_SECONDS if is_lot else HURRY_SECONDS)
+            self._is_hurried = not (answer.done() or is_lot) and self._can_start()
+            if answer.done() or self._is_hurried or self._includes_all(self._draws):
                 continue
             if not is_enough(
                 [DrawTicket(each.miner, each.price) for each in self._draws if self._offers(each)]
             ):
                 await self._double()
 
+    def _can_start(self) -> bool:
+        """Return whether the first miners that may still answer make a job without the slow ones."""
+        candidates = {
+            each.miner: self._offers(each)
+            for each in self._draws
+            if self._can_hire(each) and (self._offers(each) or not self._answers[each.miner].done())
+        }
+        ready = sum(list(candidates.values())[: self._rules.miners])
+        has_no_others = len(candidates) <= self._rules.miners and self._includes_all(self._draws)
+        return ready >= (1 if has_no_others else self._rules.replicas)
+
     def _record(self, drawn: DrawnMiner) -> None:
-        answer = self._answers[drawn.miner].result()
         ticket = DrawTicket(drawn.miner, drawn.price)
+        if not self._answers[drawn.miner].done():
+            # A slow miner keeps its place. If it lost it, a cartel would gain places by answering quickly.
+            self.tickets.append(ticket)
+            return
+        answer = self._answers[drawn.miner].result()
         self.asked += 1
         if isinstance(answer, NotReachable):
             self.silent[ticket] = str(answer)
         elif answer:
+            self.answered += 1
             self.tickets.append(ticket)
         else:
             self.has_resting = True
@@ -311,7 +333,7 @@ class _DrawSequence:
             return NotReachable(f"the miner at {plain_text(address)} gave no answer within {ASK_SECONDS:g} s")
 
     def _can_hire(self, drawn: DrawnMiner) -> bool:
-        return drawn.is_eligible and drawn.price <= self._max_price and drawn.miner not in self._banned
+        return drawn.is_eligible and drawn.price <= self._rules.max_price and drawn.miner not in self._banned
 
     def _offers(self, drawn: DrawnMiner) -> bool:
         """Return whether a draw is already known to be a ticket."""

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccessError
+from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import Job, JobState
 from noria.bindings.sending import TransactionReverted
 from noria.market.requester.errors import JobNotOpened
@@ -108,6 +109,23 @@ class Tracker:
                 # Before the fork ``defences``, the transaction may have closed another job.
                 if not await self._has_moved(job):
                     return
+
+    async def close_duplicates(self, block: int) -> None:
+        """Close the other jobs that the same key has opened since `block`. The caller limits the time.
+
+        A reorganisation can let a reverted opening succeed beside its repetition. Call this only when the job
+        has ended, because a further reorganisation could give it the number of a duplicate.
+        """
+        chain = self._chain
+        key = self._config.session_key.address
+        seen = {self.number}
+        while job := await search_job(
+            chain.access, chain.requester, key, number=None, block=block, skipped=seen
+        ):
+            seen.add(job.number)
+            if job.state is JobState.ASSIGNED:
+                LOGGER.warning("closing job %s, which a reorganisation has opened in addition", job.number)
+                await chain.close(job.number, key)
 
     async def _has_moved(self, job: Job) -> bool:
         """Return whether the job is known to have lost its number."""
