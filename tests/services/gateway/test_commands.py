@@ -25,7 +25,7 @@ HELLO = PlainTextResponse("hello")
 def run(monkeypatch, scene, module, command, key=OWNER, **options):
     monkeypatch.setattr(module, "connected", nullcontext)
     monkeypatch.setattr(module, "reaching", lambda _, **options: nullcontext((scene, scene.services)))
-    monkeypatch.setattr(open_command, "configure_logging", lambda _: None)
+    monkeypatch.setattr(module, "configure_logging", lambda _: None)
     return getattr(module, command).__wrapped__(keys=SimpleNamespace(key=lambda: key), **options)
 
 

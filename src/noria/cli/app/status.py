@@ -38,6 +38,7 @@ from noria.hosting.http_messages import Headers, HttpRequest
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
 from noria.hosting.links import Links
+from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, short_amount
 from noria.primitives.errors import BadArgument, OperationError
@@ -145,6 +146,8 @@ async def get(
     The exit code is 1 if the response's status is 400 or more.
     """
     request = _parse_request(name, path, data, method, header)
+    # By default the log goes to standard output, where it would become part of the response.
+    configure_logging("error")
 
     def show_piece(piece: bytes) -> None:
         show_bytes(piece, sys.stdout)
