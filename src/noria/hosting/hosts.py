@@ -31,7 +31,7 @@ from noria.hosting.messages import (
     Visit,
     read_digest,
 )
-from noria.hosting.read_checks import WOULD_WRITE, ReadChecks, Release, SignedRead
+from noria.hosting.read_checks import NO_ALLOWANCE, WOULD_WRITE, ReadChecks, Release, SignedRead
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.config import Budget
 from noria.network.errors import RequestRefused, TransportBusy, TransportError
@@ -273,6 +273,8 @@ class Hosts:
 
     async def _checked_read(self, known: _Known, request: HttpRequest) -> HttpResponse | None:
         """Return the first answer that may leave, or None if the request is a write."""
+        if known.checks.awaits_allowance:
+            raise HttpError(NO_ALLOWANCE, "This application has used its allowance for now. Try later.")
         withheld = set[Address]()
         one_in = 1 if self._checks_every_read else CHECKED_ONE_IN
         while True:

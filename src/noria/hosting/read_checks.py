@@ -34,12 +34,16 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, Hash32
 
 WOULD_WRITE: Final = 409
+NO_ALLOWANCE: Final = 429
 CHECK_SECONDS: Final = 60.0
 """Hosts keep a head no longer, so a later call could confirm nothing."""
 PROBATION_SECONDS: Final = 3_600.0
 """An unconfirmed check proves nothing, and a probation triples the cost of a host's reads, so it ends."""
 PATIENCE_SECONDS: Final = 1.0
 """A check asks this often whether the reader is alone, and waits this long for its reports."""
+RETRY_SECONDS: Final = 2.0
+RETRIES_MAX: Final = 25
+"""A host without allowance is asked again, for almost as long as it keeps the head."""
 ALONE_SECONDS: Final = 10.0
 """A reader counts as alone for this long, because finding that out can take seconds."""
 LATE_CALLS_MAX: Final = 4
@@ -82,7 +86,7 @@ class _HostRecord:
         return loop_time() < self.probation_until
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _ReadCheck:
     """The answers to one read so far. `signed` has the reader's first, each in the form of its report."""
 
@@ -92,6 +96,13 @@ class _ReadCheck:
     ended: asyncio.Future[None]
     is_confirmed: bool = False
     is_contradicted: bool = False
+    exhausted: set[Address] = field(default_factory=set)
+    """The hosts that have lacked the allowance for the read."""
+
+    @property
+    def awaits_allowance(self) -> bool:
+        """Whether only hosts without allowance can still confirm the answer."""
+        return bool(self.unanswered) and self.unanswered <= self.exhausted and not self.ended.done()
 
 
 class ReadChecks:
@@ -121,6 +132,12 @@ class ReadChecks:
         self._call = call
         self._find_alone = is_alone
         self._records = defaultdict[Address, _HostRecord](_HostRecord)
+        self._open: set[_ReadCheck] = set()
+
+    @property
+    def awaits_allowance(self) -> bool:
+        """Whether a check needs the hosts' next allowance, which new reads must then leave to it."""
+        return any(check.awaits_allowance for check in self._open)
 
     @property
     def has_probation(self) -> bool:
@@ -148,12 +165,14 @@ class ReadChecks:
         ended = asyncio.get_running_loop().create_future()
         check = _ReadCheck(read.reader, {read.reader: claim}, set(others), ended)
         calls = {host: self._tasks.spawn(self._repeat(check, host, read.head.hash)) for host in others}
+        self._open.add(check)
         try:
             is_alone = await self._await_answers(check)
             if check.is_contradicted and not check.is_confirmed:
                 # A command ends after its one read, so the reports must leave first.
                 await asyncio.wait(calls.values(), timeout=PATIENCE_SECONDS)
         finally:
+            self._open.remove(check)
             # This includes a check that was cancelled, because the liar may be the visitor too.
             if not check.is_confirmed:
                 self._put_on_probation(check)
@@ -199,7 +218,7 @@ class ReadChecks:
         An honest host thus never gets a report about another honest one.
         """
         claim = check.signed[check.reader]
-        answer = await self._call(host, claim.visit)
+        answer = await self._ask(check, host)
         reports: list[tuple[Address, Report]] = []
         if answer is not None and answer.status == WOULD_WRITE:
             check.is_contradicted = True
@@ -217,6 +236,24 @@ class ReadChecks:
         if reports:
             _log.warning("hosts_disagree", application=self._name, hosts=[check.reader.hex(), host.hex()])
             await asyncio.gather(*(self._call(to, report) for to, report in reports))
+
+    async def _ask(self, check: _ReadCheck, host: Address) -> Response | None:
+        """Return a host's answer to the read, and wait for its allowance if the check still needs it.
+
+        At the daily limit, all buckets are nearly empty. Without this wait, honest hosts would all end on
+        probation, and the owner would pay for answers that nobody gets.
+        """
+        visit = check.signed[check.reader].visit
+        answer = await self._call(host, visit)
+        for _ in range(RETRIES_MAX):
+            if answer is None or answer.status != NO_ALLOWANCE:
+                break
+            check.exhausted.add(host)
+            await asyncio.sleep(RETRY_SECONDS)
+            if check not in self._open or check.is_contradicted:
+                break
+            answer = await self._call(host, visit)
+        return answer
 
     def _keep_or_cancel(self, host: Address, call: asyncio.Task[None]) -> None:
         late_calls = self._records[host].late_calls

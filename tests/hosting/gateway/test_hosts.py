@@ -1,11 +1,14 @@
 """What a gateway believes of its hosts, and when it asks another."""
 
 import asyncio
+from contextlib import nullcontext
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from noria.hosting import hosts
+from noria.cli.app import status as status_command
+from noria.hosting import hosts, read_checks
 from noria.hosting.heads import Write
 from noria.hosting.http_messages import HttpError, HttpRequest
 from noria.hosting.hub.views import State
@@ -216,6 +219,7 @@ async def test_after_an_unconfirmed_check_every_answer_needs_a_confirmation(fake
         return Response(OK + b"lie", status=429 if failure == "allowance" else 409)
 
     monkeypatch.setattr(hosts, "CHECKED_ONE_IN", 1)
+    monkeypatch.setattr(read_checks, "RETRIES_MAX", 0)
     fix_order(monkeypatch)
     lie(fake, refuse, fail)
     assert (await get()).body == b"0"
@@ -243,6 +247,26 @@ async def test_a_lone_survivors_checked_answer_leaves_with_a_mark(fake, get, mon
     fake.spoil = die
     response = await get()
     assert (response.body, response.headers[1:]) == (b"0", [(b"noria-stale", b"1"), hosts.UNCHECKED])
+
+
+async def test_app_get_warns_only_if_no_second_host_is_alive(fake, monkeypatch, capsys):
+    async def die(host, body, answer):
+        if host in dead:
+            raise HostNotReached("down")
+        return answer()
+
+    def reaching(_, **options):
+        services = SimpleNamespace(is_native=lambda _: asyncio.sleep(0, False))
+        return nullcontext((hosts.Hosts(fake, **options), services))
+
+    monkeypatch.setattr(status_command, "connected", nullcontext)
+    monkeypatch.setattr(status_command, "reaching", reaching)
+    fake.spoil = die
+    for count in range(3):
+        dead = HOSTS[:count]
+        await status_command.get.__wrapped__(name="notes", keys=None)
+        printed = capsys.readouterr()
+        assert (printed.out, "only one host answers" in printed.err) == ("0", count == 2)
 
 
 async def test_an_accomplices_quick_confirmation_passes_a_lie_but_stops_no_report(fake, get, monkeypatch):

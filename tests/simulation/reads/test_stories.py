@@ -1,16 +1,19 @@
 """Recorded stories hold, and each breaks the variant that lacks its rule."""
 
+import asyncio
 import math
 import statistics
 
 import pytest
 
-from noria.hosting import hosts
+from noria.hosting import hosts, messages
+from noria.hosting.host.server import EXHAUSTED
+from noria.hosting.http_messages import HttpError
 from tests.hosting.gateway.fakes import HOSTS
 from tests.simulation.kernel.client import simulate
 from tests.simulation.kernel.trace import TRACE, now
 from tests.simulation.reads.scenario import SCENARIO, play
-from tests.simulation.reads.steps import Application, Habit, Health, Pause, Stage, Visitors
+from tests.simulation.reads.steps import REQUEST, Application, Habit, Health, Pause, Stage, Visitors
 
 pytestmark = pytest.mark.long
 
@@ -104,6 +107,37 @@ async def a_slow_host_does_not_slow_the_checks_of_the_others(world):
     assert now() - began < 8
 
 
+async def visitors_beyond_the_daily_limit_get_the_pages_that_the_owner_pays_for(world):
+    """Each host's bucket gains one run in six seconds, and never at the same time as another's."""
+    stage = Stage(world, Application())
+    call = stage.group.call
+    began = now()
+    runs = dict.fromkeys(HOSTS, 0)
+
+    async def call_with_allowance(host, sent, seconds):
+        if isinstance(sent.body, messages.Visit):
+            if (now() - began) / 6 - HOSTS.index(host) / 3 <= runs[host]:
+                return messages.encode(EXHAUSTED)
+            runs[host] += 1
+        return await call(host, sent, seconds)
+
+    async def status() -> int:
+        try:
+            return (await stage.hosts.visit(REQUEST)).status
+        except HttpError as error:
+            return error.status
+
+    stage.group.call = call_with_allowance
+    visits = []
+    for _ in range(600):
+        visits.append(asyncio.create_task(status()))
+        await asyncio.sleep(0.5)
+    statuses = await asyncio.gather(*visits)
+    assert set(statuses) == {200, 429}
+    # The checks of one read in twenty add at most a tenth to the runs.
+    assert statuses.count(200) > 0.8 * sum(runs.values()) > 100, (statuses.count(200), runs)
+
+
 @pytest.mark.parametrize(
     "story",
     [
@@ -111,6 +145,7 @@ async def a_slow_host_does_not_slow_the_checks_of_the_others(world):
         a_liar_at_a_head_that_the_others_have_forgotten_is_checked_from_then_on,
         a_liar_that_holds_its_checks_is_dropped,
         a_slow_host_does_not_slow_the_checks_of_the_others,
+        visitors_beyond_the_daily_limit_get_the_pages_that_the_owner_pays_for,
     ],
 )
 def test_that(story):
