@@ -86,11 +86,40 @@ async def test_no_majority_of_miners_bans_one_if_this_machine_fails(serve, hones
 
 
 @pytest.mark.long
-async def test_a_confirmation_that_this_machine_cannot_repeat_is_no_check(serve, smaller):
-    served = await serve(smaller, smaller)
+async def test_a_confirmation_that_this_machine_cannot_repeat_is_no_check(
+    serve, honest, smaller, monkeypatch
+):
+    monkeypatch.setattr(checks, "REPEATED_SHARE", 1)
+    served = await serve(honest, honest)
+    await assert_true_answer(served, banned=[])
     served.local.behaviour = broken
+    for pool in served.pools:
+        pool.behaviour = smaller
     assert not (await served.ask()).usage.noria["checked"]
     assert any("cannot run a check" in line for line in served.lines)
+
+
+@pytest.mark.long
+async def test_a_machine_that_can_run_no_check_relies_on_the_miners_that_are_left(serve, honest, monkeypatch):
+    monkeypatch.setattr(checks, "DRAWS_MAX", 64)
+    served = await serve(honest, honest, honest, check=CheckMode.ALL)
+    served.local.behaviour = broken
+    await assert_true_answer(served, banned=[])
+    assert any("cannot run a check" in line for line in served.lines)
+    await served.world.miners[2].stop()
+    for _ in range(4):
+        await assert_true_answer(served, banned=[])
+
+
+@pytest.mark.long
+async def test_a_machine_that_can_run_no_check_pays_only_for_the_sample(serve, honest, monkeypatch):
+    monkeypatch.setattr(checks, "FIRST_CHECKS", 1)
+    monkeypatch.setattr(checks, "SAMPLE_SHARE", 0)
+    served = await serve(honest, honest)
+    served.local.behaviour = broken
+    for _ in range(3):
+        await served.ask(max_tokens=1)
+    assert [len(pool.inputs) for pool in served.pools] == [3, 1]
 
 
 @pytest.mark.long

@@ -68,6 +68,7 @@ class Stage:
         settings = GatewaySettings(CheckMode(self.options.check), CheckerKind(self.options.checker))
         installed = SimpleNamespace(name="model", program_id=b"")
         self._gateway = Gateway(installed, self._job, SimpleNamespace(run=self._run_locally), settings, _log)
+        self._gateway._checker._has_run_locally = self.is_machine_broken
         self._tasks = [asyncio.create_task(self._job.run())]
 
     @property

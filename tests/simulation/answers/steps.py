@@ -67,4 +67,4 @@ class SpentCaps:
 
 @dataclass(frozen=True)
 class BrokenMachine:
-    """The gateway's machine cannot run a check."""
+    """The gateway's machine has run checks before, but now fails at each."""

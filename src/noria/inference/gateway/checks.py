@@ -3,6 +3,8 @@
 A miner's word can only confirm an answer, and only if the lot has chosen that miner. In every other case this
 machine runs the check, and only its result bans. Whatever a miner does, it can thus bring about a local run,
 but never avoid one or move a check to an accomplice.
+
+A machine that has never finished a check, for example for lack of memory, relies on confirmations alone.
 """
 
 from __future__ import annotations
@@ -28,6 +30,8 @@ FIRST_CHECKS: Final = 10
 SAMPLE_SHARE: Final = 0.05
 REPEATED_SHARE: Final = 0.1
 """The share of confirmations that this machine repeats, because two miners may have one owner."""
+DRAWS_MAX: Final = 16
+"""If only one of three other miners can check, so many further draws miss it in 0.2 % of cases."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +79,7 @@ class Checker:
         self._notify = notify
         self._chance = secrets.SystemRandom()
         self._passed: Counter[Address] = Counter()
+        self._has_run_locally = False
         # Each check waits for the one before it, so the end of the latest is the end of all.
         self._latest: dict[Address, asyncio.Event] = {}
 
@@ -105,6 +110,9 @@ class Checker:
             if previous is not None:
                 await previous.wait()
             is_valid = self._accepts_confirmation(inquiry) or await self._judge_locally(inquiry)
+            # Once a local run has worked, a later failure may be the liar's doing, and must pass nothing.
+            if is_valid is None and not self._has_run_locally:
+                is_valid = await self._judge_by_miner(inquiry)
             if is_valid:
                 self._passed[miner] += 1
             elif is_valid is None:
@@ -115,7 +123,7 @@ class Checker:
             ended.set()
 
     def _is_trusted(self, miner: Address) -> bool:
-        """Return whether this machine has confirmed an answer of the miner, and no check has failed since."""
+        """Return whether an answer of the miner has passed its check, and no check has failed since."""
         return self._passed[miner] > 0 and miner not in self._job.banned
 
     def _accepts_confirmation(self, inquiry: Inquiry) -> bool:
@@ -150,6 +158,15 @@ class Checker:
         finally:
             inquiry.cost += stream.cost
 
+    async def _judge_by_miner(self, inquiry: Inquiry) -> bool | None:
+        """Return True if the first drawn miner that replies confirms the answer, and otherwise None."""
+        if self._settings.checker is CheckerKind.LOCAL:
+            return None
+        for _ in range(DRAWS_MAX):
+            if not inquiry.opinions:
+                await self._ask_miner(inquiry)
+        return True if inquiry.opinions and not inquiry.is_disputed else None
+
     async def _judge_locally(self, inquiry: Inquiry) -> bool | None:
         """Run the check on this machine, and ban each miner that contradicts it."""
         *earlier, last = inquiry.contributions
@@ -172,6 +189,7 @@ class Checker:
         except Exception as error:
             self._notify(f"this machine cannot run a check, so it bans no liar; see `noria doctor`: {error}")
             return None
+        self._has_run_locally = True
         return outcome.output
 
 
