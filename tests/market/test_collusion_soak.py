@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import random
 from collections.abc import Iterator
 from concurrent.futures import Future, as_completed
 from typing import Any
@@ -13,10 +12,8 @@ import pytest
 from noria import Executor
 from noria.market.requester import job as job_module
 from noria.market.requester import scheduler as dispatch
-from noria.market.requester.assignment.state import AssignmentState
-from noria.market.requester.placement import Placement
 from noria.market.requester.scheduler import Scheduler
-from noria.market.requester.units import AssignmentLink, Replica, ResultKey, UnitState
+from noria.market.requester.units import UnitState
 from noria.market.requester.verification.agreement import Agreement
 from noria.market.requester.verification.policy import wrong_probability
 from noria.market.requester.verification.result_verifier import ResultVerifier
@@ -50,20 +47,8 @@ class Unbanned(Scheduler):
         """Order no extra replicas, because the test measures the probability for a single unit."""
         self.fill()
 
-    def assignment_banned(self, k: int) -> None:
+    def ban(self, index: int, reason: str) -> None:
         """Ignore the ban."""
-
-
-class AtRandom(Placement):
-    """Draws two miners at random for each unit."""
-
-    source = random.Random(11)
-
-    def candidates(
-        self, state: UnitState, usable: list[AssignmentLink], room: int = 1
-    ) -> list[AssignmentLink]:
-        found = super().candidates(state, usable, room)
-        return self.source.sample(found, len(found))
 
 
 class Watched(ResultVerifier):
@@ -75,12 +60,15 @@ class Watched(ResultVerifier):
     def _accept(self, state: UnitState, agreement: Agreement) -> None:
         type(self).asked.append([replica.index for replica in state.live()])
         super()._accept(state, agreement)
+        for replica in agreement.wrong:
+            type(self).caught.add(bytes(state.unit_id))
+            # Pay for the result anyway, so that the miner keeps getting vouchers.
+            self._table.accept_replica(replica)
 
-    def compare_late(self, replica: Replica, key: ResultKey, accepted: ResultKey) -> None:
-        if key != accepted:
-            type(self).caught.add(bytes(replica.state.unit_id))
-        # Accept the result anyway, so that the miner gets more units.
-        self._table.accept_replica(replica)
+
+def by_lot(crowd: Market) -> dict[str, Any]:
+    """Return the options that give each miner one ticket. A draw would leave some out."""
+    return {"miners": [node.address for node in crowd.network.nodes], "choose": "lot"}
 
 
 @pytest.mark.parametrize(("replicas", "sample"), [(1, 0.1), (2, 0.0), (2, 0.3)])
@@ -95,10 +83,8 @@ def test_detection_rate_with_thirty_percent_dishonest_miners(
     with monkeypatch.context() as patched:
         Watched.caught, Watched.asked = set(), []
         patched.setattr(job_module, "Scheduler", Unbanned)
-        patched.setattr(dispatch, "Placement", AtRandom)
         patched.setattr(dispatch, "ResultVerifier", Watched)
-        patched.setattr(AssignmentState, "spare_capacity", lambda self: 0.0)
-        with Executor("4 NOR", replicas=replicas, sample=sample, miners=10, progress=False) as executor:
+        with Executor("4 NOR", replicas=replicas, sample=sample, progress=False, **by_lot(crowd)) as executor:
             futures: dict[Future[int], int] = {}
             for number in range(units):
                 futures[executor.submit(trivial, number)] = number
@@ -133,7 +119,7 @@ def test_detection_rate_with_thirty_percent_dishonest_miners(
 
 def test_colluding_miners_are_banned(crowd: Market) -> None:
     user = crowd.user()
-    settings = {"budget": "2 NOR", "miners": 10, "replicas": 2, "sample": 0.2}
+    settings = {"budget": "2 NOR", "replicas": 2, "sample": 0.2, **by_lot(crowd)}
     program = user.start(crowd.network.nodes[0], units=400, rounds=1_000, settings=settings)
     program.has_job()
     report = program.finish(LONG_SECONDS)

@@ -72,7 +72,7 @@ def every_replica_is_a_straggler() -> None:
         is_ordered = order_missing(scheduler, state, usable, *arguments, **options)
         if state.replicas:
             for link in scheduler.placement.candidates(state, usable):
-                scheduler._order(state, link)
+                scheduler._order(state, link, 0, is_drawn=False)
         return is_ordered
 
     Scheduler._order_missing = order_one_more
