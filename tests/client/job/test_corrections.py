@@ -12,7 +12,7 @@ import noria.joblib
 from noria import Pool
 from noria.batch.results import FileResults
 from noria.client.job.settings import settings_of
-from noria.client.job.warnings import NotCovered, ResultsCorrected
+from noria.client.job.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
 from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
 from noria.market.requester.reservations import UnreservedFunds
@@ -177,6 +177,17 @@ def test_unsuitable_settings_are_refused(options):
         settings_of("1 NOR", {"audit": 0.05, **options}, warns_of_waits=False)
 
 
+@pytest.mark.long
+def test_a_confidence_without_a_runtime_warns_that_it_does_not_hold(monkeypatch, tmp_path):
+    monkeypatch.setattr("noria.client.job.thread.local_execution_for", lambda *_: None)
+    with (
+        world(monkeypatch, tmp_path),
+        pytest.warns(MachineTrouble, match="confidence or sample does not hold"),
+        executor(confidence=0.99) as made,
+    ):
+        assert made.submit(abs, -1).result() == 1
+
+
 # ---------------------------------------------------------------- noria job run
 
 
@@ -187,14 +198,14 @@ def run(monkeypatch, tmp_path, capsys):
     monkeypatch.setattr("noria.cli.job.running.configure_logging", lambda _: None)
     (tmp_path / "s.py").write_text("def main(number):\n    return number\n")
 
-    def run(lines, *options, lie=None, program=None):
+    def run(lines, *options, lie=None, program=None, policy=("--audit", "5%")):
         (tmp_path / "in").write_text("".join(f"{line + 1}\n" for line in range(lines)))
         target = ["s.py", "--map", "in"] if program is None else [str(program.path)]
         with (
             world(monkeypatch, tmp_path, miners(lie or changing(lambda _: "0")), program=program),
             warnings.catch_warnings(action="default"),
         ):
-            return noria_here(capsys, "job", "run", *target, "--audit", "5%", *options)
+            return noria_here(capsys, "job", "run", *target, *policy, *options)
 
     return run
 
@@ -224,6 +235,22 @@ def test_the_output_holds_the_corrected_results(run, tmp_path, second_lie_is_aud
     check((tmp_path / "out").read_text() if options else done.stdout, 16)
     assert "16 lines done, 0 failed" in done.stderr
     assert "1 earlier result ran again, and 1 changed" in done.stderr
+
+
+@pytest.mark.long
+def test_a_void_result_fails_a_run_without_audits(run, monkeypatch, dice):
+    remember = Reruns.remember
+
+    def contradict(self, *arguments):
+        self.doubt(returned := remember(self, *arguments))
+        return returned
+
+    monkeypatch.setattr(Reruns, "remember", contradict)
+    monkeypatch.setattr("noria.market.requester.verification.result_verifier._may_still_claim", bool)
+    done = run(1, policy=("--replicas", "1"))
+    assert done.returncode == 1, done.stderr
+    assert "do not use the result that was returned for line 1" in done.stderr
+    assert "do not use 1 returned result" in done.stderr
 
 
 @pytest.mark.long

@@ -140,6 +140,7 @@ async def test_benched_miners_count_as_missing(settings, benched, draws):
             user.runner.scheduler._table.bench.add(index)
         await finish(user, 4)
         await user.until(lambda: len(user.job.chain.rows) >= 4 + draws)
+        assert sum(each.sits_out for each in user.runner.view().assignments) == benched
     assert user.endings() == {True: 4}
     assert sum(user.rounds.values()) == draws
 

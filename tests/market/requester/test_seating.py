@@ -7,14 +7,18 @@ from dataclasses import replace
 
 import pytest
 
+from noria.market.messages import Read, decode_request
 from noria.market.requester.backlog import PASSING_MAX
 from noria.market.requester.bench import BENCH_SECONDS, STRIKES_MAX
-from noria.market.requester.seating import AWAY_SECONDS, HOLDERS_MIN, UNITS_PER_HOLDER
+from noria.market.requester.overtaking import SLOW_BYTES_PER_SECOND
+from noria.market.requester.seating import AWAY_SECONDS, GREETING_SECONDS, HOLDERS_MIN, UNITS_PER_HOLDER
 from noria.market.requester.timeouts import PATIENCE_SECONDS, STUCK_SECONDS
 from noria.market.requester.units import Claim
 from noria.work.units.receipts import Status
-from tests.market.requester.fakes import TruthfulRuns
+from tests.market.requester.fakes import FakeMiner, TruthfulRuns
+from tests.market.requester.jobs import running_job
 from tests.market.requester.test_scheduler import Harness
+from tests.market.requester.verification.test_audits import virtually
 
 RULES = pytest.mark.parametrize("choose", ["best", "lot"])
 
@@ -270,3 +274,97 @@ async def test_no_claim_raises_a_fuel_limit_without_a_local_run(replicas):
     assert is_right(harness.wanted[0])
     assert harness.wanted[0].future.result().fuel_limit < 10**15
     assert all(liar.is_banned for liar in harness.assignments)
+
+
+async def test_a_holder_whose_node_lags_keeps_its_seats_for_its_first_greeting():
+    harness = by_lot(4, 2, None)
+    for assignment in harness.assignments:
+        harness.scheduler.seating.grant(assignment.index, [assignment.index])
+    lagging = harness.assignments[0]
+    lagging.is_up = False
+    await wait(harness, GREETING_SECONDS - 1)
+    assert not harness.scheduler.seating.has_left(lagging.index)
+    await wait(harness, 1)
+    assert harness.scheduler.seating.has_left(lagging.index)
+
+
+async def test_the_first_miners_to_reconnect_after_this_machines_outage_win_no_seat():
+    harness = by_lot(4, 2, None)
+    harness.add()
+    seated = holders(harness)
+    for assignment in harness.assignments:
+        assignment.lose()
+    await wait(harness, 10 * AWAY_SECONDS)
+    for assignment in harness.assignments:
+        if assignment not in seated:
+            assignment.come_back()
+    await wait(harness, AWAY_SECONDS - 1)
+    assert holders(harness) == seated
+
+
+@pytest.mark.parametrize("are_last", [False, True])
+async def test_the_last_miners_of_a_job_do_not_all_sit_out(are_last):
+    harness = by_lot(2, 2, TruthfulRuns())
+    harness.scheduler.placement.has_last_miners = are_last
+    for _ in range(STRIKES_MAX):
+        harness.add()
+        await wait(harness, PATIENCE_SECONDS + 1)
+    harness.scheduler.tick()
+    assert harness.scheduler.benched == (set() if are_last else {0, 1})
+
+
+async def test_excuses_postpone_a_local_run_only_for_the_patience_and_bring_no_strike():
+    harness = by_lot(2, 2, TruthfulRuns())
+    quick, unpaid = harness.assignments
+    for _ in range(STRIKES_MAX):
+        harness.add()
+        unpaid.commit()
+        answer(quick)
+    for seconds, live in ((PATIENCE_SECONDS, STRIKES_MAX), (2 * STUCK_SECONDS, 0)):
+        for _ in range(int(seconds)):
+            harness.scheduler.excuse(unpaid.index)
+            await wait(harness, 1)
+        assert harness.scheduler.live == live
+    assert not harness.scheduler.benched
+
+
+async def test_short_units_that_have_waited_behind_a_long_one_bring_no_strike():
+    class LongFirst(TruthfulRuns):
+        async def run(self, *arguments):
+            outcome = await super().run(*arguments)
+            return replace(outcome, seconds=600 if self.runs == 1 else 0.01)
+
+    harness = by_lot(2, 2, LongFirst())
+    quick, _ = harness.assignments
+    for _ in range(1 + STRIKES_MAX):
+        harness.add()
+    await work(harness, [quick], int(STUCK_SECONDS) + 10)
+    assert all(map(is_right, harness.wanted))
+    assert not harness.scheduler.benched
+
+
+async def test_the_upload_of_a_large_input_does_not_make_a_miner_late():
+    runs = TruthfulRuns()
+    harness = by_lot(2, 2, runs)
+    harness.add(shared=bytes(100 * SLOW_BYTES_PER_SECOND))
+    harness.assignments[0].commit()
+    await wait(harness, 100)
+    assert not runs.runs
+    await wait(harness, STUCK_SECONDS + 1)
+    assert runs.runs == 1
+
+
+@virtually
+async def test_a_slow_download_costs_no_seat(monkeypatch):
+    class SlowLine(FakeMiner):
+        async def handle(self, data, *sender):
+            if isinstance(decode_request(data), Read):
+                await asyncio.sleep(2 * STUCK_SECONDS)
+            return await super().handle(data, *sender)
+
+    monkeypatch.setattr("noria.market.requester.assignment.result_poller.ANSWER_SECONDS", 600)
+    async with running_job([FakeMiner(0), SlowLine(1)], local_runs=TruthfulRuns(), choose="lot") as job:
+        units = job.order(*(b"long %d" % number for number in range(STRIKES_MAX)))
+        results = await asyncio.gather(*(unit.future for unit in units))
+        assert [len(result.replicas) for result in results] == [2] * STRIKES_MAX
+        assert not job.runner.scheduler.benched

@@ -79,6 +79,7 @@ def test_before_and_after_work(changes: dict[str, object], name: str, words: str
         ({"held": 3, "allowed": "1000"}, "cap-reached", "used up"),
         ({"held": 3, "allowed": "10"}, "held", "until its next payment voucher"),
         ({"note": "compiling python, 40 %"}, "note", "compiling python, 40 %"),
+        ({"sits_out": True}, "sits-out", "has been late"),
         ({"silent_seconds": 9.0}, "slow", "9 seconds"),
     ],
 )

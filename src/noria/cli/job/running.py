@@ -34,9 +34,11 @@ from noria.market.requester.status import (
     native_lines,
     refund_lines,
     shortfalls,
+    void_lines,
 )
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.text import one_line
 from noria.work.units.receipts import Status
@@ -58,8 +60,9 @@ def run_job(
     # Standard output is reserved for results, and the final summary replaces informational logs.
     configure_logging("warning")
     warnings.showwarning = show_warning
-    # This command applies the corrections itself.
-    warnings.simplefilter("ignore", ResultsCorrected)
+    if options.get("audit"):
+        # This command applies the corrections itself.
+        warnings.simplefilter("ignore", ResultsCorrected)
     job = terminal_job(budget, options)
     try:
         with file_errors():
@@ -72,6 +75,8 @@ def run_job(
             view = job.handle.view()
             job.handle.dispute(is_interrupted=isinstance(sys.exception(), KeyboardInterrupt))
             print_costs(view, as_json=as_json)
+    if job.handle is not None and (void := void_lines(job.handle.view())):
+        raise OperationError(f"{void[0]}: remove what the warnings name from the output, and run it again")
 
 
 def terminal_job(budget: int, options: JobOptions) -> BatchJob:

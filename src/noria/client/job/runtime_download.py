@@ -58,8 +58,8 @@ def obtain_runtime(download: Callable[[Path, Progress], None], *, is_needed: boo
     download
         Runs `download_program`.
     is_needed
-        Whether the job re-executes a sample. If not, unreachable miners do not cause a slow build, which
-        would only delay the job's failure.
+        Whether the job has a sample or a confidence. If not, unreachable miners do not cause a slow build,
+        which would only delay the job's failure.
     """
     with suppress(RuntimeProblem):
         return installed(RUNTIME)

@@ -46,6 +46,7 @@ from noria.client.job.warnings import (
     MachineTrouble,
     NetworkTrouble,
     NotCovered,
+    ResultsCorrected,
     warn_of_job,
 )
 from noria.client.linger.option import seconds_on
@@ -90,6 +91,10 @@ POLL_SECONDS: Final = 1.0
 MAP_UNITS_PER_WORKER: Final = 3
 MAP_UNITS_MAX: Final = 4_096
 """The window of a map on large miners. Their claims must not decide this machine's use of memory."""
+UNCHECKED: Final = (
+    "the requested confidence or sample does not hold, because this machine cannot run the job's program: "
+    "install it with `noria runtime install`, or name the module's file"
+)
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -174,7 +179,7 @@ class JobThread:
         return obtain_runtime(
             # The download has its own time limit.
             lambda path, progress: self._threads.ask(download_program(access, program, path, progress), None),
-            is_needed=self.settings.choice.sample > 0,
+            is_needed=self.settings.choice.sample > 0 or self.settings.has_confidence,
         )
 
     # ------------------------------------------------------------ units
@@ -279,6 +284,8 @@ class JobThread:
         settings = self.settings
         connected = self._connected
         self._local_runs = local_execution_for(self.program.source, self.job_key)
+        if self._local_runs is None and (settings.has_confidence or settings.choice.sample):
+            self._warn(UNCHECKED, MachineTrouble)
         config = await job_config(connected, self.program, settings)
         self.has_wages = await connected.has_wages()
         if config.audit and config.cover is None and config.court is None:
@@ -312,6 +319,7 @@ class JobThread:
                 machine=lambda message: self._warn(message, MachineTrouble),
                 waiting=self._warn_waiting,
                 miners=self._warn_network,
+                void=lambda message: self._warn(message, ResultsCorrected),
             ),
             is_paused=self._is_paused,
         )

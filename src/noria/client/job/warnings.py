@@ -32,7 +32,7 @@ class SimulatedEnclaves(UserWarning):
 
 
 class ResultsCorrected(UserWarning):
-    """Results that the executor has returned are void; ``executor.job.corrections`` replaces them."""
+    """Results that the executor has returned are void. With audits, ``job.corrections`` replaces them."""
 
 
 class NotCovered(UserWarning):

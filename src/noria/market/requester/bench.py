@@ -39,3 +39,7 @@ class Bench:
     def release(self, now: float) -> None:
         """Take back the assignments whose time is over."""
         self.indexes -= {index for index in self.indexes if self._ends[index] <= now}
+
+    def pardon(self) -> None:
+        """Take back all assignments that sit out only for a while."""
+        self.indexes -= {index for index in self.indexes if self._ends[index] < inf}

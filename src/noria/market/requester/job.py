@@ -94,7 +94,7 @@ class JobRunner:
             accuse=self.lifecycle.writer.accuse,
             warn_replicas=notices.replicas,
             warn=notices.machine,
-            warn_void=lambda label: notices.miners(VOID.format(label)),
+            warn_void=lambda label: notices.void(VOID.format(label)),
             is_paused=is_paused,
             clock=clock,
         )
@@ -218,7 +218,8 @@ class JobRunner:
             self.lifecycle.end()
         elif self.assignments:
             for assignment in self.assignments:
-                if assignment.budget.raising:
+                # Under the lot, a false strike costs an honest miner its seats, which is worse than a delay.
+                if assignment.waits_for_client or (self.scheduler.is_lot and assignment.may_wait_for_client):
                     self.scheduler.excuse(assignment.index)
             self.scheduler.tick()
             self._rebalancer.tick()
@@ -237,8 +238,11 @@ class JobRunner:
     def view(self) -> JobView:
         """Return a snapshot of the job."""
         counts = asdict(self.scheduler.counts)
+        view = self.lifecycle.view()
+        benched = {each.claimant.index for each in self.assignments if each.index in self.scheduler.benched}
         return replace(
-            self.lifecycle.view(),
+            view,
+            assignments=tuple(replace(each, sits_out=each.index in benched) for each in view.assignments),
             sample=self._config.sample,
             audit=self._config.audit,
             confidential=self._config.protection,

@@ -9,13 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from noria.market.requester.timeouts import STUCK_FACTOR, StragglerDetector
+from noria.market.requester.timeouts import STUCK_FACTOR, STUCK_SECONDS, StragglerDetector
 from noria.market.requester.unit_table import UnitTable
 from noria.market.requester.units import Replica, UnitState
 from noria.market.requester.verification.result_verifier import ResultVerifier
 
 REVEAL_SECONDS: Final = 5.0
 """The least wait for a committed result. It takes a few round trips, and being late counts as a strike."""
+SLOW_BYTES_PER_SECOND: Final = 50_000
+"""An input's upload may be as slow as this, because all miners share this machine's line."""
 
 
 class Overtaking:
@@ -26,7 +28,7 @@ class Overtaking:
     table, verifier, stragglers
         Belong to the `Scheduler`.
     patience
-        Seconds to wait for a unit to which no miner has committed.
+        Seconds to wait for a unit to which no miner has committed, and the most that excuses add to a wait.
     clock
         Returns monotonic time in seconds.
     """
@@ -45,6 +47,7 @@ class Overtaking:
         self._patience = patience
         self._clock = clock
         self._excused_at: dict[int, float] = {}
+        self._blameless_until: dict[int, float] = {}
         self._running: UnitState | None = None
 
     def excuse(self, index: int) -> None:
@@ -64,7 +67,14 @@ class Overtaking:
     def _waited(self, replica: Replica) -> float:
         if replica.waits_since is None or not (replica.is_drawn or replica.commitment is not None):
             return 0.0
-        return self._clock() - max(replica.waits_since, self._excused_at.get(replica.index, 0.0))
+        # A miner can provoke excuses for ever, for example by demanding a little more each time.
+        return self._clock() - min(self._due_since(replica), replica.waits_since + self._patience)
+
+    def _due_since(self, replica: Replica) -> float:
+        """Return the time since which a replica has waited for its miner, and not for this client."""
+        slowest = replica.ordered_at + replica.state.input_bytes / SLOW_BYTES_PER_SECOND
+        uploaded_at = min(replica.sent_at or self._clock(), slowest)
+        return max(replica.waits_since or 0.0, uploaded_at, self._excused_at.get(replica.index, 0.0))
 
     def _drawn_limit(self, state: UnitState, stuck: float) -> float:
         # Without a local run, a late seat gets a duplicate. That weakens the lot, so it is the last resort.
@@ -83,7 +93,7 @@ class Overtaking:
                 self._verifier.warn_unchecked("a late miner now shares its seat with another")
             self._verifier.verify(state)
         elif self._running is None or self._running.ended or not self._running.local_running:
-            # One run at a time leaves this machine free for disputes and samples.
+            # Disputes and samples share this machine's worker, so they wait for at most one such run.
             self._running = state
             self._verifier.run_locally(state)
 
@@ -92,16 +102,28 @@ class Overtaking:
         for replica in state.replicas:
             if self._is_to_blame(replica, run_seconds):
                 self._strike(replica)
+            elif replica.is_late and self._was_long(replica, run_seconds):
+                # Its miner's later units have waited in line, and can start only now.
+                self._blameless_until[replica.index] = self._clock() + STUCK_SECONDS
 
     def _is_to_blame(self, replica: Replica, run_seconds: float) -> bool:
         state = replica.state
+        now = self._clock()
+        if now - self._due_since(replica) < REVEAL_SECONDS and not replica.is_dropped:
+            return False
         if replica in state.withheld():
             # If no result has arrived, this machine's own line may be the cause.
             return any(each.signed is not None for each in state.replicas)
         if replica.is_dropped or replica.has_answered or not replica.is_late:
             return False
         # A miner may be merely slower than this machine, or busy with an earlier unit.
-        return self._waited(replica) > STUCK_FACTOR * run_seconds and self._is_oldest(replica)
+        if self._was_long(replica, run_seconds) or now < self._blameless_until.get(replica.index, 0.0):
+            return False
+        return self._is_oldest(replica)
+
+    def _was_long(self, replica: Replica, run_seconds: float) -> bool:
+        """Return whether a unit's length explains the time that its miner has had it."""
+        return self._clock() - self._due_since(replica) <= STUCK_FACTOR * run_seconds
 
     def _is_oldest(self, replica: Replica) -> bool:
         others = (each for state in self._table.active for each in state.live())

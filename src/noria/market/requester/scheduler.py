@@ -431,6 +431,9 @@ class Scheduler:
         """Handle timeouts: probes, stragglers and a shortage of miners. Call this periodically."""
         now = self._clock()
         self._table.bench.release(now)
+        if self.placement.has_last_miners and not self._table.usable():
+            # Miners that are busy with other jobs can all be late, and the job would fail while they sit out.
+            self._table.bench.pardon()
         for index in self.seating.watch(now):
             self.assignment_lost(index)
         self.placement.wants_cover = False

@@ -20,6 +20,9 @@ Choice: TypeAlias = Literal["best", "lot"]
 
 AWAY_SECONDS: Final = 12.0
 """A miner that takes no units for this long passes its seats on. A reconnection takes less."""
+GREETING_SECONDS: Final = 60.0
+"""The same before a holder of tickets has accepted the job. It has answered the draw, but its node may get
+the job's block much later than the nodes of a cartel."""
 HOLDERS_MIN: Final = 4
 UNITS_PER_HOLDER: Final = 8
 """The first units draw among `HOLDERS_MIN` miners, and so many units bring in one more.
@@ -52,12 +55,14 @@ class Seating:
         self._owners: dict[int, int] = {}
         self._away_since: dict[int, float] = {}
         self._away: set[int] = set()
+        self._expected: set[int] = set()
 
     def grant(self, index: int, tickets: Iterable[int]) -> None:
         """Give an assignment the tickets at these places of the job's draw. One without any is a spare."""
         if self.is_lot:
             # After a reorganisation, the miner's new assignment takes over its tickets.
             self._owners = dict(sorted((self._owners | dict.fromkeys(tickets, index)).items()))
+            self._expected |= {index} & set(self._owners.values())
 
     def is_drawn(self, state: UnitState) -> bool:
         """Return whether the lot fills a unit's vacant seats."""
@@ -65,18 +70,27 @@ class Seating:
 
     def watch(self, now: float) -> set[int]:
         """Return the assignments that have become away since the last call. Call this periodically."""
+        connected = {index for index, each in self._table.assignments.items() if each.is_usable}
+        self._expected -= connected
+        if not connected:
+            # This machine's line may be down, and the first miners to reconnect must not get all seats.
+            self._away_since = {index: self._away_since[index] for index in self._away}
+            return set()
         replicas = (replica for state in self._table.active for replica in state.live())
         at_work = {replica.index for replica in replicas if replica.claim is None}
         since = {
             index: self._away_since.get(index, now)
             for index, assignment in self._table.assignments.items()
             # Without a unit, a miner that offers no room could never be overtaken.
-            if not assignment.is_usable or (index not in at_work and assignment.room() <= 0)
+            if index not in connected or (index not in at_work and assignment.room() <= 0)
         }
         self._away_since = since
         before = self._away
-        self._away = {index for index in since if now - since[index] >= AWAY_SECONDS}
+        self._away = {index for index in since if now - since[index] >= self._grace_seconds(index)}
         return self._away - before
+
+    def _grace_seconds(self, index: int) -> float:
+        return GREETING_SECONDS if index in self._expected else AWAY_SECONDS
 
     def has_left(self, index: int) -> bool:
         """Return whether an assignment's seats pass on."""

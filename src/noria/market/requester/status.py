@@ -75,6 +75,8 @@ class AssignmentView(msgspec.Struct, frozen=True):
         Whether files wait until the miner has room.
     files_problem
         Why the miner gets no files, or no large ones; empty if it gets all.
+    sits_out
+        Whether the miner gets no units now, because it has been late or was outvoted.
     """
 
     index: int = msgspec.field(name="k")
@@ -103,6 +105,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     upload_bytes: int = 0
     lacks_room: bool = False
     files_problem: str = ""
+    sits_out: bool = False
 
     @property
     def k(self) -> int:
@@ -300,6 +303,7 @@ def closing_lines(view: JobView) -> list[str]:
         *native_lines(view),
         *shortfalls(view),
         *audit_lines(view),
+        *void_lines(view),
         *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
         *([f"the job {linger_note(view.job, view.linger_seconds)}"] if view.state == LINGERING else []),
     ]
@@ -381,6 +385,13 @@ def audit_lines(view: JobView) -> list[str]:
     return lines
 
 
+def void_lines(view: JobView) -> list[str]:
+    """Return a line if a job without audits has returned void results. No correction replaces them."""
+    if view.audit or not (count := view.corrected + view.unchecked):
+        return []
+    return [f"do not use {_results(count, 'returned')} that a slower miner has contradicted"]
+
+
 def _results(count: int, kind: str) -> str:
     return f"{count:,} {kind} result{'' if count == 1 else 's'}"
 
@@ -460,7 +471,7 @@ def _before_assigned(view: JobView) -> Reason:
 
 
 def _while_running(view: JobView) -> Iterator[Reason]:
-    ready = [assignment for assignment in view.assignments if assignment.state == "ready"]
+    ready = [each for each in view.assignments if each.state == "ready" and not each.sits_out]
     if not view.assignments:
         yield Reason(
             "no-miner",
@@ -523,6 +534,8 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
         because = f": {assignment.reason}" if assignment.reason else ""
         yield Reason(name, f"{miner} {words.format(because=because)}.")
         return
+    if assignment.sits_out:
+        yield Reason("sits-out", f"{miner} gets no units now, because it has been late or was outvoted.")
     if _is_at_cap(assignment):
         message = f"{miner} holds {assignment.held} results: its share of the budget is used up."
         yield Reason("cap-reached", message)

@@ -148,6 +148,18 @@ class AssignmentState:
         return covered <= sum(not each.ended and len(each.live()) < each.required for each in states)
 
     @property
+    def waits_for_client(self) -> bool:
+        """Whether this client certainly holds up the miner's results, for a cap or a dispute."""
+        return bool(self.budget.raising) or self._events.is_in_dispute(self.index)
+
+    @property
+    def may_wait_for_client(self) -> bool:
+        """Whether outputs are in transit, or a voucher waits for other miners. The miner can feign both."""
+        budget = self.budget
+        lacks_voucher = self._needed > budget.allowed and budget.received > budget.verified
+        return lacks_voucher or bool(self._replicas.downloading)
+
+    @property
     def is_cancelling(self) -> bool:
         """Whether cancellations are unconfirmed."""
         return bool(self._replicas.to_cancel)

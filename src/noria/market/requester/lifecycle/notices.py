@@ -29,6 +29,8 @@ class Notices:
         Called once, with the reason, when the job has made no progress for a while.
     miners
         Called once for each unreachable miner, and once if local runs replace miners.
+    void
+        Called for each returned result that turns out wrong or doubtful, in a job without audits.
     """
 
     budget: Callable[[str], None] = _ignore
@@ -37,6 +39,7 @@ class Notices:
     machine: Callable[[str], None] = _ignore
     waiting: Callable[[str], None] = _ignore
     miners: Callable[[str], None] = _ignore
+    void: Callable[[str], None] = _ignore
 
 
 NO_NOTICES: Final = Notices()
