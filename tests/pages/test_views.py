@@ -97,7 +97,7 @@ def check_market(tab, scene):
     [opening] = [row for row in tab.table("Transactions") if row["Value"] == "3 NOR"]
     tab.choose(opening["Hash"])
     tab.sees("opened job 1 with 3 NOR")
-    tab.sees("open of JobMarket")
+    tab.sees("open_directed of JobMarket")
     assert any(name.endswith("share") and value.endswith(" NOR") for name, value in tab.facts().items())
     for final, sentence in (("0x0", "not final yet"), (hex(job["opened_block"]), "can no longer be undone")):
         edit(tab, "eth_getBlockByNumber", number=final)
