@@ -1,8 +1,10 @@
 """Ways to take the verifier's defences out. Each invariant must catch one of them."""
 
-from noria.market.requester import reservations, scheduler
+from noria.market.requester import replica_ordering, reservations
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.overtaking import Overtaking
+from noria.market.requester.placement import untried
+from noria.market.requester.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduler import Scheduler
 from noria.market.requester.seating import Seating
 from noria.market.requester.unit_table import UnitTable
@@ -12,7 +14,7 @@ from noria.market.requester.verification.result_verifier import ResultVerifier
 
 
 def each_replica_votes() -> None:
-    for module in (agreement, scheduler):
+    for module in (agreement, replica_ordering):
         module.count_seats = lambda replicas: len(list(replicas))
 
 
@@ -112,12 +114,12 @@ def a_liar_is_a_witness() -> None:
 
 
 def one_duplicate_is_enough() -> None:
-    straggler = Scheduler._straggler
+    straggler = ReplicaOrdering._straggler
 
     def only_first(self, state, now):
         return straggler(self, state, now) if len(state.live()) <= state.required else None
 
-    Scheduler._straggler = only_first
+    ReplicaOrdering._straggler = only_first
 
 
 def a_demand_excuses_everybody() -> None:
@@ -140,7 +142,7 @@ def a_late_replica_is_cancelled() -> None:
 
 
 def only_connected_miners_count() -> None:
-    Scheduler.has_others = lambda self, state: bool(scheduler.untried(state, self._table.usable()))
+    Seating.has_others = lambda self, state: bool(untried(state, self._table.usable()))
 
 
 VARIANTS = {

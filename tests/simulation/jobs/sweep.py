@@ -14,7 +14,7 @@ from noria import Executor, NativeExecutor
 from noria.client.job.guard import GUARD_VARIABLE
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.market.miner import assignment
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.replica_ordering import ReplicaOrdering
 from noria.market.requester.timeouts import STRAGGLER_SECONDS
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.detached.collecting import Collection, collect
@@ -150,16 +150,16 @@ class User:
         assignment.sign_receipt = sign_and_note
 
     def _watch_stragglers(self) -> None:
-        order = Scheduler._order
+        order = ReplicaOrdering._order
 
-        def note_and_order(scheduler, state, *seat, **kind) -> None:
-            is_late = scheduler._clock() - state.first_at > STRAGGLER_SECONDS
+        def note_and_order(ordering, state, *seat, **kind) -> None:
+            is_late = ordering._clock() - state.first_at > STRAGGLER_SECONDS
             if is_late and len(state.live()) == state.required:
                 data = b"".join(part.data for part in state.unit.parts)
                 self.programs[-1].stragglers.add(calls.number_of(data))
-            order(scheduler, state, *seat, **kind)
+            order(ordering, state, *seat, **kind)
 
-        Scheduler._order = note_and_order
+        ReplicaOrdering._order = note_and_order
 
     def _hear(self, text: str) -> None:
         self.said.append(text)

@@ -12,6 +12,7 @@ from noria.client.resume.record import ResultRecord
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_contract import JobContract
+from noria.market.requester.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduler import Scheduler
 from noria.native.client.attempts import Attempt
 from noria.native.client.detached import dealing
@@ -66,16 +67,16 @@ def miners_forget_what_is_paid() -> None:
 
 
 def every_replica_is_a_straggler() -> None:
-    order_missing = Scheduler._order_missing
+    order_missing = ReplicaOrdering._order_missing
 
-    def order_one_more(scheduler, state, usable, *arguments, **options) -> bool:
-        is_ordered = order_missing(scheduler, state, usable, *arguments, **options)
+    def order_one_more(ordering, state, usable, *arguments, **options) -> bool:
+        is_ordered = order_missing(ordering, state, usable, *arguments, **options)
         if state.replicas:
-            for link in scheduler.placement.candidates(state, usable):
-                scheduler._order(state, link, 0, is_drawn=False)
+            for link in ordering._placement.candidates(state, usable):
+                ordering._order(state, link, 0, is_drawn=False)
         return is_ordered
 
-    Scheduler._order_missing = order_one_more
+    ReplicaOrdering._order_missing = order_one_more
     Scheduler.tick = Scheduler.fill
 
 

@@ -6,15 +6,16 @@ from typing import Final
 
 from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX
 from noria.market.requester.errors import UnitRefused, first_of
+from noria.market.requester.links import AssignmentLink
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import AssignmentLink, UnitState, count_seats
+from noria.market.requester.units import UnitState, count_seats
 
 SHORT_SECONDS: Final = 15.0
 """How long to wait for enough miners before local runs replace the missing replicas."""
 
 
 class Placement:
-    """Narrows down the miners for the `Scheduler`, which chooses among them and orders.
+    """Narrows down the miners for `ReplicaOrdering`, which chooses among them and orders.
 
     Attributes
     ----------

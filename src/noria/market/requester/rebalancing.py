@@ -215,7 +215,7 @@ class Rebalancer:
         return 0 if any(each.channel.workers for each in drawn) else min(2 * len(drawn), ROUND_MAX)
 
     def _wants_growth(self, now: float) -> bool:
-        since = self._scheduler.busy_since
+        since = self._scheduler.ordering.busy_since
         has_room = self._may_grow and len(self._assignments) < MINERS_MAX
         return has_room and since is not None and now >= max(since + BUSY_SECONDS, self._grow_at)
 

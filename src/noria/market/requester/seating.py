@@ -11,9 +11,10 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import Final, Literal, TypeAlias
 
+from noria.market.requester.links import AssignmentLink
 from noria.market.requester.placement import untried
 from noria.market.requester.unit_table import UnitTable
-from noria.market.requester.units import AssignmentLink, SeatOrder, UnitState
+from noria.market.requester.units import SeatOrder, UnitState
 
 Choice: TypeAlias = Literal["best", "lot"]
 """How a job chooses each unit's miners: those with the most room, or by lot."""
@@ -98,6 +99,12 @@ class Seating:
             return True
         assignment = self._table.assignments[index]
         return not assignment.is_usable and assignment.is_over
+
+    def has_others(self, state: UnitState) -> bool:
+        """Return whether a miner that has not left has not tried this unit yet."""
+        # Miners that are still connecting count, or the quickest one could fail units by refusing them.
+        others = untried(state, list(self._table.assignments.values()))
+        return not all(self.has_left(each.index) for each in others)
 
     def next_in_order(self, state: UnitState) -> Iterator[AssignmentLink]:
         """Yield the miners that may take a unit's vacant seats, in its order, even if they are busy."""

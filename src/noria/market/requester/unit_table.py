@@ -9,7 +9,8 @@ from concurrent.futures import CancelledError
 from noria.market.requester.backlog import Backlog
 from noria.market.requester.bench import Bench
 from noria.market.requester.errors import JobClosed
-from noria.market.requester.units import AssignmentLink, Replica, UnitCounts, UnitState, WorkUnit
+from noria.market.requester.links import AssignmentLink
+from noria.market.requester.units import Replica, UnitCounts, UnitState, WorkUnit
 from noria.market.requester.verification.agreement import Disputes
 
 

@@ -1,4 +1,4 @@
-"""Units, their replicas, the miners' claims, and the interfaces between scheduler and assignment."""
+"""Units, their replicas and the miners' claims."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPa
 from noria.market.requester.input_hash import input_id
 from noria.market.requester.verification.verified_result import Reviser, SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
-from noria.work.files.manifest import Folder, FolderId, folder_program
-from noria.work.files.source import ChunkUnavailable, FolderSource
+from noria.work.files.manifest import FolderId, folder_program
+from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.units.receipts import Receipt
 from noria.work.workers import Outcome
@@ -457,76 +457,6 @@ class UnitState:
         ]
 
 
-class AssignmentLink(Protocol):
-    """The scheduler's interface to an assignment."""
-
-    @property
-    def index(self) -> int:
-        """The assignment's index in the scheduler."""
-        ...
-
-    @property
-    def is_usable(self) -> bool:
-        """Whether the assignment accepts units now."""
-        ...
-
-    @property
-    def is_over(self) -> bool:
-        """Whether the assignment is closed or banned."""
-        ...
-
-    @property
-    def is_relayed(self) -> bool:
-        """Whether the miner is connected only through a relay."""
-        ...
-
-    @property
-    def is_at_cover(self) -> bool:
-        """Whether the court might not refund another unit."""
-        ...
-
-    @property
-    def price(self) -> int:
-        """Wei per fuel, royalty included."""
-        ...
-
-    def objection(self, folder: Folder) -> str:
-        """Return why the miner gets no unit with this folder; empty if it may."""
-        ...
-
-    def slack(self) -> int:
-        """Return the wei left after paying for in-flight units; negative if the cap must rise."""
-        ...
-
-    def room(self) -> int:
-        """Return how many more units the assignment can accept now."""
-        ...
-
-    def spare_capacity(self) -> float:
-        """Return a score that is higher the sooner the miner would run another unit."""
-        ...
-
-    def order(self, replica: Replica) -> None:
-        """Queue a replica for the miner."""
-        ...
-
-    def reveal(self, replica: Replica) -> None:
-        """Ask the miner to reveal a committed result."""
-        ...
-
-    def cancel(self, replica: Replica) -> None:
-        """Cancel a replica."""
-        ...
-
-    def verified(self, replica: Replica) -> None:
-        """Record that a replica's claim was verified."""
-        ...
-
-    def ban(self, reason: str) -> None:
-        """Ban the miner."""
-        ...
-
-
 @dataclass(slots=True)
 class UnitCounts:
     """Running totals for a job's units."""
@@ -549,53 +479,3 @@ class UnitCounts:
     rerun: int = 0
     corrected: int = 0
     unchecked: int = 0
-
-
-class AssignmentEvents(Protocol):
-    """An assignment's interface to `noria.market.requester.scheduler.Scheduler`."""
-
-    @property
-    def expected_fuel(self) -> float | None:
-        """Mean fuel of the job's finished units; None before the first."""
-
-    def on_commitment(self, replica: Replica, commitment: Hash32) -> None:
-        """Record a result commitment."""
-
-    def on_claim(self, replica: Replica, claim: Claim) -> None:
-        """Record a result that has a valid receipt."""
-
-    def on_failed(self, replica: Replica, reason: str, message: str, *, refused: bool = False) -> None:
-        """Record that the miner did not run a replica."""
-
-    def on_returned(self, replica: Replica) -> None:
-        """Order a replica again that could not start, without counting a failure."""
-
-    def on_chunk(self, replicas: Iterable[Replica], size: int) -> None:
-        """Record that a miner has stored `size` bytes of an upload behind which these replicas wait."""
-
-    def on_uploaded(self, replicas: Iterable[Replica], size: int, seconds: float) -> None:
-        """Record that a miner has the folder of these replicas, after an upload of `size` bytes."""
-
-    def on_unreadable(self, replica: Replica, error: ChunkUnavailable) -> None:
-        """Record that this machine can no longer read a file that a replica's miner lacks."""
-
-    def on_asked(self, index: int, fuel: int) -> None:
-        """Record the fuel that the miner demands payment for before it releases its next result."""
-
-    def assignment_lost(self, index: int) -> None:
-        """Move the assignment's unanswered replicas to other miners."""
-
-    def assignment_back(self, replicas: list[Replica]) -> None:
-        """Count the replicas of a reconnected assignment again."""
-
-    def assignment_banned(self, index: int) -> None:
-        """Discard the assignment's unverified claims."""
-
-    def fill(self) -> None:
-        """Order as many replicas as capacity and budget allow."""
-
-    def is_in_dispute(self, index: int) -> bool:
-        """Return whether a local run is checking a disputed claim of the assignment."""
-
-    def is_covered(self) -> bool:
-        """Return whether the budget covers all in-flight units."""
