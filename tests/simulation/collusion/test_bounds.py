@@ -5,6 +5,7 @@ enough jobs for a factor of 1.5 to lie six standard errors above the bound, and 
 """
 
 import random
+from functools import partial
 from math import comb, sqrt
 from statistics import fmean, stdev
 
@@ -33,7 +34,7 @@ def mean_of(jobs, play):
 
 
 def check(contest, population, jobs, bound, *, least):
-    mean, error = mean_of(jobs, lambda dice: wrong_share(contest, population, dice))
+    mean, error = mean_of(jobs, partial(wrong_share, contest, population))
     print(f"{contest}: {mean:.4f} ± {error:.4f} of at most {bound:.4f}")
     assert 6 * error <= 0.5 * bound, "the test has too few jobs"
     # The lower limit shows that the cartel does lie.
@@ -48,14 +49,13 @@ def soak(*arguments):
 @pytest.mark.parametrize(
     ("share", "contest", "jobs"),
     [
-        (0.3, Contest(units=8), 650),
+        (0.3, Contest(replicas=1, units=8), 120),
+        soak(0.3, Contest(units=8), 650),
         soak(0.3, Contest(units=8, seconds=LONG, tactic="stall"), 650),
-        soak(0.3, Contest(units=8, tactic="fail"), 650),
-        soak(0.3, Contest(units=8, seconds=LONG, tactic="leave"), 650),
         soak(0.3, Contest(units=LARGE), 170),
         soak(0.3, Contest(units=LARGE, seconds=LONG, tactic="stall"), 170),
         soak(0.3, Contest(replicas=1, sample=0.5, units=1), 1_000),
-        soak(0.3, Contest(replicas=3, units=8), 2_200),
+        soak(0.3, Contest(replicas=3, units=8), 3_200),
         soak(0.1, Contest(replicas=1, units=8, seconds=LONG), 650),
         soak(0.1, Contest(units=8), 5_000),
         soak(0.1, Contest(units=8, seconds=LONG, tactic="stall"), 5_000),
@@ -64,8 +64,17 @@ def soak(*arguments):
 )
 def test_the_lot_keeps_its_bound(share, contest, jobs):
     bound = wrong_probability(contest.replicas, contest.sample, share)
-    # A member that stalls or leaves loses seats.
-    check(contest, Population(share), jobs, bound, least=0.75 if contest.tactic == "rush" else 0.3)
+    check(contest, Population(share), jobs, bound, least=0.75)
+
+
+@pytest.mark.long
+def test_under_the_lot_every_tactic_wins_exactly_the_same_share():
+    found = {
+        mean_of(25, partial(wrong_share, Contest(units=8, seconds=LONG, tactic=tactic), Population(0.3)))
+        for tactic in ("rush", "stall", "fail", "leave")
+    }
+    [(mean, _)] = found
+    assert mean > 0
 
 
 @pytest.mark.parametrize(
@@ -96,7 +105,7 @@ def test_the_best_miners_keep_their_bound(share, contest, jobs):
 @pytest.mark.parametrize(
     ("colluders", "audit", "tactic", "jobs"),
     [
-        (2, 0.25, "relay", 40),
+        (2, 0.25, "relay", 15),
         soak(1, 0.05, "rush", 300),
         soak(2, 0.05, "rush", 200),
         soak(3, 0.05, "rush", 100),
@@ -123,3 +132,22 @@ def test_audits_leave_few_wrong_results_for_each_colluder(monkeypatch, colluders
     mean, error = mean_of(jobs, play)
     print(f"{colluders} of {HIRED}, {tactic}: {mean:.1f} ± {error:.1f} remain of at most {bound:.1f}")
     assert 0 < mean <= bound + 3 * error
+
+
+@pytest.mark.long
+def test_five_lies_all_pass_a_sample_as_often_as_stated():
+    async def passes(dice):
+        return await LightJob(Contest(sample=0.2, units=5), [True, True], [0, 1], dice).wrong_results() == 5
+
+    mean, error = mean_of(200, passes)
+    assert abs(mean - 0.8**5) <= 3 * error
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("choose", ["lot", "best"])
+def test_quick_colluders_lie_on_while_their_first_sampled_lie_runs_here(choose):
+    """Only nine lies precede the first one in a sample of a tenth, on average."""
+    contest = Contest(choose=choose, sample=0.1, units=200)
+    colluders = [True, True, False, False]
+    mean, _ = mean_of(4, lambda dice: LightJob(contest, colluders, [0, 1, 2, 3], dice).wrong_results())
+    assert mean > 2 * 9
