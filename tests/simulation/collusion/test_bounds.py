@@ -131,7 +131,9 @@ def test_audits_leave_few_wrong_results_for_each_colluder(monkeypatch, colluders
 
     mean, error = mean_of(jobs, play)
     print(f"{colluders} of {HIRED}, {tactic}: {mean:.1f} ± {error:.1f} remain of at most {bound:.1f}")
-    assert 0 < mean <= bound + 3 * error
+    assert mean <= bound + 3 * error
+    # So many lies as in a relay are nearly always found.
+    assert mean > 0 or tactic == "relay"
 
 
 @pytest.mark.long

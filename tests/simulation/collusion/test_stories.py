@@ -2,6 +2,7 @@
 
 import pytest
 
+from noria.market.requester.errors import NoMachine
 from tests.simulation.collusion.habits import (
     FOR_EVER,
     Announce,
@@ -13,10 +14,11 @@ from tests.simulation.collusion.habits import (
     Outrun,
     Refuse,
 )
-from tests.simulation.collusion.scenario import SCENARIO
+from tests.simulation.collusion.scenario import SCENARIO, play
 from tests.simulation.collusion.stage import Hire
 from tests.simulation.collusion.steps import Outage, Submit
 from tests.simulation.jobs.steps import Pause
+from tests.simulation.kernel.client import simulate
 
 BOTH = Lie(when="shared")
 AUDITED = {"replicas": 1, "audit": 1.0}
@@ -131,3 +133,23 @@ def test_an_invariant_catches_its_variant(variant):
 
 def test_every_variant_has_a_story():
     assert STORIES.keys() == SCENARIO.variants.keys()
+
+
+async def four_colluders_can_fail_a_unit(world):
+    stage = await play(world, [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)])
+    assert any(isinstance(record.result, NoMachine) for record in stage.units.values())
+
+
+async def a_false_demand_locks_the_budget_in_its_miners_cap(world):
+    steps = [Hire("CHHH", tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)]
+    runner = (await play(world, steps)).runner
+    assert runner.assignments[0].budget.cap > 0.9 * runner.budget.total > 100 * runner.budget.spent
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "story", [four_colluders_can_fail_a_unit, a_false_demand_locks_the_budget_in_its_miners_cap]
+)
+def test_a_limit_of_the_defences(story):
+    outcome = simulate(story)
+    assert not outcome.invariant, str(outcome)
