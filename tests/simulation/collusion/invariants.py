@@ -197,7 +197,7 @@ class Referee:
             # The client believes four miners that a unit cannot run, or all that are left.
             has_all_left = bool(self.stage.troubled or self.stage.warnings)
             return has_all_left or sum(isinstance(each, Colluder) for each in record.ordered) >= FAILURES_MAX
-        if isinstance(result, BudgetSpent | JobStalled) and self._has_cartel_the_budget():
+        if isinstance(result, BudgetSpent | JobStalled) and self.is_budget_captured():
             return True
         if isinstance(result, JobStalled):
             # Without a runtime, majorities can push the honest miners out.
@@ -212,7 +212,7 @@ class Referee:
             return self._hire.tight and max(shares) >= self._votes_needed
         return isinstance(result, VerifiedResult)
 
-    def _has_cartel_the_budget(self) -> bool:
+    def is_budget_captured(self) -> bool:
         """Return whether demands have moved most of the money into the cartel's caps, where it must stay."""
         runner = self.stage.runner
         members = {member.address for member in self.stage.cartel.members}

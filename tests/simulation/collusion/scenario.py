@@ -41,6 +41,9 @@ async def play(world: World, steps: list) -> JobStage:
     while scheduler.live:
         seen = stage.progress_at
         has_moved = await world.until(lambda seen=seen: stage.progress_at > seen, seconds, pause=1)
+        if not has_moved and not stage.hire.has_runtime and referee.is_budget_captured():
+            # No miner can be paid, and this machine cannot run the units instead.
+            return stage
         world.require(has_moved, "the job finishes", f"{scheduler.live} units wait")
         if now() > calm_at:
             stage.cartel.give_up()
