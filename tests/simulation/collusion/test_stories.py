@@ -3,6 +3,7 @@
 import pytest
 
 from noria.market.requester.errors import NoMachine
+from tests.simulation.collusion.calls import FIRST_LIMIT
 from tests.simulation.collusion.habits import (
     FOR_EVER,
     Announce,
@@ -15,7 +16,7 @@ from tests.simulation.collusion.habits import (
     Refuse,
 )
 from tests.simulation.collusion.scenario import SCENARIO, play
-from tests.simulation.collusion.stage import Hire
+from tests.simulation.collusion.stage import Hire, JobStage
 from tests.simulation.collusion.steps import Outage, Submit
 from tests.simulation.jobs.steps import Pause
 from tests.simulation.kernel.client import simulate
@@ -133,6 +134,21 @@ def test_an_invariant_catches_its_variant(variant):
 
 def test_every_variant_has_a_story():
     assert STORIES.keys() == SCENARIO.variants.keys()
+
+
+async def an_ordered_unit_reserves_no_more_than_its_limit(world):
+    stage = JobStage(world, Hire("CHH", has_runtime=False))
+    for step in (Hold(FOR_EVER), Submit(8, (4,), is_heavy=True), Pause(30)):
+        await step.play(stage)
+    held = [state for state in stage.runner.scheduler._table.active if state.fuel_limit == FIRST_LIMIT]
+    assert held
+    assert max(state.need for state in held) <= FIRST_LIMIT
+
+
+@pytest.mark.long
+def test_an_ordered_unit_reserves_no_more_than_its_limit():
+    outcome = simulate(an_ordered_unit_reserves_no_more_than_its_limit)
+    assert not outcome.invariant, str(outcome)
 
 
 async def four_colluders_can_fail_a_unit(world):

@@ -75,7 +75,9 @@ class Reservations:
         if state.trial is not None and state.trial.fuel:
             return state.trial.fuel
         expected = self._estimates.expected(unit)
-        return self._estimates.guess(unit, self._probes.seconds(unit)) if expected is None else expected
+        fuel = self._estimates.guess(unit, self._probes.seconds(unit)) if expected is None else expected
+        # An ordered unit keeps its limit, although its function may since have got a higher one.
+        return min(fuel, state.fuel_limit) if state.replicas else fuel
 
     def choose(
         self, state: UnitState, assignments: list[AssignmentLink], count: int, funds: UnreservedFunds
