@@ -74,8 +74,8 @@ def measure_scripts(network: Path, rounds: int) -> Table:
                 submitting.append(submitted)
                 times.append(seconds)
     rows = [
-        ("the first result, funded wallet", drawn, "3", "≤ 4 s"),
-        ("the first result, new wallet", new, "4", "≤ 4 s"),
+        ("the first result, funded wallet", drawn, "1", "≤ 4 s"),
+        ("the first result, new wallet", new, "2", "≤ 4 s"),
         ("the first result, funded wallet and named miners", named, "1", ""),
         ("the return of `submit`", submitting, "0", ""),
     ]
