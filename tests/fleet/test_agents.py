@@ -272,7 +272,6 @@ async def test_peers_without_a_session_are_few_and_do_not_stay(miner, monkeypatc
     ):
         peer = await first.dial(miner.fleet.addresses[0])
         await second.dial(miner.fleet.addresses[0])
-        await until(lambda: not first.is_connected(peer))
-        assert second.is_connected(peer)
+        await until(lambda: second.is_connected(peer) and not first.is_connected(peer))
         miner.clock.advance(1001)
         await until(lambda: not second.is_connected(peer))
