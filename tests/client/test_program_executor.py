@@ -121,8 +121,8 @@ def test_it_warns_of_weight_only_before_the_fork(
         with ProgramExecutor(ENDLESS, wallet=Wallet(key_of(4_711)), progress=False) as program:
             future = program.submit_input(b"")
             deadline = time.monotonic() + PATIENCE
-            # It runs again with more fuel.
-            while int(program.stats().spent) < 2 * UNIT_FUEL_MAX * PRICE:
+            # It runs again with more fuel, once a local run has confirmed the shortage.
+            while int(program.stats().spent) < 2 * UNIT_FUEL_MAX * PRICE or not told:
                 assert time.monotonic() < deadline
                 time.sleep(0.01)
             assert future.stop()

@@ -271,6 +271,8 @@ async def test_peers_without_a_session_are_few_and_do_not_stay(miner, monkeypatc
         await Transport.start(b"2" * 32, transport_config()) as second,
     ):
         peer = await first.dial(miner.fleet.addresses[0])
+        # A dial can return before either side lists the connection.
+        await until(lambda: first.is_connected(peer) and first.peer_id in miner.fleet._strangers)
         await second.dial(miner.fleet.addresses[0])
         await until(lambda: second.is_connected(peer) and not first.is_connected(peer))
         miner.clock.advance(1001)

@@ -5,6 +5,7 @@ import json
 import runpy
 from pathlib import Path
 from typing import Literal
+from unittest.mock import AsyncMock
 
 import openai
 import pytest
@@ -85,7 +86,7 @@ async def test_reasoning_and_parallel_calls_are_kept_apart(serve, roomy, monkeyp
     text = f"<think>\nHm.\n</think>\n\n{style.opening}{between.join(calls)}{style.closing}"
     tokens = [*model.tokeniser.encode(text), model.tokeniser.settings.ends[0]]
     output = b"".join(RECORD.pack(token, b"") for token in tokens)
-    monkeypatch.setattr(Checker, "is_due", lambda *_: False)
+    monkeypatch.setattr(Checker, "may_skip", AsyncMock(return_value=True))
     monkeypatch.setattr(LanguageModel, "can_think", True)
     served = await serve(altering(load(roomy), lambda *_: {"output": output, "fuel": 1_000}), model=roomy)
     for reply in await whole_and_streamed(served, tools=[LAMP], reasoning_effort="low"):
@@ -116,7 +117,7 @@ async def test_cut_json_and_calls_are_errors(serve, roomy, cut):
 )
 async def test_a_miner_that_ignores_the_guidance_is_caught(serve, honest, tiny_model, monkeypatch, options):
     if "response_format" in options:  # Invalid JSON is checked even outside the sample.
-        monkeypatch.setattr(Checker, "is_due", lambda *_: False)
+        monkeypatch.setattr(Checker, "may_skip", AsyncMock(return_value=True))
     served = await serve(with_true_hashes(unguided(honest), tiny_model), honest)
     reply = await served.ask(max_tokens=60, **options)
     assert (served.banned, reply.usage.noria["miners"]) == ([0], served.names[1:])
@@ -157,7 +158,7 @@ async def test_langchain_and_its_receipts(serve, roomy, monkeypatch):
 @pytest.mark.soak
 async def test_langchain_and_the_example_with_a_real_model(serve, real_model, monkeypatch, capsys):
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    monkeypatch.setattr(Checker, "is_due", lambda *_: False)
+    monkeypatch.setattr(Checker, "may_skip", AsyncMock(return_value=True))
     monkeypatch.setattr("tests.inference.streaming.world.PRICE", 10**6)
     served = await serve(load(real_model), model=real_model)
     await asyncio.to_thread(use_langchain, served, "smollm2")
