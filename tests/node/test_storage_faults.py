@@ -46,7 +46,9 @@ async def test_status_and_health_name_a_full_disk_until_it_has_space(tmp_path, m
             await eventually(lambda: node.disk.problem)
             height, (is_healthy, report) = node.chain.status.head_height, view.health()
             cause, lag = view.status()["storageProblems"]
-            assert f"the disk of {node.folder.path} is full" in cause
+            # The disk can fill between the probes of two folders, so the cause may name either.
+            assert f"the disk of {node.folder.path}" in cause
+            assert " is full " in cause
             assert f"last block, {height}, is " in lag
             assert not is_healthy
             assert cause in report["problems"]

@@ -160,7 +160,8 @@ async def test_a_job_that_returns_to_its_first_number_continues_with_its_receipt
     world.chain.mine()
     await world.call()
     world.fork(branch)
-    await world.until(lambda: world.view().job == 1)
+    # The job learns its number first, and then reads that job's assignments.
+    await world.until(lambda: world.view().job == 1 and world.states())
     assert int(world.view().spent) == first
     await world.settle(first + await world.call())
 
