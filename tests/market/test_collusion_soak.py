@@ -11,8 +11,8 @@ import pytest
 
 from noria import Executor
 from noria.market.requester import job as job_module
-from noria.market.requester import scheduler as dispatch
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling import scheduler as dispatch
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.units import UnitState
 from noria.market.requester.verification.agreement import Agreement
 from noria.market.requester.verification.policy import wrong_probability

@@ -35,7 +35,7 @@ from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.requester.errors import NoEnclave
-from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy as verification_policy
 from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.errors import InvalidOption
@@ -50,7 +50,7 @@ from noria.work.workers import Outcome
 if TYPE_CHECKING:
     from noria.client.estimates.network import NetworkEstimate
     from noria.client.local_executor import LocalExecutor
-    from noria.market.requester.seating import Choice
+    from noria.market.requester.scheduling.seating import Choice
     from noria.market.requester.status import JobView
 
 P = ParamSpec("P")

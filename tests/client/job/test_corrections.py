@@ -15,8 +15,8 @@ from noria.client.job.settings import settings_of
 from noria.client.job.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
 from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
-from noria.market.requester.reservations import UnreservedFunds
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.reservations import UnreservedFunds
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.verification.reruns import Reruns
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import InvalidOption, OperationError
@@ -40,8 +40,8 @@ pytestmark = pytest.mark.filterwarnings("ignore::noria.client.job.warnings.NotCo
 @pytest.fixture
 def dice(monkeypatch):
     # A duplicate of a slow unit would be an unplanned audit.
-    monkeypatch.setattr("noria.market.requester.timeouts.STRAGGLER_SECONDS", 600)
-    monkeypatch.setattr("noria.market.requester.timeouts.STUCK_SECONDS", 600)
+    monkeypatch.setattr("noria.market.requester.scheduling.timeouts.STRAGGLER_SECONDS", 600)
+    monkeypatch.setattr("noria.market.requester.scheduling.timeouts.STUCK_SECONDS", 600)
     return Dice(monkeypatch, probation=False)
 
 
@@ -288,7 +288,7 @@ def test_a_spent_budget_leaves_no_suspect_line(run, tmp_path, second_lie_is_audi
             patch.setattr(UnreservedFunds, "can_pay", lambda *_: False)
 
         patch.setattr(Scheduler, "ban", ban_and_go_broke)
-        patch.setattr("noria.market.requester.reservations.SPENT_SECONDS", 0)
+        patch.setattr("noria.market.requester.scheduling.reservations.SPENT_SECONDS", 0)
         refuse_reruns(patch)
         done = run(16, "-o", "out")
     assert (done.returncode, "larger --budget to resume" in done.stderr) == (1, True)

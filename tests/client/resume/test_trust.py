@@ -99,8 +99,8 @@ def test_an_audited_result_counts_once_its_job_has_ended_well(run, network, monk
 
 
 def test_a_corrected_result_is_never_reused(run, network, monkeypatch, capsys):
-    monkeypatch.setattr("noria.market.requester.timeouts.STRAGGLER_SECONDS", 600)
-    monkeypatch.setattr("noria.market.requester.timeouts.STUCK_SECONDS", 600)
+    monkeypatch.setattr("noria.market.requester.scheduling.timeouts.STRAGGLER_SECONDS", 600)
+    monkeypatch.setattr("noria.market.requester.scheduling.timeouts.STUCK_SECONDS", 600)
     dice = Dice(monkeypatch, probation=False)
     liar = Behaviour(lie=lambda outcome, _: replace(outcome, output=outcome.output.replace(b"TRUE", b"FAKE")))
     with network([liar, Behaviour(), Behaviour(), Behaviour()]), executor(audit=0.05) as made:

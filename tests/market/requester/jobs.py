@@ -13,7 +13,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import Notices
-from noria.market.requester.seating import Choice
+from noria.market.requester.scheduling.seating import Choice
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.primitives.system import identity

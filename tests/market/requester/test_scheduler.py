@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria.market.requester.errors import JobError
-from noria.market.requester.placement import SHORT_SECONDS
-from noria.market.requester.scheduler import Scheduler
-from noria.market.requester.timeouts import STUCK_SECONDS
+from noria.market.requester.scheduling.placement import SHORT_SECONDS
+from noria.market.requester.scheduling.scheduler import Scheduler
+from noria.market.requester.scheduling.timeouts import STUCK_SECONDS
 from noria.market.requester.units import Claim, Replica
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult

@@ -8,11 +8,16 @@ from dataclasses import replace
 import pytest
 
 from noria.market.messages import Read, decode_request
-from noria.market.requester.backlog import PASSING_MAX
-from noria.market.requester.bench import BENCH_SECONDS, STRIKES_MAX
-from noria.market.requester.overtaking import SLOW_BYTES_PER_SECOND
-from noria.market.requester.seating import AWAY_SECONDS, GREETING_SECONDS, HOLDERS_MIN, UNITS_PER_HOLDER
-from noria.market.requester.timeouts import PATIENCE_SECONDS, STUCK_SECONDS
+from noria.market.requester.scheduling.backlog import PASSING_MAX
+from noria.market.requester.scheduling.bench import BENCH_SECONDS, STRIKES_MAX
+from noria.market.requester.scheduling.overtaking import SLOW_BYTES_PER_SECOND
+from noria.market.requester.scheduling.seating import (
+    AWAY_SECONDS,
+    GREETING_SECONDS,
+    HOLDERS_MIN,
+    UNITS_PER_HOLDER,
+)
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, STUCK_SECONDS
 from noria.market.requester.units import Claim
 from noria.work.units.receipts import Status
 from tests.market.requester.fakes import FakeMiner, TruthfulRuns

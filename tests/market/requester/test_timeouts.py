@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from noria.bindings.access import ChainAccessError, Head
-from noria.market.requester import timeouts
 from noria.market.requester.errors import JobStalled
+from noria.market.requester.scheduling import timeouts
+from noria.market.requester.scheduling.timeouts import NOTICE_SECONDS, StallTimer, first_line, stalled_message
 from noria.market.requester.status import Explanation, Reason
-from noria.market.requester.timeouts import NOTICE_SECONDS, StallTimer, first_line, stalled_message
 from noria.work.workers import Outcome
 from tests.market.requester.fakes import Behaviour, FakeMiner, truth
 from tests.market.requester.jobs import RunningJob, running_job

@@ -11,7 +11,7 @@ from noria.fleet.miner.placement import Placement
 from noria.fleet.miner.places import Place
 from noria.fleet.miner.server import Server
 from noria.fleet.miner.spool import Spool
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
 
 
 def results_go_to_the_oldest_lease() -> None:

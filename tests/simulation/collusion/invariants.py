@@ -4,12 +4,12 @@ import math
 from collections import Counter
 from dataclasses import dataclass, field
 
-from noria.market.requester import scheduler
 from noria.market.requester.assignment.state import AssignmentState
-from noria.market.requester.bench import Bench
 from noria.market.requester.errors import BudgetSpent, JobStalled, NoAgreement, NoMachine, UnitRefused
 from noria.market.requester.journal_writer import JournalWriter
-from noria.market.requester.scheduler import FAILURES_MAX
+from noria.market.requester.scheduling import scheduler
+from noria.market.requester.scheduling.bench import Bench
+from noria.market.requester.scheduling.scheduler import FAILURES_MAX
 from noria.market.requester.verification.audits import Audits
 from noria.market.requester.verification.evidence import LOCAL
 from noria.market.requester.verification.verified_result import VerifiedResult

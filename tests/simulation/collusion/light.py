@@ -13,7 +13,7 @@ from noria.bindings.access import MinerContact
 from noria.bindings.market.values import DrawnMiner
 from noria.market.requester.assignment.pace import Pace
 from noria.market.requester.lifecycle.tickets import DrawRules, draw_tickets
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.units import Claim, Replica, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import Reviser, SignedReceipt
 from noria.work.units.ids import blob_id

@@ -1,13 +1,13 @@
 """Ways to take the verifier's defences out. Each invariant must catch one of them."""
 
-from noria.market.requester import replica_ordering, reservations
 from noria.market.requester.fuel_estimation import FuelEstimates
-from noria.market.requester.overtaking import Overtaking
-from noria.market.requester.placement import untried
-from noria.market.requester.replica_ordering import ReplicaOrdering
-from noria.market.requester.scheduler import Scheduler
-from noria.market.requester.seating import Seating
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling import replica_ordering, reservations
+from noria.market.requester.scheduling.overtaking import Overtaking
+from noria.market.requester.scheduling.placement import untried
+from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
+from noria.market.requester.scheduling.scheduler import Scheduler
+from noria.market.requester.scheduling.seating import Seating
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import UnitState
 from noria.market.requester.verification import agreement
 from noria.market.requester.verification.result_verifier import ResultVerifier

@@ -14,8 +14,8 @@ from noria import Executor, NativeExecutor
 from noria.client.job.guard import GUARD_VARIABLE
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.market.miner import assignment
-from noria.market.requester.replica_ordering import ReplicaOrdering
-from noria.market.requester.timeouts import STRAGGLER_SECONDS
+from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
+from noria.market.requester.scheduling.timeouts import STRAGGLER_SECONDS
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.detached.collecting import Collection, collect
 from noria.primitives.errors import Error

@@ -12,8 +12,8 @@ from noria.client.resume.record import ResultRecord
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.replica_ordering import ReplicaOrdering
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.native.client.attempts import Attempt
 from noria.native.client.detached import dealing
 from noria.native.client.detached.assignment import PrepaidAssignment

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from noria.client.job.setup import Connected
     from noria.client.providers.rpc_access import ChainFacts
     from noria.market.requester.job_config import JobConfig
-    from noria.market.requester.seating import Choice
+    from noria.market.requester.scheduling.seating import Choice
 
 
 def _choice_on(facts: ChainFacts, settings: JobThreadSettings, *, has_wages: bool) -> Choice:

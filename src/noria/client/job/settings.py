@@ -16,7 +16,7 @@ from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.logs.publisher import check_logs
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
-from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification import policy
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import parse_amount
@@ -25,7 +25,7 @@ from noria.primitives.types import FUEL_MAX, Address, Wei
 from noria.work.runtimes import SCIENCE, Runtime, pinned
 
 if TYPE_CHECKING:
-    from noria.market.requester.seating import Choice
+    from noria.market.requester.scheduling.seating import Choice
 
 REPLICAS: Final = 2
 MINERS_MIN: Final = 4

@@ -29,7 +29,7 @@ from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import NO_NOTICES, Notices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.rebalancing import Rebalancer
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution

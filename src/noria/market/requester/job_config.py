@@ -10,8 +10,8 @@ from noria.market.messages import VERSION, Allow, Hello
 from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.tickets import DrawRules
-from noria.market.requester.seating import Choice
-from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.requester.scheduling.seating import Choice
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover
 from noria.primitives.keys import PrivateKey

@@ -20,7 +20,7 @@ from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import NoMiners, first_of
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import Notices
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.primitives.amounts import short_amount
 
 REPLACE_SECONDS: Final = 12.0

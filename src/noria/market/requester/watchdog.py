@@ -16,9 +16,14 @@ from noria.market.requester.errors import (
     first_of,
 )
 from noria.market.requester.lifecycle.notices import Notices
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
+from noria.market.requester.scheduling.timeouts import (
+    PATIENCE_SECONDS,
+    StallTimer,
+    first_line,
+    stalled_message,
+)
 from noria.market.requester.status import JobView, explain
-from noria.market.requester.timeouts import PATIENCE_SECONDS, StallTimer, first_line, stalled_message
 from noria.primitives.addresses import checksum_address
 
 REPORT_SECONDS: Final = 3.0

@@ -35,8 +35,8 @@ from noria.client.network_executor import CALLS_AT_ONCE
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.status import JobView, closing_lines
-from noria.market.requester.timeouts import PATIENCE_SECONDS
 from noria.native.client.backend import NativeBackend, NativeCalls
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture

@@ -33,7 +33,7 @@ from noria.market.requester.assignment.state import (
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.job_config import JobTerms
-from noria.market.requester.links import AssignmentEvents
+from noria.market.requester.scheduling.links import AssignmentEvents
 from noria.market.requester.units import Replica, UnitState, WorkUnit, make_part
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.types import FUEL_MAX, ZERO_HASH

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.market.requester.scheduler import Scheduler
+from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.units import Claim, Replica
 from noria.market.requester.verification.policy import (
     ConfidenceUnreachable,

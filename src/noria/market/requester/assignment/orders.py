@@ -12,7 +12,7 @@ from noria.market.requester.assignment.connection import KEEPS_INPUTS, MinerRefu
 from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
 from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
 from noria.market.requester.assignment.replicas import MinerReplicas
-from noria.market.requester.links import AssignmentEvents
+from noria.market.requester.scheduling.links import AssignmentEvents
 from noria.market.requester.units import Replica
 from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource

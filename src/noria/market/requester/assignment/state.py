@@ -33,7 +33,7 @@ from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
-from noria.market.requester.links import AssignmentEvents
+from noria.market.requester.scheduling.links import AssignmentEvents
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.units import Claim, Replica, WorkUnit
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result

@@ -14,7 +14,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.live_market import LiveMarket
 from noria.market.requester.lifecycle.tickets import DrawOutcome, draw_tickets, without_withdrawn
-from noria.market.requester.timeouts import PATIENCE_SECONDS
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.primitives.amounts import format_amount
 from noria.primitives.backoff import Backoff
 from noria.primitives.types import Address, Wei

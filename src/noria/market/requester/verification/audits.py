@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from secrets import SystemRandom
 from typing import Final
 
-from noria.market.requester.links import AssignmentLink
+from noria.market.requester.scheduling.links import AssignmentLink
 from noria.market.requester.units import Replica, UnitCounts, UnitState, receipt_key
 from noria.work.units.receipts import Status
 

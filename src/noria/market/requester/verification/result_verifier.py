@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.fuel_estimation import FuelEstimates
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import (
     Replica,
     ResultKey,
@@ -43,7 +43,7 @@ LOGGER: Final = logging.getLogger("noria.jobs")
 
 
 class VerifierEvents(Protocol):
-    """The verifier's interface to `noria.market.requester.scheduler.Scheduler`."""
+    """The verifier's interface to `noria.market.requester.scheduling.scheduler.Scheduler`."""
 
     is_lot: bool
 

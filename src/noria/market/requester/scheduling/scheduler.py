@@ -2,7 +2,7 @@
 
 The scheduler does no I/O and belongs to one event loop. It asks assignments to order, reveal and cancel
 replicas, and they report back. It replaces a replica that fails or whose miner is lost or banned.
-`noria.market.requester.replica_ordering` chooses the miners.
+`noria.market.requester.scheduling.replica_ordering` chooses the miners.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import Any, Final
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
-from noria.market.requester.overtaking import Overtaking
-from noria.market.requester.placement import Placement
-from noria.market.requester.replica_ordering import ReplicaOrdering
-from noria.market.requester.reservations import Reservations
-from noria.market.requester.seating import Choice, Seating
-from noria.market.requester.timeouts import PATIENCE_SECONDS, StragglerDetector
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.overtaking import Overtaking
+from noria.market.requester.scheduling.placement import Placement
+from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
+from noria.market.requester.scheduling.reservations import Reservations
+from noria.market.requester.scheduling.seating import Choice, Seating
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, StragglerDetector
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Claim, Replica, UnitState, WorkUnit
 from noria.market.requester.verification.cover import CourtLimits
 from noria.market.requester.verification.evidence import Evidence

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from noria.market.requester.timeouts import STUCK_FACTOR, STUCK_SECONDS, StragglerDetector
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.timeouts import STUCK_FACTOR, STUCK_SECONDS, StragglerDetector
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Replica, UnitState
 from noria.market.requester.verification.result_verifier import ResultVerifier
 

@@ -11,9 +11,9 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import Final, Literal, TypeAlias
 
-from noria.market.requester.links import AssignmentLink
-from noria.market.requester.placement import untried
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.scheduling.placement import untried
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import SeatOrder, UnitState
 
 Choice: TypeAlias = Literal["best", "lot"]

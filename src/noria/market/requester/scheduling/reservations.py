@@ -8,8 +8,8 @@ from typing import Final
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN, FuelEstimates, FuelProbes
-from noria.market.requester.links import AssignmentLink
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Trial, UnitState
 
 SPENT_SECONDS: Final = 2.0

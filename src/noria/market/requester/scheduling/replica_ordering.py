@@ -2,7 +2,7 @@
 
 Units start oldest first, as long as the budget covers all units in flight. Each replica of a unit goes to a
 different assignment. Under the rule ``"best"``, a unit goes to the miners with the most room, and a straggler
-gets a duplicate. `noria.market.requester.seating` describes the other rule, ``"lot"``.
+gets a duplicate. `noria.market.requester.scheduling.seating` describes the other rule, ``"lot"``.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from itertools import islice
 from typing import Final
 
 from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
-from noria.market.requester.links import AssignmentLink
-from noria.market.requester.placement import Placement, untried
-from noria.market.requester.reservations import Reservations, UnreservedFunds
-from noria.market.requester.seating import Seating
-from noria.market.requester.timeouts import StragglerDetector
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.scheduling.placement import Placement, untried
+from noria.market.requester.scheduling.reservations import Reservations, UnreservedFunds
+from noria.market.requester.scheduling.seating import Seating
+from noria.market.requester.scheduling.timeouts import StragglerDetector
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Replica, UnitState, WorkUnit, count_seats
 from noria.market.requester.verification.cover import WITH_FILES, CourtLimits
 from noria.market.requester.verification.result_verifier import ResultVerifier

@@ -6,8 +6,8 @@ from typing import Final
 
 from noria.market.requester.assignment.relay_limits import RELAYED_BLOB_BYTES_MAX
 from noria.market.requester.errors import UnitRefused, first_of
-from noria.market.requester.links import AssignmentLink
-from noria.market.requester.unit_table import UnitTable
+from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import UnitState, count_seats
 
 SHORT_SECONDS: Final = 15.0

@@ -82,7 +82,7 @@ class AssignmentLink(Protocol):
 
 
 class AssignmentEvents(Protocol):
-    """An assignment's interface to `noria.market.requester.scheduler.Scheduler`."""
+    """An assignment's interface to `noria.market.requester.scheduling.scheduler.Scheduler`."""
 
     @property
     def expected_fuel(self) -> float | None:

@@ -6,10 +6,10 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 
-from noria.market.requester.backlog import Backlog
-from noria.market.requester.bench import Bench
 from noria.market.requester.errors import JobClosed
-from noria.market.requester.links import AssignmentLink
+from noria.market.requester.scheduling.backlog import Backlog
+from noria.market.requester.scheduling.bench import Bench
+from noria.market.requester.scheduling.links import AssignmentLink
 from noria.market.requester.units import Replica, UnitCounts, UnitState, WorkUnit
 from noria.market.requester.verification.agreement import Disputes
 
