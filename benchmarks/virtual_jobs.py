@@ -24,7 +24,6 @@ from tests.market.requester import fakes
 from tests.virtual_time import run_virtually
 
 WORKERS: Final = 2
-TICKETS: Final = 16
 WARM_UP_UNITS: Final = 5
 """For each miner."""
 ROUND_TRIP_SECONDS: Final = 0.005
@@ -40,7 +39,6 @@ class Case:
     seconds: list[float]
     units: int
     choose: str
-    draws_tickets: bool
     seed: int
 
 
@@ -81,7 +79,11 @@ def job_of(case: Case) -> JobRunner:
     """Return a job that hires all miners, or the holders of tickets that are drawn with equal weights."""
     dice = random.Random(case.seed)
     miners = [TimedMiner(number, seconds, dice) for number, seconds in enumerate(case.seconds)]
-    tickets = dice.choices(miners, k=TICKETS) if case.draws_tickets else []
+    tickets = []
+    if case.choose == "lot":
+        from noria.market.requester.lifecycle.tickets import TICKETS_MAX
+
+        tickets = dice.choices(miners, k=TICKETS_MAX)
     miners = list(dict.fromkeys(tickets)) or miners
     plan = JobPlan(
         program=fakes.PROGRAM,
@@ -100,7 +102,7 @@ def job_of(case: Case) -> JobRunner:
     if case.choose == "lot":
         from noria.market.requester.job_contract import DrawTicket
 
-        drawn = tuple(DrawTicket(each.address, fakes.PRICE) for each in tickets)
+        drawn = tuple(DrawTicket(each.address, fakes.PRICE, capacity=1) for each in tickets)
         config = replace(config, choose="lot", plan=replace(plan, drawn=drawn))
     chain = fakes.FakeChain(miners, block_seconds=1.0)
     network = SteadyNetwork(miners, key.address)

@@ -41,7 +41,9 @@ LOT_RATIO_MIN: Final = 0.9
 BEST_RATIO_MIN: Final = 0.95
 FIRST_RATIO_MAX: Final = 0.5
 UNIT_SECONDS: Final = (0.05, 1.0)
-UNITS_PER_MINER: Final = 25
+SHORT_JOB: Final = 25
+LONG_JOB: Final = 200
+"""Units for each miner."""
 SLOWDOWNS: Final = (1, 4, 2, 1)
 """Unequal miners need these multiples of a unit's time, in turn."""
 CALLS: Final = 600
@@ -105,40 +107,33 @@ def ratio_row(name: str, rate: float, baseline: str, baseline_rate: float, least
 
 
 def compare_virtually(now: Version, released: Version, rounds: int, *, record: bool) -> None:
-    cases = list(product(((1,), SLOWDOWNS), (4, 14), UNIT_SECONDS))
+    cases = [
+        *product([(1,)], (4, 14), UNIT_SECONDS[:1], [LONG_JOB]),
+        *product([(1,), SLOWDOWNS], (4, 14), UNIT_SECONDS, [SHORT_JOB]),
+    ]
     jobs = [
-        {
-            "seconds": [unit * slowdowns[k % len(slowdowns)] for k in range(count)],
-            "units": UNITS_PER_MINER * count,
-        }
-        for slowdowns, count, unit in cases
+        {"seconds": [unit * slowdowns[k % len(slowdowns)] for k in range(count)], "units": units * count}
+        for slowdowns, count, unit, units in cases
     ]
-    sides = [
-        ("0.4.0", released, "best", False),
-        ("best", now, "best", False),
-        ("even lot", now, "lot", False),
-        ("lot", now, "lot", True),
-    ]
+    sides = [("0.4.0", released, "best"), ("best", now, "best"), ("lot", now, "lot")]
     measured = defaultdict(list)
-    for number, (name, version, choose, draws_tickets) in in_turns(sides, rounds):
+    for number, (name, version, choose) in in_turns(sides, rounds):
         print(f"round {number + 1} in virtual time: {name}", file=sys.stderr)
-        side = {"choose": choose, "draws_tickets": draws_tickets}
-        seeded = [job | side | {"seed": number * len(jobs) + k} for k, job in enumerate(jobs)]
+        seeded = [job | {"choose": choose, "seed": number * len(jobs) + k} for k, job in enumerate(jobs)]
         measured[name].append(version.ask(ROOT / "benchmarks" / "virtual_jobs.py", seeded))
     rates, times, missed = [], [], []
-    for k, (slowdowns, count, unit) in enumerate(cases):
-        title = f"{count} {'unequal' if slowdowns == SLOWDOWNS else 'equal'} miners, units of {unit:g} s"
-        old, best, even, lot = (statistics.mean(each[k][0] for each in measured[name]) for name, *_ in sides)
-        rates.append(
-            [title, f"{old:.1f}", *(f"{ratio:.2f} ×" for ratio in (best / old, even / best, lot / best))]
-        )
+    for k, (slowdowns, count, unit, units) in enumerate(cases):
+        kind = "unequal" if slowdowns == SLOWDOWNS else "equal"
+        title = f"{count} {kind} miners, {units * count:,} units of {unit:g} s"
+        old, best, lot = (statistics.mean(each[k][0] for each in measured[name]) for name, *_ in sides)
+        rates.append([title, f"{old:.1f}", f"{best / old:.2f} ×", f"{lot / best:.2f} ×"])
         times.append(
             [title, *(f"{1000 * min(each[k][1] for each in measured[name]):.2f}" for name, *_ in sides)]
         )
         if slowdowns != SLOWDOWNS:
             missed += [f"best with {title}"] * (best / old < BEST_RATIO_MIN)
             missed += [f"the lot with {title}"] * (lot / best < LOT_RATIO_MIN)
-    columns = ["", "0.4.0, units per second", "best to 0.4.0", "even lot to best", "lot to best"]
+    columns = ["", "0.4.0, units per second", "best to 0.4.0", "lot to best"]
     tables = [
         Table("Throughput in virtual time", columns, rates),
         Table(

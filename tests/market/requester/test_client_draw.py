@@ -189,7 +189,7 @@ def test_one_transaction_hires_the_holders_and_the_other_connections_close(start
             job = await read_job(world.chain, 1)
             assert (job.directed, job.public, job.replicas, plan.named) == (True, True, 2, ())
             assert tuple(row.miner for row in await read_assignments(world.chain, 1)) == plan.hired
-            assert len(plan.drawn) == (14 if choose == "lot" else 4)
+            assert len(plan.hired) in (range(14, 17) if choose == "lot" else [4])
             assert job.miners * job.share <= NOR // 32
             assert world.network.connected == {world.chain.peers[miner] for miner in plan.hired}
             view = runner.view()

@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from noria.market.messages import Read, decode_request
+from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.scheduling.backlog import PASSING_MAX
 from noria.market.requester.scheduling.bench import BENCH_SECONDS, STRIKES_MAX
 from noria.market.requester.scheduling.overtaking import SLOW_BYTES_PER_SECOND
@@ -30,6 +31,10 @@ RULES = pytest.mark.parametrize("choose", ["best", "lot"])
 
 def by_lot(assignments, replicas, local_runs, **options):
     return Harness(assignments, replicas, local_runs, choose="lot", source=random.Random(1), **options)
+
+
+def grant(harness, index, places):
+    harness.scheduler.seating.grant(index, dict.fromkeys(places, DrawTicket(index.to_bytes(20), 1)))
 
 
 def holders(harness):
@@ -81,7 +86,7 @@ async def test_room_wins_no_seat():
 async def test_seats_follow_tickets_and_further_holders_join_only_with_the_number_of_units():
     harness = by_lot(7, 1, None, may_grow=True)
     for index, places in enumerate(([0, 2, 3, 6], [1], [4], [5], [7], [8], [])):
-        harness.scheduler.seating.grant(index, places)
+        grant(harness, index, places)
         harness.assignments[index].rooms = 2_000
     for _ in range(UNITS_PER_HOLDER):
         harness.add()
@@ -284,7 +289,7 @@ async def test_no_claim_raises_a_fuel_limit_without_a_local_run(replicas):
 async def test_a_holder_whose_node_lags_keeps_its_seats_for_its_first_greeting():
     harness = by_lot(4, 2, None)
     for assignment in harness.assignments:
-        harness.scheduler.seating.grant(assignment.index, [assignment.index])
+        grant(harness, assignment.index, [assignment.index])
     lagging = harness.assignments[0]
     lagging.is_up = False
     await wait(harness, GREETING_SECONDS - 1)

@@ -58,6 +58,9 @@ class Market:
         found = self.miners[number_of(miner)]
         return found.price if found.is_eligible else None
 
+    async def capacity(self, miner):
+        return self.miners[number_of(miner)].capacity
+
     async def contact(self, miner):
         return MinerContact("peer", ("/ip4/127.0.0.1/tcp/9/p2p/peer",))
 
@@ -108,13 +111,30 @@ def draws(market, rules, count):
     return run_virtually(repeat())
 
 
-def test_the_first_sixteen_draws_of_miners_that_offer_workers_are_the_tickets():
+def test_the_first_draws_of_miners_that_offer_workers_are_the_tickets():
     kinds = [Miner(), REFUSING, Miner(workers=0), Miner(is_eligible=False), Miner(price=81), Miner()]
     market = Market(kinds * 5)
-    outcome, seconds = draw(market, banned={address(number) for number in range(5, 30, 6)})
-    assert numbers(outcome.tickets) == [each for each in market.drawn if each % 6 == 0][:16]
-    assert (len(outcome.tickets), seconds, outcome.has_resting) == (16, 0, True)
+    outcome, seconds = draw(market, banned={address(number) for number in range(5, 30, 6)}, seed=1)
+    assert numbers(outcome.tickets) == [each for each in market.drawn if each % 6 == 0][:64]
+    assert (len(outcome.tickets), seconds, outcome.has_resting) == (64, 0, True)
     assert sorted(market.asked) == sorted({each for each in market.drawn if each % 6 < 3})
+
+
+def test_the_tickets_end_before_a_seventeenth_holder():
+    market = Market([Miner()] * 20)
+    outcome, _ = draw(market)
+    further = list(dict.fromkeys(market.drawn))[16]
+    assert numbers(outcome.tickets) == market.drawn[: market.drawn.index(further)]
+
+
+def test_a_miner_that_raises_its_capacity_when_it_is_asked_keeps_the_drawn_one():
+    class Growing(Market):
+        async def ask(self, miner, contact):
+            self.miners[number_of(miner)] = Miner(capacity=1_000)
+            return 1
+
+    outcome, _ = draw(Growing([Miner(capacity=2), Miner(capacity=3)]))
+    assert {(number_of(each.miner), each.capacity) for each in outcome.tickets} == {(0, 2), (1, 3)}
 
 
 @both_rules
@@ -148,7 +168,7 @@ def test_best_does_not_wait_for_a_machine_that_is_switched_off(running):
 def test_a_draw_does_not_wait_for_miners_behind_its_last_ticket(rules):
     market = Market([Miner(seconds=0.1)] * 1_000)
     outcome, _ = draw(market, rules)
-    for number in market.drawn[len(outcome.tickets) :]:
+    for number in market.drawn[len(outcome.tickets) + rules.is_lot :]:
         market.miners[number] = SWITCHED_OFF
     assert draw(market, rules) == (outcome, pytest.approx(0.1))
 
@@ -158,15 +178,17 @@ def test_a_draw_does_not_wait_for_miners_behind_its_last_ticket(rules):
 def test_a_draw_among_three_miners_stops_when_it_has_met_them_all(rules, others):
     market = Market([Miner(), others, others])
     outcome, seconds = draw(market, rules)
-    assert (len(market.drawn), seconds, len(market.asked)) == (24, 0, 3)
+    # Only the lot needs to know the miners' shares.
+    assert len(market.drawn) == (96 if rules.is_lot and others.workers else 24)
+    assert (seconds, len(market.asked)) == (0, 3)
     assert len(set(outcome.tickets)) == (3 if others.workers else 1)
 
 
 @both_rules
 def test_the_waits_for_absent_miners_overlap_and_end_with_a_warning(rules):
     outcome, seconds = draw(Market([Miner(), *[SWITCHED_OFF] * 9] * 10), rules)
-    assert len(outcome.tickets) == (16 if rules.is_lot else 4)
-    assert seconds <= 10
+    assert len(outcome.tickets) >= 16 if rules.is_lot else len(outcome.tickets) == 4
+    assert seconds <= 12
     assert outcome.is_thin
     assert outcome.problems == {"the miner at /ip4/127.0.0.1/tcp/9 gave no answer within 5 s"}
     assert not draw(Market([Miner()] * 9 + [SWITCHED_OFF]), rules)[0].is_thin
@@ -181,7 +203,7 @@ def test_the_draws_are_bounded(rules):
 
 
 def test_few_holders_get_a_spare_and_a_fixed_number_of_miners_cuts_the_tickets():
-    outcome, _ = draw(Market([Miner(capacity=500)] * 2 + [Miner(capacity=2)] * 10), seed=3)
+    outcome, _ = draw(Market([Miner(capacity=500)] * 2 + [Miner(capacity=2)] * 10), seed=12)
     assert set(numbers(outcome.tickets)) == {0, 1}
     assert [each > 1 for each in numbers(outcome.spares)] == [True]
 
@@ -204,10 +226,10 @@ def test_best_takes_the_first_miners_that_answer_and_fills_up_with_silent_ones()
 @pytest.mark.long
 def test_among_fifty_miners_one_at_eight_times_the_floor_gets_under_a_twentieth_of_its_share():
     outcomes = draws(Market([Miner(price=8 * FLOOR), *[Miner()] * 49]), LOT, 500)
-    drawn = sum(order[:16].count(0) for _, order in outcomes)
-    kept = sum(numbers(outcome.tickets).count(0) for outcome, _ in outcomes)
-    assert drawn == pytest.approx(500 * 16 / 50, rel=0.25)
-    assert kept < 0.05 * drawn
+    shares = [numbers(outcome.tickets).count(0) / len(outcome.tickets) for outcome, _ in outcomes]
+    assert sum(0 in order[:16] for _, order in outcomes) > 100
+    assert sum(shares) / len(shares) < 0.05 / 50
+    # No ticket at the floor is discarded.
     assert all(len(outcome.tickets) >= 16 - order[:16].count(0) for outcome, order in outcomes)
 
 

@@ -9,6 +9,7 @@ from noria.market.requester.errors import BudgetSpent, JobStalled, NoAgreement, 
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.scheduling import scheduler
 from noria.market.requester.scheduling.bench import Bench
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.scheduler import FAILURES_MAX
 from noria.market.requester.verification.audits import Audits
 from noria.market.requester.verification.evidence import LOCAL
@@ -51,10 +52,10 @@ def capture_chance(tickets: list[TimedMiner], seats: int) -> float:
 
 @dataclass
 class AuditRecord:
-    """The audited miner, the unit's order of miners before the audit, and those that have got it since."""
+    """The audited miner, the unit's lot before the audit, and those that have got it since."""
 
     audited: TimedMiner
-    earlier_order: object
+    earlier_lot: SeatLot
     auditors: list[TimedMiner] = field(default_factory=list)
 
 
@@ -117,9 +118,7 @@ class Referee:
             self._require(unit.fuel_limit <= most, "no claim raises a fuel limit", record.data.decode())
         if not unit.is_rerun and (audit := self._audits.get((record.data, unit.fuel_limit))):
             # Members that have had the unit could otherwise know who comes next.
-            self._require(
-                replica.state.order is not audit.earlier_order, "an auditor is drawn after the claim"
-            )
+            self._require(replica.state.lot is not audit.earlier_lot, "an auditor is drawn after the claim")
             audit.auditors.append(miner)
 
     def _on_ban(self, _, assignment: AssignmentState, reason: str) -> None:
@@ -147,7 +146,7 @@ class Referee:
         if is_wanted and not unit.is_rerun and (key := (unit.input, unit.fuel_limit)) not in self._audits:
             say("the audit of", unit.input.decode(), "begins")
             audited = self.stage.miner_at(replica.signed.receipt.miner)
-            self._audits[key] = AuditRecord(audited, replica.state.order or object())
+            self._audits[key] = AuditRecord(audited, replica.state.lot)
 
     def _on_result(self, record: UnitRecord, result: VerifiedResult) -> None:
         is_true = calls.is_true(record.data, result.fuel_limit, result)

@@ -12,6 +12,7 @@ from functools import partial
 from noria.bindings.access import MinerContact
 from noria.bindings.market.values import DrawnMiner
 from noria.market.requester.assignment.pace import Pace
+from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.lifecycle.tickets import DrawRules, draw_tickets
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.units import Claim, Replica, WorkUnit, make_part
@@ -65,6 +66,9 @@ class Population:
     async def draw(self, seed: bytes) -> DrawnMiner:
         miner = (1 + int.from_bytes(seed) % POPULATION).to_bytes(20)
         return DrawnMiner(miner, FLOOR + (self._undercuts and not self.colludes(miner)), True)
+
+    async def capacity(self, miner: bytes) -> int:
+        return 1
 
     async def contact(self, miner: bytes) -> MinerContact:
         return MinerContact("", ())
@@ -230,9 +234,9 @@ class LightJob:
         )
         for index, colludes in enumerate(colluders):
             self.scheduler.assignments[index] = (ColludingLink if colludes else HonestLink)(self, index)
-            self.scheduler.seating.grant(
-                index, [place for place, each in enumerate(tickets) if each == index]
-            )
+            ticket = DrawTicket((index + 1).to_bytes(20), FLOOR, capacity=1)
+            held = {place: ticket for place, each in enumerate(tickets) if each == index}
+            self.scheduler.seating.grant(index, held)
 
     async def run(self, data: bytes, fuel_limit: int) -> Outcome:
         """Run a unit locally."""

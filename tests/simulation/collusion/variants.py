@@ -2,6 +2,7 @@
 
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.scheduling import replica_ordering, reservations
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.overtaking import Overtaking
 from noria.market.requester.scheduling.placement import untried
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
@@ -51,9 +52,9 @@ def an_audit_keeps_the_units_order() -> None:
     start = ResultVerifier._start_audit
 
     def keep_order(verifier, state, found) -> bool:
-        order = state.order
+        lot = state.lot
         is_audited = start(verifier, state, found)
-        state.order = order
+        state.lot = lot
         return is_audited
 
     ResultVerifier._start_audit = keep_order
@@ -98,7 +99,7 @@ def a_restart_draws_again() -> None:
     requeue = UnitTable.requeue
 
     def forget_order(table, unit, former, **options) -> None:
-        former.order = None
+        unit.lot = SeatLot()
         requeue(table, unit, former, **options)
 
     UnitTable.requeue = forget_order

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import Arguments
 
 if TYPE_CHECKING:
@@ -56,6 +57,8 @@ class MapUnit:
         See `noria.client.maps.chunks.StartUnit`.
     rerun
         Queues calls of the same map again, given the position of the first.
+    lot
+        Shared by all units of one chunk; None for a call that never shares a unit.
     """
 
     submission: int
@@ -65,6 +68,7 @@ class MapUnit:
     is_next: bool
     may_grow: bool
     rerun: Callable[[Items, int], ChunkFuture]
+    lot: SeatLot | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +114,8 @@ class Backend(Protocol[F_co]):
     def resume_tier(self) -> Tier:
         """Return what ``resume`` needs to know of this backend's calls."""
 
-    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
-        """Begin a ``submit``."""
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
+        """Begin a ``submit``. `lot` is that of the earlier units which have held the same work."""
 
     def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``, and copy its function.

@@ -18,6 +18,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, each_result
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.system.limits import raise_open_files
 from noria.work.functions import Arguments
 
@@ -86,14 +87,17 @@ class Dispatcher(Generic[F]):
         arguments, files = self.calls.files.submitted(fn, args, kwargs, is_kept=is_kept)
         return self.submit_with_files(fn, arguments, files)
 
-    def submit_with_files(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
-        """Schedule a call whose files the caller has chosen."""
-        return self.calls.name(
-            self.track(self._schedule(fn, arguments, files)), call_label(function_name(fn), *arguments)
-        )
+    def submit_with_files(
+        self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None = None
+    ) -> F:
+        """Schedule a call whose files the caller has chosen. For `lot`, see `Backend.plan_call`."""
+        future = self.track(self._schedule(fn, arguments, files, lot))
+        return self.calls.name(future, call_label(function_name(fn), *arguments))
 
-    def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
-        return self._follow(self._backend.plan_call(fn, files), arguments)
+    def _schedule(
+        self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None
+    ) -> F:
+        return self._follow(self._backend.plan_call(fn, files, lot), arguments)
 
     def _follow(self, plan: CallPlan, arguments: Arguments) -> F:
         def start(function: object, values: Arguments) -> Any:
@@ -215,17 +219,26 @@ class MapUnits:
         """Start calls as one unit, which becomes several if they cannot run together."""
         is_fixed = self.chunksize is not None
         positions: list[int] = []
+        lot = SeatLot()
 
         def start(some: Items, /, *, is_next: bool, may_grow: bool) -> Any:
             position = first + positions.pop()
-            return self._unit(some, position, is_next=is_next and not is_fixed, may_grow=may_grow)
+            return self._unit(some, position, lot, is_next=is_next and not is_fixed, may_grow=may_grow)
 
         return ChunkFuture(items, start, self.plan.note, positions.append, is_fixed=is_fixed)
 
-    def _unit(self, items: Items, first: int, *, is_next: bool = False, may_grow: bool = True) -> Future[Any]:
+    def _unit(
+        self,
+        items: Items,
+        first: int,
+        lot: SeatLot | None = None,
+        *,
+        is_next: bool = False,
+        may_grow: bool = True,
+    ) -> Future[Any]:
         files = self.files.unit(first, items)
         future = self.plan.start(
-            MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk)
+            MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk, lot)
         )
         self.calls.start_bar()
         return self.calls.name(future, chunk_label(self.function, items, first))

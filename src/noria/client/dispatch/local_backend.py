@@ -17,6 +17,7 @@ from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime, ensure_installed
@@ -80,7 +81,7 @@ class LocalBackend:
 
         return SandboxTier(self.sandbox)
 
-    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
 
         def start(function: PreparedFunction, arguments: Arguments) -> CallFuture[Any]:

@@ -23,6 +23,7 @@ from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.chunks import FUEL_PER_SECOND, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome
 
@@ -68,7 +69,7 @@ class NetworkBackend:
         self._tier = self._tier or SandboxTier(self.sandbox, self.inputs.require)
         return self._tier
 
-    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
         if is_dask_task(fn):
             refuse_audit("Dask", self._job.thread.settings.choice.audit)
@@ -76,7 +77,10 @@ class NetworkBackend:
         def start(function: PreparedFunction, arguments: Arguments) -> AnyNetworkFuture:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))
             options = UnitOptions(
-                fuel_limit=self.fuel_limit, kind=function.kind, label=call_label(function.name, *arguments)
+                fuel_limit=self.fuel_limit,
+                kind=function.kind,
+                label=call_label(function.name, *arguments),
+                lot=lot,
             )
             encode = partial(function.call, *arguments, keys=files.streams)
             future, parts = self.inputs.unit(function, encode, files, is_single=True)
@@ -122,6 +126,7 @@ class NetworkBackend:
             label=chunk_label(function.name, unit.calls, unit.first),
             is_bounded=True,
             origin=Origin(unit.submission, unit.first, None if chunksize == 1 else len(unit.calls)),
+            lot=unit.lot,
         )
         encode = partial(function.chunk, unit.calls, unit.first, chunksize, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)
@@ -141,6 +146,7 @@ class NetworkBackend:
             is_next=unit.is_next,
             may_grow=unit.may_grow,
             origin=Origin(unit.submission, unit.first, len(unit.calls), unit.rerun, kept),
+            lot=unit.lot,
         )
         encode = partial(self.inputs.chunk, function, unit.calls, fuel, unit.first, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)

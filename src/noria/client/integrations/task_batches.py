@@ -19,6 +19,7 @@ from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture, ChunkSiz
 from noria.client.network_executor import Executor
 from noria.client.network_futures import AnyNetworkFuture
 from noria.execution.spec.parameters import DEVNET
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.recipes import sent_from
@@ -81,6 +82,7 @@ class BatchRunner:
 
     def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
         """Start a batch. It becomes several units if it is too large or too long for one."""
+        lot = SeatLot()
         problem: Exception | None = None
         try:
             keys = self._keys(tasks)
@@ -95,7 +97,7 @@ class BatchRunner:
             sent = [(key, portable(task)) for key, task in calls]
             while True:
                 try:
-                    return self._submit(sent, sizer)
+                    return self._submit(sent, sizer, lot)
                 except (ArchiveTooLarge, UnencodableValue) as error:
                     if len(sent) == 1:
                         raise _in_task_terms(error) from None
@@ -115,7 +117,7 @@ class BatchRunner:
             future.stop()
         return future
 
-    def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer) -> Any:
+    def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer, lot: SeatLot) -> Any:
         """Queue tasks as one unit, or raise `NeedsOwnUnit` if they need a folder."""
         files = self._dispatcher.calls.files
         first = sent[0][1]
@@ -128,7 +130,7 @@ class BatchRunner:
         _, (_, positional, named) = tasks[0]
         files.check_lookups(first[0], kinds[0], positional, named, unit)
         return self._dispatcher.submit_with_files(
-            _caller(self.call_some, first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit
+            _caller(self.call_some, first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit, lot
         )
 
     def _keys(self, tasks: Sequence[Task]) -> list[bytes]:

@@ -12,6 +12,7 @@ from noria.client.job.corrections import Corrector, Origin
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.returned_objects import second_input
 from noria.market.requester.confidential.sealed_units import open_result
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part, WorkUnit, make_part
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
@@ -45,6 +46,8 @@ class UnitOptions:
         For a program that draws random numbers: says by how much to lower a fuel limit.
     fuel_limit
         The user's limit for this unit, in place of the job's limits.
+    lot
+        That of the earlier units which have held the same calls; None if there are none.
     """
 
     kind: Hashable
@@ -56,6 +59,7 @@ class UnitOptions:
     origin: Origin | None = None
     offset: Callable[[int], int] | None = None
     fuel_limit: int | None = None
+    lot: SeatLot | None = None
 
 
 class Attempts:
@@ -82,6 +86,7 @@ class Attempts:
         self._limit = (options.fuel_limit or job.first_limit) - self._offset
         may_grow = options.may_grow and options.fuel_limit is None
         self._long_limit = job.long_limit - self._offset if job.long_limit and may_grow else None
+        self._lot = options.lot or SeatLot()
         self._first_retry = ""
         self._origin: Origin | None = None
         """Names the calls in a correction; None in a job without audits."""
@@ -117,6 +122,7 @@ class Attempts:
             label=options.label,
             folder=folder,
             offset=self._offset,
+            lot=self._lot,
         )
         if corrector is not None:
             unit.reviser = Reviser(corrector)

@@ -17,6 +17,7 @@ from noria.client.resume.function import ResumedFunction
 from noria.client.resume.maps import ResumedMap
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.run import Run
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.hashes import blake3
 from noria.work.functions import Arguments
 
@@ -31,7 +32,9 @@ class ResumingDispatcher(Dispatcher[F]):
         self._run = run
         self._tier = backend.resume_tier()
 
-    def _schedule(self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles) -> F:
+    def _schedule(
+        self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None
+    ) -> F:
         if is_dask_task(fn):
             self.calls.refuse_resume("Dask, whose tasks have new names in each run")
         function = ResumedFunction(self._run, self._tier, fn)
@@ -49,7 +52,7 @@ class ResumingDispatcher(Dispatcher[F]):
             future = self.calls.start(lambda: cast("F", reused))
         else:
             record.attach(files)
-            future = super()._schedule(fn, arguments, files)
+            future = super()._schedule(fn, arguments, files, lot)
         self._run.keys[future] = key
         return future
 

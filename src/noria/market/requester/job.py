@@ -196,8 +196,8 @@ class JobRunner:
         index = len(self.scheduler.assignments)
         assignment = AssignmentState(channel, self.scheduler, index=index, skips_resting=bool(drawn))
         self.scheduler.assignments[index] = assignment
-        places = [place for place, ticket in enumerate(drawn) if ticket.miner == channel.claimant.miner]
-        self.scheduler.seating.grant(assignment.index, places)
+        tickets = {place: each for place, each in enumerate(drawn) if each.miner == channel.claimant.miner}
+        self.scheduler.seating.grant(assignment.index, tickets)
         if channel.earlier is not None:
             self.scheduler.continue_after(assignment.index, channel.earlier.last_unit)
         return assignment

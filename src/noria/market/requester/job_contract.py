@@ -63,10 +63,14 @@ LOCKED: Final = "Each open job locks its whole budget"
 
 @dataclass(frozen=True, slots=True)
 class DrawTicket:
-    """One draw of a miner that has answered, with its ask price in wei per fuel at that time."""
+    """One draw of a miner that has answered, with its terms at that time.
+
+    `price` is its ask price in wei per fuel. `capacity` is 0 if the job does not draw its seats by lot.
+    """
 
     miner: Address
     price: int
+    capacity: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

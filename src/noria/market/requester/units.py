@@ -9,6 +9,7 @@ from typing import Final, Protocol, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
 from noria.market.requester.input_hash import input_id
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.verification.verified_result import Reviser, SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import FolderId, folder_program
@@ -105,6 +106,8 @@ class WorkUnit:
     folder
         The files that the unit sees; None for the read-only sandbox. If one of them can no longer be read,
         the unit fails with `ChunkUnavailable`.
+    lot
+        Decides the unit's drawn seats.
 
     Attributes
     ----------
@@ -146,6 +149,7 @@ class WorkUnit:
     reviser: Reviser = field(default_factory=Reviser)
     is_rerun: bool = False
     former: dict[int, SignedReceipt] = field(default_factory=dict)
+    lot: SeatLot = field(default_factory=SeatLot)
     base_limit: int = field(init=False)
     input_bytes: int = field(init=False)
     input_id: BlobId = field(init=False)
@@ -330,14 +334,6 @@ def count_seats(replicas: Iterable[Replica]) -> int:
 
 
 @dataclass(slots=True)
-class SeatOrder:
-    """The secret order in which miners get a unit's seats: places in the job's draw, and then assignments."""
-
-    tickets: list[int]
-    spares: list[int] = field(default_factory=list)
-
-
-@dataclass(slots=True)
 class Trial:
     """A local run that measures whether a unit is affordable.
 
@@ -398,8 +394,8 @@ class UnitState:
         The value of `required` without an audit, a dispute or a shortage of miners.
     on_late
         Handles a claim that differs from the accepted result; None if no claim is outstanding.
-    order
-        Decides the drawn seats; None before the first. All attempts share it, so a restart gains nothing.
+    lot
+        Decides the drawn seats. It is the unit's own, except in an audit.
     is_audited
         Whether a second miner checks the unit's only claim.
     """
@@ -424,14 +420,15 @@ class UnitState:
     need: int = 0
     trial: Trial | None = None
     on_late: Callable[[Replica], None] | None = None
-    order: SeatOrder | None = None
     is_audited: bool = False
     replicas_min: int = field(init=False)
     folder: FolderId | None = field(init=False)
+    lot: SeatLot = field(init=False)
 
     def __post_init__(self) -> None:
         self.replicas_min = self.required
         self.folder = None if self.unit is None else self.unit.folder_id
+        self.lot = SeatLot() if self.unit is None else self.unit.lot
 
     def live(self) -> list[Replica]:
         """Return the replicas that have not been dropped."""

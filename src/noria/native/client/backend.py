@@ -25,6 +25,7 @@ from noria.client.job.verified import WINDOW
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
@@ -198,7 +199,7 @@ class NativeBackend:
 
         return NativeTier(self.native)
 
-    def plan_call(self, fn: Callable[..., Any], files: UnitFiles) -> CallPlan:
+    def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
         if is_dask_task(fn):
             self.native.refuse_groups("Dask")

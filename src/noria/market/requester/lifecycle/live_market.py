@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from noria.bindings.access import ChainAccess, ChainAccessError, MinerContact
 from noria.bindings.market.values import DrawnMiner
-from noria.bindings.market.views import read_drawn_miner, read_miner_count
+from noria.bindings.market.views import read_drawn_miner, read_miner_count, read_miner_terms
 from noria.market.messages import Ask, MalformedWorkMessage, Quote
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable, WorkTransport
 from noria.market.requester.errors import plain_text
@@ -45,6 +45,11 @@ class LiveMarket:
         """
         terms = await hiring_terms(self._access, miner, None, ())
         return None if isinstance(terms, str) or not terms.capacity else terms.price
+
+    async def capacity(self, miner: Address) -> int:
+        """Return a miner's present capacity."""
+        terms = await read_miner_terms(self._access, miner)
+        return 0 if terms is None else terms.capacity
 
     async def contact(self, miner: Address) -> MinerContact:
         """Return a miner's addresses, or raise `NotReachable`."""

@@ -21,17 +21,20 @@ from noria.bindings.market.values import DrawnMiner
 from noria.market.requester.assignment.connection import NotReachable
 from noria.market.requester.errors import plain_text
 from noria.market.requester.job_contract import DrawTicket
+from noria.market.requester.scheduling.ticket_order import before_further_holder
 from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.types import ZERO_ADDRESS, Address
 
-TICKETS: Final = 16
-"""The tickets of a job. Its opening can name at most as many miners."""
-DISCARDED: Final = 2
+HOLDERS_MAX: Final = 16
+"""An opening can name at most so many miners."""
+TICKETS_MAX: Final = 64
+"""So many tickets reach nearly all of `HOLDERS_MAX` equal miners. The contract tries as often in a draw."""
+TICKETS_PER_DISCARD: Final = 8
+TICKETS_TO_JUDGE: Final = 16
+"""Fewer draws say too little about the market's prices, and about the share of it that answers."""
 DRAWS_FIRST: Final = 24
 DRAWS_MAX: Final = 384
 """The draws double up to this number, which yields 16 tickets even if 90 % of the capacity is absent."""
-SEARCHED_TICKETS: Final = 64
-"""The search for further miners ends with this many tickets, as the contract's draw ends with 64 attempts."""
 ASK_SECONDS: Final = 5.0
 ASKED_AT_ONCE: Final = 64
 """A requester's transport has room for 256 dials, and a miner may have several addresses."""
@@ -53,6 +56,9 @@ class MinerMarket(Protocol):
     async def price(self, miner: Address) -> int | None:
         """Return a miner's present ask price; None if it has no capacity, or cannot be hired."""
 
+    async def capacity(self, miner: Address) -> int:
+        """Return a miner's present capacity."""
+
     async def contact(self, miner: Address) -> MinerContact:
         """Return a miner's addresses, or raise `NotReachable`."""
 
@@ -67,7 +73,7 @@ class DrawRules:
     Attributes
     ----------
     is_lot
-        Whether to draw `TICKETS` tickets. Otherwise each of the first `miners` miners gets one.
+        Whether a miner can hold several tickets. Otherwise each of the first `miners` miners gets one.
     miners, replicas
         See `JobPlan`.
     may_grow
@@ -117,7 +123,7 @@ class DrawOutcome:
     @property
     def is_thin(self) -> bool:
         """Whether fewer than half of the draws answered. A few draws say too little about the network."""
-        return self.asked >= TICKETS and 2 * self.answered < self.asked
+        return self.asked >= TICKETS_TO_JUDGE and 2 * self.answered < self.asked
 
 
 async def draw_tickets(
@@ -160,24 +166,22 @@ async def without_withdrawn(market: MinerMarket, outcome: DrawOutcome) -> DrawOu
 async def _draw_lot(
     draws: _DrawSequence, rules: DrawRules, dice: Random
 ) -> tuple[list[DrawTicket], list[DrawTicket]]:
-    """Return the tickets and spares of ``choose="lot"``.
-
-    The number of tickets is fixed. Drawing until there are enough holders would favour small miners.
-    """
+    """Return the tickets and spares of ``choose="lot"``."""
 
     def is_enough(tickets: Sequence[DrawTicket]) -> bool:
+        holders = len(_first_tickets(tickets))
         # If only one of all miners answers, further tickets change nothing.
-        return len(tickets) >= TICKETS or (draws.has_met_all and len(_first_tickets(tickets)) <= 1)
+        return len(tickets) >= TICKETS_MAX or holders > HOLDERS_MAX or (holders <= 1 and draws.has_met_all)
 
     await draws.read_until(is_enough)
-    tickets = _without_dearest(draws.tickets, rules.floor, dice)
+    tickets = _without_dearest(before_further_holder(draws.tickets, HOLDERS_MAX), rules.floor, dice)
     if not rules.may_grow:
-        tickets = _before_further_holder(tickets, rules.miners)
+        tickets = before_further_holder(tickets, rules.miners)
     holders = {each.miner for each in tickets}
     wanted = min(rules.replicas + 1, rules.miners)
     if len(holders) >= wanted:
         return tickets, []
-    others = [each for each in await draws.answering(wanted) if each.miner not in holders]
+    others = [each for each in await draws.answering(wanted, DRAWS_MAX) if each.miner not in holders]
     return tickets, others[: wanted - len(holders)]
 
 
@@ -186,23 +190,17 @@ async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[Draw
 
     If too few miners answer, silent ones fill the job, because they may come back while it runs.
     """
-    tickets = await draws.answering(rules.miners)
+    tickets = await draws.answering(rules.miners, TICKETS_MAX)
     return tickets, _first_tickets(draws.silent)[: rules.miners - len(tickets)]
 
 
 def _without_dearest(tickets: Sequence[DrawTicket], floor: int | None, dice: Random) -> list[DrawTicket]:
-    """Discard the dearest of a full set of tickets, if they ask more than the floor. A lot breaks ties."""
-    if floor is None or len(tickets) < TICKETS:
+    """Discard the dearest eighth of the tickets, if they ask more than the floor. A lot breaks ties."""
+    if floor is None or len(tickets) < TICKETS_TO_JUDGE:
         return list(tickets)
     by_price = sorted(range(len(tickets)), key=lambda index: (tickets[index].price, dice.random()))
-    dearest = by_price[-DISCARDED:]
+    dearest = by_price[-(len(tickets) // TICKETS_PER_DISCARD) :]
     return [each for index, each in enumerate(tickets) if index not in dearest or each.price <= floor]
-
-
-def _before_further_holder(tickets: Sequence[DrawTicket], holders: int) -> list[DrawTicket]:
-    """Return the tickets that precede the first ticket of holder number `holders` + 1."""
-    further = _first_tickets(tickets)[holders:]
-    return list(tickets[: tickets.index(further[0])] if further else tickets)
 
 
 def _first_tickets(tickets: Iterable[DrawTicket]) -> list[DrawTicket]:
@@ -239,6 +237,7 @@ class _DrawSequence:
         self._draws: list[DrawnMiner] = []
         self._read = 0
         self._answers: dict[Address, asyncio.Task[int | NotReachable]] = {}
+        self._capacities: dict[Address, int] = {}
         self._dials = asyncio.Semaphore(ASKED_AT_ONCE)
 
     @property
@@ -246,11 +245,11 @@ class _DrawSequence:
         """Whether the draws that have been read include every registered miner."""
         return self._includes_all(self._draws[: self._read])
 
-    async def answering(self, count: int) -> list[DrawTicket]:
-        """Return the first tickets of the first `count` miners that answer, or of as many as there are."""
+    async def answering(self, count: int, tickets_max: int) -> list[DrawTicket]:
+        """Return the first tickets of the first `count` miners that answer, or of those that are found."""
 
         def is_enough(tickets: Sequence[DrawTicket]) -> bool:
-            return len(_first_tickets(tickets)) >= count or len(tickets) >= SEARCHED_TICKETS
+            return len(_first_tickets(tickets)) >= count or len(tickets) >= tickets_max
 
         await self.read_until(lambda tickets: is_enough(tickets) or self.has_met_all)
         return _first_tickets(self.tickets)[:count]
@@ -297,7 +296,7 @@ class _DrawSequence:
         return ready >= (1 if has_no_others else self._rules.replicas)
 
     def _record(self, drawn: DrawnMiner) -> None:
-        ticket = DrawTicket(drawn.miner, drawn.price)
+        ticket = DrawTicket(drawn.miner, drawn.price, self._capacities.get(drawn.miner, 0))
         if not self._answers[drawn.miner].done():
             # A slow miner keeps its place. If it lost it, a cartel would gain places by answering quickly.
             self.tickets.append(ticket)
@@ -322,6 +321,9 @@ class _DrawSequence:
 
     async def _ask(self, miner: Address) -> int | NotReachable:
         """Return a miner's workers, or why it gave no answer. Only the miner's own time counts against it."""
+        if self._rules.is_lot:
+            # The question tells a miner that it is drawn, and it could then raise its capacity for this job.
+            self._capacities[miner] = await self._market.capacity(miner)
         try:
             contact = await self._market.contact(miner)
             async with self._dials, asyncio.timeout(ASK_SECONDS):

@@ -8,13 +8,18 @@ go to a cartel only if the order begins with its members.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from typing import Final, Literal, TypeAlias
+from weakref import WeakKeyDictionary
 
+from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.scheduling.links import AssignmentLink
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.placement import untried
+from noria.market.requester.scheduling.ticket_order import order_of_holders
 from noria.market.requester.scheduling.unit_table import UnitTable
-from noria.market.requester.units import SeatOrder, UnitState
+from noria.market.requester.units import UnitState
 
 Choice: TypeAlias = Literal["best", "lot"]
 """How a job chooses each unit's miners: those with the most room, or by lot."""
@@ -31,6 +36,14 @@ UNITS_PER_HOLDER: Final = 8
 A small job thus uploads to few miners, whose batches then cover their gas. Growth depends on nothing else, or
 a cartel could stall until the job uses another of its members.
 """
+
+
+@dataclass(slots=True)
+class SeatOrder:
+    """The secret order in which miners get a unit's seats: places in the job's draw, and then assignments."""
+
+    tickets: list[int]
+    spares: list[int] = field(default_factory=list)
 
 
 class Seating:
@@ -53,16 +66,19 @@ class Seating:
         self._table = table
         self._may_grow = may_grow
         self._random = source
+        self._tickets: dict[int, DrawTicket] = {}
         self._owners: dict[int, int] = {}
+        self._orders: WeakKeyDictionary[SeatLot, SeatOrder] = WeakKeyDictionary()
         self._away_since: dict[int, float] = {}
         self._away: set[int] = set()
         self._expected: set[int] = set()
 
-    def grant(self, index: int, tickets: Iterable[int]) -> None:
-        """Give an assignment the tickets at these places of the job's draw. One without any is a spare."""
+    def grant(self, index: int, tickets: Mapping[int, DrawTicket]) -> None:
+        """Give an assignment its tickets, by their places in the job's draw. One without any is a spare."""
         if self.is_lot:
             # After a reorganisation, the miner's new assignment takes over its tickets.
-            self._owners = dict(sorted((self._owners | dict.fromkeys(tickets, index)).items()))
+            self._owners |= dict.fromkeys(tickets, index)
+            self._tickets = dict(sorted({**self._tickets, **tickets}.items()))
             self._expected |= {index} & set(self._owners.values())
 
     def is_drawn(self, state: UnitState) -> bool:
@@ -119,7 +135,8 @@ class Seating:
                 yield from untried(state, [self._table.assignments[index]])
 
     def _indexes(self, state: UnitState) -> list[int]:
-        order = state.order = state.order or SeatOrder(self._shuffled_tickets(state))
+        if (order := self._orders.get(state.lot)) is None:
+            order = self._orders[state.lot] = self._draw_order(state)
         holders = dict.fromkeys(self._owners[ticket] for ticket in order.tickets)
         if len(holders) + len(order.spares) < len(self._table.assignments):
             newcomers = sorted(self._table.assignments.keys() - holders.keys() - set(order.spares))
@@ -127,19 +144,10 @@ class Seating:
             order.spares += newcomers
         return list(holders | dict.fromkeys(order.spares))
 
-    def _shuffled_tickets(self, state: UnitState) -> list[int]:
-        """Shuffle the tickets before the first one of a further holder, and append the rest.
-
-        Cutting the draw after a holder's first ticket would favour small miners.
-        """
-        tickets = list(self._owners)
-        most = max(HOLDERS_MIN, self._table.replicas + 1) + max(0, state.age - 1) // UNITS_PER_HOLDER
-        holders: set[int] = set()
-        early = []
-        for ticket in tickets:
-            holders.add(self._owners[ticket])
-            if self._may_grow and len(holders) > most:
-                break
-            early.append(ticket)
-        self._random.shuffle(early)
-        return early + tickets[len(early) :]
+    def _draw_order(self, state: UnitState) -> SeatOrder:
+        most = len(self._tickets)
+        if self._may_grow:
+            most = max(HOLDERS_MIN, self._table.replicas + 1) + max(0, state.age - 1) // UNITS_PER_HOLDER
+        places = {ticket.miner: place for place, ticket in self._tickets.items()}
+        holders = order_of_holders(list(self._tickets.values()), most, self._random)
+        return SeatOrder([places[miner] for miner in holders])

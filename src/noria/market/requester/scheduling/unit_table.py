@@ -87,7 +87,6 @@ class UnitTable:
     def requeue(self, unit: WorkUnit, former: UnitState, *, wants_local_run: bool) -> None:
         """Restart a unit whose state has ended, ahead of all units that have not started."""
         state = self._add(unit, wants_local_run, age=former.age, is_next=True)
-        state.order = former.order
         state.is_started = True
         state.first_at = former.first_at
 

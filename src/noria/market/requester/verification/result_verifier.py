@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.fuel_estimation import FuelEstimates
+from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import (
     Replica,
@@ -207,7 +208,7 @@ class ResultVerifier:
                     self._table.drop(replica)
             state.tried = {audited.index}
             # A miner that has inherited the unit from an accomplice would know who comes first in its order.
-            state.order = None
+            state.lot = SeatLot()
             state.failures.clear()
         # A held payment would betray the audit, and miners that audit each other could deadlock.
         self._table.pay(audited)

@@ -1,0 +1,47 @@
+"""A call that passes through several units gives a cartel only one lot."""
+
+from collections import defaultdict
+
+import pytest
+
+from noria.client.integrations.task_batches import BatchRunner, batch_sizer
+from noria.client.maps.chunks import ChunkFuture, ChunkSizer
+from tests.client import tasks
+from tests.client.network_world import executor, world
+from tests.market.requester.fakes import Behaviour
+
+GROUP = 6
+GROUPS = 3
+
+
+def by_map(made):
+    return list(made.map(tasks.multiply, range(GROUP * GROUPS), [2] * GROUP * GROUPS))
+
+
+def by_joblib(made):
+    runner = BatchRunner(made, is_borrowed=True)
+    calls = [(tasks.multiply, (number, 2), {}) for number in range(GROUP * GROUPS)]
+    batches = [runner.start(calls[at : at + GROUP], batch_sizer()) for at in range(0, len(calls), GROUP)]
+    return [result for batch in batches for result in batch.result(60)[0]]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("run", [by_map, by_joblib])
+def test_a_group_that_stops_early_continues_on_the_same_miners(monkeypatch, tmp_path, run):
+    seats = defaultdict(list)
+    create, ended = ChunkSizer.__init__, ChunkFuture._ended
+
+    def stop_after_each_call(sizer, most):
+        create(sizer, most)
+        sizer.unit_fuel = 0
+
+    def note_seats(chunk, calls, unit):
+        seats[chunk].append(frozenset(each.receipt.miner for each in unit.settled.replicas))
+        ended(chunk, calls, unit)
+
+    monkeypatch.setattr(ChunkSizer, "__init__", stop_after_each_call)
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: GROUP)
+    monkeypatch.setattr(ChunkFuture, "_ended", note_seats)
+    with world(monkeypatch, tmp_path, [Behaviour() for _ in range(4)]), executor(choose="lot") as made:
+        assert run(made) == list(range(0, 2 * GROUP * GROUPS, 2))
+    assert [(len(units), len(set(units))) for units in seats.values()] == [(GROUP, 1)] * GROUPS
