@@ -44,6 +44,7 @@ class Market:
         self.miners = list(miners)
         self.ends = list(itertools.accumulate(each.capacity for each in self.miners))
         self.drawn = []
+        self.seeds = set()
         self.asked = []
 
     async def count(self):
@@ -51,7 +52,9 @@ class Market:
 
     async def draw(self, seed):
         number = bisect.bisect(self.ends, int.from_bytes(seed) % self.ends[-1])
-        self.drawn.append(number)
+        if seed not in self.seeds:
+            self.seeds.add(seed)
+            self.drawn.append(number)
         return DrawnMiner(address(number), self.miners[number].price, self.miners[number].is_eligible)
 
     async def price(self, miner):
@@ -115,8 +118,8 @@ def test_the_first_draws_of_miners_that_offer_workers_are_the_tickets():
     kinds = [Miner(), REFUSING, Miner(workers=0), Miner(is_eligible=False), Miner(price=81), Miner()]
     market = Market(kinds * 5)
     outcome, seconds = draw(market, banned={address(number) for number in range(5, 30, 6)}, seed=1)
-    assert numbers(outcome.tickets) == [each for each in market.drawn if each % 6 == 0][:64]
-    assert (len(outcome.tickets), seconds, outcome.has_resting) == (64, 0, True)
+    assert numbers(outcome.tickets) == [each for each in market.drawn[:96] if each % 6 == 0]
+    assert (len(outcome.tickets), seconds, outcome.has_resting) == (18, 0, True)
     assert sorted(market.asked) == sorted({each for each in market.drawn if each % 6 < 3})
 
 
@@ -125,6 +128,32 @@ def test_the_tickets_end_before_a_seventeenth_holder():
     outcome, _ = draw(market)
     further = list(dict.fromkeys(market.drawn))[16]
     assert numbers(outcome.tickets) == market.drawn[: market.drawn.index(further)]
+
+
+def test_a_miner_that_raises_its_capacity_just_after_its_draw_gains_no_share():
+    class Warned(Market):
+        async def capacity(self, miner):
+            self.miners[0] = Miner(capacity=1_000, is_eligible=False)
+            return await super().capacity(miner)
+
+    outcome, _ = draw(Warned([Miner(capacity=2), Miner(capacity=3)]))
+    assert {(number_of(each.miner), each.capacity) for each in outcome.tickets} == {(0, 0), (1, 3)}
+
+
+@pytest.mark.parametrize(
+    "miners",
+    [
+        [Miner(), REFUSING, REFUSING] * 3,
+        [Miner(), SWITCHED_OFF, SWITCHED_OFF] * 3,
+        [Miner(), Miner(), Miner(0)],
+    ],
+    ids=["refusing", "switched off", "no spare"],
+)
+def test_a_small_market_does_not_use_up_a_light_clients_burst_of_queries(miners):
+    market = Market(miners)
+    outcome, _ = draw(market)
+    assert len(outcome.tickets) >= 16
+    assert len(market.drawn) <= 96
 
 
 def test_a_miner_that_raises_its_capacity_when_it_is_asked_keeps_the_drawn_one():

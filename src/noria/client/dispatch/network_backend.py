@@ -102,7 +102,7 @@ class NetworkBackend:
             return MapPlan(start, lambda: meter.window(widen(WINDOW)))
         sizer = ChunkSizer(self._job.thread.facts.number("unit_fuel_max"))
         start = partial(self._start_automatic, function, sizer.unit_fuel, meter)
-        note = partial(_note, function.name, sizer)
+        note = partial(self._note, function.name, sizer)
         return MapPlan(
             start, lambda: meter.window(sizer.window(widen)), lambda: min(sizer.size(), meter.calls_max), note
         )
@@ -153,11 +153,12 @@ class NetworkBackend:
         meter.note(len(unit.calls), parts)
         return self._job.start(future, parts, options)
 
-
-def _note(name: str, sizer: ChunkSizer, calls: int, unit: AnyNetworkFuture) -> None:
-    if (settled := unit.settled) is not None:
+    def _note(self, name: str, sizer: ChunkSizer, calls: int, unit: AnyNetworkFuture) -> None:
+        if (settled := unit.settled) is None:
+            return
         slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
-        sizer.note(calls, settled.fuel, slowest)
+        # Under the lot, more units bring in more holders, so a claimed time would let a cartel choose them.
+        sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest)
         if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
             # As an error, the warning would leave the chunk without an end.
             with suppress(Warning):

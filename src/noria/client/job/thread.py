@@ -134,6 +134,8 @@ class JobThread:
         self._early: list[WorkUnit] = []
         self._ending = threading.Lock()
         self._runner: _Runner | None = None
+        self.is_lot = False
+        """Whether the job draws its seats by lot. It is set before the first unit is ordered."""
         self._running: asyncio.Task[None] | None = None
         self._transport: Transport | None = None
         self._local_runs: PoolExecution | None = None
@@ -300,6 +302,7 @@ class JobThread:
             )
             self.custody = config.custody
         config = await with_choice(connected, config, settings, has_wages=self.has_wages)
+        self.is_lot = config.choose == "lot"
         chain = connected.job_contract(self.wallet)
         if self._lingering is not None:
             if (adopted := await self._lingering.claim(config, chain)) is None:

@@ -8,7 +8,7 @@ import pytest
 from noria.bindings.market.views import read_assignments
 from noria.market.requester.assignment.connection import NotReachable
 from noria.market.requester.lifecycle.live_market import LiveMarket
-from noria.market.requester.lifecycle.tickets import TICKETS_MAX, DrawRules, draw_tickets
+from noria.market.requester.lifecycle.tickets import TICKETS_TO_JUDGE, DrawRules, draw_tickets
 from tests.client.providers.light.world import PLAN, SESSION, in_world, jobs
 
 RULES = DrawRules(is_lot=True, miners=4, replicas=2, max_price=PLAN.max_price)
@@ -33,7 +33,8 @@ async def test_a_light_client_draws_its_miners_and_opens_a_job_with_them(world):
     laptop = await world.laptop()
     absent, *present = (miner.address for miner in world.network.spec.miners)
     outcome = await draw_tickets(OneAbsent(laptop, absent), RULES)
-    assert (len(outcome.tickets), set(outcome.miners)) == (TICKETS_MAX, set(present))
+    assert len(outcome.tickets) >= TICKETS_TO_JUDGE
+    assert set(outcome.miners) == set(present)
 
     opened = await jobs(laptop).open(
         replace(PLAN, drawn=outcome.tickets, spares=outcome.spares), SESSION.address

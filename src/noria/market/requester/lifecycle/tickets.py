@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, replace
 from random import Random, SystemRandom
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from noria.bindings.access import MinerContact
 from noria.bindings.market.values import DrawnMiner
@@ -33,6 +33,8 @@ TICKETS_PER_DISCARD: Final = 8
 TICKETS_TO_JUDGE: Final = 16
 """Fewer draws say too little about the market's prices, and about the share of it that answers."""
 DRAWS_FIRST: Final = 24
+DRAWS_USUAL: Final = 96
+"""The lot draws on only for `TICKETS_TO_JUDGE` tickets, because a light client limits its queries."""
 DRAWS_MAX: Final = 384
 """The draws double up to this number, which yields 16 tickets even if 90 % of the capacity is absent."""
 ASK_SECONDS: Final = 5.0
@@ -42,6 +44,9 @@ LOOK_AHEAD_SECONDS: Final = 1.0
 """The draws double if an answer takes this long, so that the waits for absent miners overlap."""
 HURRY_SECONDS: Final = 0.5
 """Under ``choose="best"``, a draw that can do without a slow miner waits only this long for its answer."""
+
+IsEnough: TypeAlias = Callable[[Sequence[DrawTicket], int], bool]
+"""Says whether these tickets, from so many draws, end a search."""
 
 
 class MinerMarket(Protocol):
@@ -168,10 +173,11 @@ async def _draw_lot(
 ) -> tuple[list[DrawTicket], list[DrawTicket]]:
     """Return the tickets and spares of ``choose="lot"``."""
 
-    def is_enough(tickets: Sequence[DrawTicket]) -> bool:
+    def is_enough(tickets: Sequence[DrawTicket], made: int) -> bool:
         holders = len(_first_tickets(tickets))
+        wanted = TICKETS_MAX if made < DRAWS_USUAL else TICKETS_TO_JUDGE
         # If only one of all miners answers, further tickets change nothing.
-        return len(tickets) >= TICKETS_MAX or holders > HOLDERS_MAX or (holders <= 1 and draws.has_met_all)
+        return len(tickets) >= wanted or holders > HOLDERS_MAX or (holders <= 1 and draws.has_met_all)
 
     await draws.read_until(is_enough)
     tickets = _without_dearest(before_further_holder(draws.tickets, HOLDERS_MAX), rules.floor, dice)
@@ -181,7 +187,7 @@ async def _draw_lot(
     wanted = min(rules.replicas + 1, rules.miners)
     if len(holders) >= wanted:
         return tickets, []
-    others = [each for each in await draws.answering(wanted, DRAWS_MAX) if each.miner not in holders]
+    others = [each for each in await draws.answering(wanted) if each.miner not in holders]
     return tickets, others[: wanted - len(holders)]
 
 
@@ -190,7 +196,7 @@ async def _draw_first(draws: _DrawSequence, rules: DrawRules) -> tuple[list[Draw
 
     If too few miners answer, silent ones fill the job, because they may come back while it runs.
     """
-    tickets = await draws.answering(rules.miners, TICKETS_MAX)
+    tickets = await draws.answering(rules.miners)
     return tickets, _first_tickets(draws.silent)[: rules.miners - len(tickets)]
 
 
@@ -245,18 +251,19 @@ class _DrawSequence:
         """Whether the draws that have been read include every registered miner."""
         return self._includes_all(self._draws[: self._read])
 
-    async def answering(self, count: int, tickets_max: int) -> list[DrawTicket]:
+    async def answering(self, count: int) -> list[DrawTicket]:
         """Return the first tickets of the first `count` miners that answer, or of those that are found."""
 
-        def is_enough(tickets: Sequence[DrawTicket]) -> bool:
-            return len(_first_tickets(tickets)) >= count or len(tickets) >= tickets_max
+        def is_enough(tickets: Sequence[DrawTicket], made: int) -> bool:
+            is_exhausted = self.has_met_all or (len(tickets) >= TICKETS_MAX and made >= DRAWS_USUAL)
+            return is_exhausted or len(_first_tickets(tickets)) >= count
 
-        await self.read_until(lambda tickets: is_enough(tickets) or self.has_met_all)
+        await self.read_until(is_enough)
         return _first_tickets(self.tickets)[:count]
 
-    async def read_until(self, is_enough: Callable[[Sequence[DrawTicket]], bool]) -> None:
+    async def read_until(self, is_enough: IsEnough) -> None:
         """Read further draws until the tickets are enough, or `DRAWS_MAX` draws have been read."""
-        while not is_enough(self.tickets) and self._read < DRAWS_MAX:
+        while not is_enough(self.tickets, self._read) and self._read < DRAWS_MAX:
             if self._read == len(self._draws):
                 await self._double()
             drawn = self._draws[self._read]
@@ -269,9 +276,7 @@ class _DrawSequence:
         """Stop waiting for answers."""
         await stop_tasks(self._answers.values())
 
-    async def _wait_for(
-        self, answer: asyncio.Task[int | NotReachable], is_enough: Callable[[Sequence[DrawTicket]], bool]
-    ) -> None:
+    async def _wait_for(self, answer: asyncio.Task[int | NotReachable], is_enough: IsEnough) -> None:
         """Wait for an answer. Meanwhile, ask further miners if those that have answered would not do."""
         is_lot = self._rules.is_lot
         while not (answer.done() or self._is_hurried):
@@ -279,9 +284,8 @@ class _DrawSequence:
             self._is_hurried = not (answer.done() or is_lot) and self._can_start()
             if answer.done() or self._is_hurried or self._includes_all(self._draws):
                 continue
-            if not is_enough(
-                [DrawTicket(each.miner, each.price) for each in self._draws if self._offers(each)]
-            ):
+            offered = [DrawTicket(each.miner, each.price) for each in self._draws if self._offers(each)]
+            if not is_enough(offered, len(self._draws)):
                 await self._double()
 
     def _can_start(self) -> bool:
@@ -314,16 +318,25 @@ class _DrawSequence:
     async def _double(self) -> None:
         count = min(len(self._draws) or DRAWS_FIRST, DRAWS_MAX - len(self._draws))
         seeds = [self._dice.randbytes(32) for _ in range(count)]
-        for drawn in await asyncio.gather(*map(self._market.draw, seeds)):
+        for seed, drawn in zip(seeds, await asyncio.gather(*map(self._market.draw, seeds)), strict=True):
             self._draws.append(drawn)
             if self._can_hire(drawn) and drawn.miner not in self._answers:
-                self._answers[drawn.miner] = asyncio.create_task(self._ask(drawn.miner))
+                self._answers[drawn.miner] = asyncio.create_task(self._ask(drawn.miner, seed))
 
-    async def _ask(self, miner: Address) -> int | NotReachable:
+    async def _drawn_capacity(self, miner: Address, seed: bytes) -> int:
+        """Return the capacity of the miner that a seed has drawn; 0 if it has changed its terms since.
+
+        An accomplice that has been asked, or the node, may tell a miner to raise its capacity for this job.
+        The registry shows only the new one, but the same draw then calls the miner ineligible.
+        """
+        capacity = await self._market.capacity(miner)
+        again = await self._market.draw(seed)
+        return 0 if again.miner == miner and not again.is_eligible else capacity
+
+    async def _ask(self, miner: Address, seed: bytes) -> int | NotReachable:
         """Return a miner's workers, or why it gave no answer. Only the miner's own time counts against it."""
         if self._rules.is_lot:
-            # The question tells a miner that it is drawn, and it could then raise its capacity for this job.
-            self._capacities[miner] = await self._market.capacity(miner)
+            self._capacities[miner] = await self._drawn_capacity(miner, seed)
         try:
             contact = await self._market.contact(miner)
             async with self._dials, asyncio.timeout(ASK_SECONDS):
