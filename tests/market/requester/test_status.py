@@ -91,13 +91,23 @@ def test_each_assignment_has_its_reason(assignment: dict[str, object], name: str
 
 
 def test_all_busy_too_few_spent_and_idle() -> None:
-    busy = msgspec.structs.replace(READY, running=0)
+    busy = msgspec.structs.replace(READY, running=0, queued=2)
     assert "all-busy" in names(with_assignments(busy, busy))
     assert "too-few-miners" in names(with_assignments(READY))
     assert "fewer-miners" in names(with_assignments(READY, READY))
     held = msgspec.structs.replace(READY, held=1, allowed="1000")
     assert "budget-spent" in names(with_assignments(held, held, free="0"))
     assert "idle" in names(with_assignments(READY, READY, done=10))
+
+
+def test_miners_that_wait_for_a_dead_one_are_not_called_busy() -> None:
+    committed = msgspec.structs.replace(READY, running=0, queued=0)
+    dead = msgspec.structs.replace(READY, state="unreachable")
+    assert names(with_assignments(committed, committed, committed, dead)) == ["unreachable"]
+
+
+def test_a_failed_job_is_said_to_have_failed() -> None:
+    assert str(explain(msgspec.structs.replace(VIEW, state="failed"))).startswith("Job 7 has failed: 4 of 10")
 
 
 def test_a_snapshot_survives_json() -> None:

@@ -419,7 +419,8 @@ def _summary(view: JobView) -> str:
     money = f"{_money(view.spent)} of {_money(view.budget)} spent"
     rule = [_RULES[view.choose]] if view.choose in _RULES else []
     marks = [*rule, *confidentiality(view.confidential), *native_lines(view)]
-    return "; ".join([f"{name} is {view.state}: {units}, {money}", *marks]) + "."
+    verb = "has" if view.state == "failed" else "is"
+    return "; ".join([f"{name} {verb} {view.state}: {units}, {money}", *marks]) + "."
 
 
 def _reasons(view: JobView) -> Iterator[Reason]:
@@ -494,7 +495,8 @@ def _while_running(view: JobView) -> Iterator[Reason]:
     if int(view.free) == 0 and ready and all(map(_is_at_cap, ready)):
         message = f"The budget of {_money(view.budget)} is used up: add to it with executor.top_up(…)."
         yield Reason("budget-spent", message)
-    is_busy = all(each.workers and each.ordered and not each.running for each in ready)
+    # An ordered unit that is not queued may be finished, and wait for another miner's commitment.
+    is_busy = all(each.workers and each.ordered and each.queued and not each.running for each in ready)
     waits_for_files = any(each.upload_bytes or each.lacks_room for each in ready)
     if ready and is_busy and not waits_for_files and view.done < view.units:
         yield Reason("all-busy", "All miners are busy with other jobs: the units wait in their queues.")
