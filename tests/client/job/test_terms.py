@@ -111,6 +111,13 @@ def test_an_unknown_rule_is_refused_and_so_is_one_that_breaks_the_confidence(opt
         Pool(**options)
 
 
+@pytest.mark.parametrize("option", ["confidence", "sample", "liars"])
+@pytest.mark.parametrize("value", ["0.5", "5%", [0.5], 99])
+def test_a_share_that_is_no_number_from_0_to_1_is_refused_by_name(option, value):
+    with pytest.raises(InvalidOption, match=f"^{option} must be .* 1, "):
+        Executor(**{option: value})
+
+
 def test_enclaves_get_the_lot_only_on_request_and_native_calls_never():
     def rule(**options):
         return settings_of(

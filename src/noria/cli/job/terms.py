@@ -33,10 +33,9 @@ class Terms:
     confidence: Annotated[
         float | None,
         typer.Option(
-            min=0,
-            max=1,
-            help="Minimum probability that a result is correct. Sets the number of replicas and the share "
-            "of units re-executed locally, and implies --choose lot.",
+            help="Minimum probability, such as 0.999, that a result is correct if 10% of the miners lie. "
+            "Sets the number of replicas and the share of units re-executed locally, and implies "
+            "--choose lot.",
         ),
     ] = None
     audit: Annotated[
@@ -59,7 +58,7 @@ class Terms:
             min=1,
             max=16,
             help="Number of miners to draw for the job.",
-            show_default="4, or replicas + 1 if greater; up to 16 in a long job",
+            show_default="4, or replicas + 1 if greater; up to 16 by lot or in a long job",
         ),
     ] = None
     choose: Annotated[

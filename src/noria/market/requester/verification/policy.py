@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import comb
-from typing import Final
+from typing import Final, SupportsFloat
 
 from noria.primitives.errors import Error, InvalidOption
 
@@ -58,8 +58,8 @@ class VerificationPolicy:
 
 
 def _share(name: str, value: float) -> float:
-    if not 0.0 <= value <= 1.0:
-        raise InvalidOption(name, f"must be a share from 0 to 1, not {value}")
+    if not isinstance(value, SupportsFloat) or not 0.0 <= value <= 1.0:
+        raise InvalidOption(name, f"must be a share from 0 to 1, not {value!r:.40}")
     return value
 
 
@@ -139,8 +139,10 @@ def choose(confidence: float, *, liars: float = LIARS, replicas_min: int = 1) ->
     ValueError
         If an argument is out of range.
     """
-    if not 0.0 <= confidence < 1.0:
-        raise InvalidOption("confidence", f"must be at least 0 and below 1, not {confidence}")
+    if not isinstance(confidence, SupportsFloat) or not 0.0 <= confidence < 1.0:
+        raise InvalidOption(
+            "confidence", f"must be at least 0 and below 1, such as 0.999, not {confidence!r:.40}"
+        )
     allowed = 1.0 - confidence
     best: tuple[float, int, float] | None = None
     for replicas in range(replicas_min, REPLICAS_MAX + 1):
