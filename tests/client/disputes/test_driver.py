@@ -12,7 +12,7 @@ from noria.bindings.court.values import DRAW_GAS, SEATS, Stage
 from noria.bindings.market.calls import close_call
 from noria.client.disputes.report import story
 from noria.client.disputes.values import DisputeError, State
-from noria.market.requester.verification.evidence import UNDECIDED
+from noria.market.requester.verification.evidence import LOCAL, MAJORITY, UNDECIDED
 from noria.primitives.types import NOR
 from tests.client.disputes.world import CHARGED, HONEST, LIAR, WALLET
 from tests.contracts.court import COVER, FALSE, FIXED, FUEL_LIMIT, TRUE
@@ -51,6 +51,14 @@ def test_without_consent_the_input_never_reaches_the_node(world):
     [dispute] = world.pursue(consents=0)
     for words in ("publishes", "refund of 3 NOR", "take 1000 NOR", "took 4.0 s", "was private"):
         assert words in told(dispute)
+
+
+def test_the_terms_warn_of_evidence_that_rests_on_other_miners(world):
+    world.accuse()
+    [dispute] = world.pursue(consents=0)
+    for basis in (LOCAL, MAJORITY, UNDECIDED):
+        terms = told(replace(dispute, evidence=replace(dispute.evidence, basis=basis)))
+        assert ("they may be the ones that lie" in terms) == (basis != LOCAL)
 
 
 def test_the_terms_warn_of_a_unit_that_a_juror_cannot_run_twice_in_a_phase(world):

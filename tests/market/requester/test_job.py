@@ -325,14 +325,16 @@ async def test_a_machine_s_failure_is_not_a_result() -> None:
         assert not job.runner.assignments[0].budget.is_banned
 
 
-async def test_a_unit_that_no_machine_can_run_is_given_up() -> None:
-    miners = [FakeMiner(number, Behaviour(fails_machine=True)) for number in range(3)]
+@pytest.mark.parametrize("count", [3, 8])
+async def test_a_unit_that_no_machine_can_run_is_given_up(count: int) -> None:
+    miners = [FakeMiner(number, Behaviour(fails_machine=True)) for number in range(count)]
     async with running_job(miners) as job:
         [wanted] = job.order(b"too much")
         await job.results([wanted])
         with pytest.raises(NoMachine, match="no memory"):
             wanted.future.result()
         assert wanted.completions == 1
+        assert job.runner.budget.spent == 0
 
 
 # ---------------------------------------------------------------- money

@@ -46,6 +46,9 @@ class FakeAssignment:
     price = 1
     is_at_cover = is_over = False
 
+    def has_answered_since(self, moment: float) -> bool:
+        return False
+
     def slack(self) -> int:
         return 10**18
 

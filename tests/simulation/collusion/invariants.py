@@ -10,7 +10,6 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.scheduling import scheduler
 from noria.market.requester.scheduling.bench import Bench
 from noria.market.requester.scheduling.lot import SeatLot
-from noria.market.requester.scheduling.scheduler import FAILURES_MAX
 from noria.market.requester.verification.audits import Audits
 from noria.market.requester.verification.evidence import LOCAL
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -184,6 +183,7 @@ class Referee:
     def check_end(self) -> None:
         stage = self.stage
         failed = [record.result for record in stage.units.values() if not self._is_excused(record)]
+        self._require(self._has_witnesses() or not self._holds_budget(), "no lone demand takes the budget")
         self._require(not failed, "each unit gets a result", repr(failed[:1]))
         if not stage.troubled and not stage.warnings:
             self._check_auditors()
@@ -193,9 +193,8 @@ class Referee:
     def _is_excused(self, record: UnitRecord) -> bool:
         result = record.result
         if isinstance(result, NoMachine | UnitRefused):
-            # The client believes four miners that a unit cannot run, or all that are left.
-            has_all_left = bool(self.stage.troubled or self.stage.warnings)
-            return has_all_left or sum(isinstance(each, Colluder) for each in record.ordered) >= FAILURES_MAX
+            # The client believes that a unit cannot run if all miners that are left say so.
+            return bool(self.stage.troubled or self.stage.warnings)
         if isinstance(result, BudgetSpent | JobStalled) and self.is_budget_captured():
             return True
         if isinstance(result, JobStalled):
@@ -205,14 +204,21 @@ class Referee:
             return not self._hire.has_runtime
         if isinstance(result, BudgetSpent):
             # The client believes the replicas of a unit if they agree on its fuel.
-            shares = (
-                sum(isinstance(each, Colluder) for each in unit.ordered) for unit in self.stage.units.values()
-            )
-            return self._hire.tight and max(shares) >= self._votes_needed
+            return self._hire.tight and self._has_witnesses()
         return isinstance(result, VerifiedResult)
 
     def is_budget_captured(self) -> bool:
-        """Return whether demands have moved most of the money into the cartel's caps, where it must stay."""
+        """Return whether demands that the client had to believe have locked the money in caps."""
+        return self._has_witnesses() and (self._holds_budget() or not self.stage.runner.budget.available)
+
+    def _has_witnesses(self) -> bool:
+        """Return whether two colluders have shared a unit, or nothing can check a single one's demand."""
+        units = self.stage.units.values()
+        most = max((sum(isinstance(each, Colluder) for each in unit.ordered) for unit in units), default=0)
+        return most >= (1 if self._hire.replicas == 1 and not self._hire.has_runtime else 2)
+
+    def _holds_budget(self) -> bool:
+        """Return whether most of the money is in the cartel's caps, where it must stay."""
         runner = self.stage.runner
         members = {member.address for member in self.stage.cartel.members}
         caps = sum(each.budget.cap for each in runner.assignments if each.claimant.miner in members)

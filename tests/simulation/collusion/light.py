@@ -94,6 +94,9 @@ class HonestLink:
         self.pace.window = 512
         self._limit = self.pace.limit()
 
+    def has_answered_since(self, moment: float) -> bool:
+        return True
+
     def slack(self) -> int:
         return 10**18
 

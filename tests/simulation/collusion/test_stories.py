@@ -2,7 +2,6 @@
 
 import pytest
 
-from noria.market.requester.errors import NoMachine
 from tests.simulation.collusion.calls import FIRST_LIMIT
 from tests.simulation.collusion.habits import (
     FOR_EVER,
@@ -105,6 +104,18 @@ STORIES = {
         "the job finishes",
         [Hire("CHHH", tight=True), Demand(1, FOR_EVER, at="reveal"), Submit(8, is_heavy=True)],
     ),
+    "a_lone_demand_is_believed": (
+        "no lone demand takes the budget",
+        [Hire("CHHH", tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)],
+    ),
+    "a_single_replicas_demand_is_believed": (
+        "no lone demand takes the budget",
+        [Hire("CH", replicas=1, tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)],
+    ),
+    "four_failures_are_final": (
+        "each unit gets a result",
+        [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)],
+    ),
 }
 SEEDS = {"a_duplicate_audits": 6}
 """Stories that need other lots than those of seed 1."""
@@ -151,20 +162,37 @@ def test_an_ordered_unit_reserves_no_more_than_its_limit():
     assert not outcome.invariant, str(outcome)
 
 
-async def four_colluders_can_fail_a_unit(world):
-    stage = await play(world, [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)])
-    assert any(isinstance(record.result, NoMachine) for record in stage.units.values())
+async def colluders_that_all_withhold_sit_out(world):
+    steps = [Hire("CCHH"), Hold(FOR_EVER, at="reveal", when="shared"), Submit(40), Pause(60)]
+    stage = JobStage(world, steps[0])
+    for step in steps[1:]:
+        await step.play(stage)
+    assert stage.runner.scheduler.benched == {0, 1}
 
 
-async def a_false_demand_locks_the_budget_in_its_miners_cap(world):
-    steps = [Hire("CHHH", tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)]
-    runner = (await play(world, steps)).runner
-    assert runner.assignments[0].budget.cap > 0.9 * runner.budget.total > 100 * runner.budget.spent
+@pytest.mark.long
+def test_colluders_that_all_withhold_sit_out():
+    outcome = simulate(colluders_that_all_withhold_sit_out)
+    assert not outcome.invariant, str(outcome)
+
+
+async def false_demands_lock_the_budget(world, hire):
+    runner = (await play(world, [hire, Demand(0.2, 5, at="reveal"), Submit(2, is_heavy=True)])).runner
+    assert runner.assignments[0].budget.cap > 0.39 * runner.budget.total > 20 * runner.budget.spent
+
+
+async def two_colluders_confirm_each_others_demands(world):
+    await false_demands_lock_the_budget(world, Hire("CC", tight=True))
+
+
+async def nothing_checks_the_demand_of_one_replica_without_a_runtime(world):
+    await false_demands_lock_the_budget(world, Hire("C", replicas=1, has_runtime=False, tight=True))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "story", [four_colluders_can_fail_a_unit, a_false_demand_locks_the_budget_in_its_miners_cap]
+    "story",
+    [two_colluders_confirm_each_others_demands, nothing_checks_the_demand_of_one_replica_without_a_runtime],
 )
 def test_a_limit_of_the_defences(story):
     outcome = simulate(story)

@@ -2,6 +2,7 @@
 
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.scheduling import replica_ordering, reservations
+from noria.market.requester.scheduling.demands import Demands
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.overtaking import Overtaking
 from noria.market.requester.scheduling.placement import untried
@@ -144,6 +145,19 @@ def a_late_replica_is_cancelled() -> None:
 
 def only_connected_miners_count() -> None:
     Seating.has_others = lambda self, state: bool(untried(state, self._table.usable()))
+    Scheduler._has_enough_miners = lambda self, state: self.has_others(state)
+
+
+def a_lone_demand_is_believed() -> None:
+    Demands._is_small = lambda *_: True
+
+
+def a_single_replicas_demand_is_believed() -> None:
+    Demands._check_locally = lambda _, state, fuel: setattr(state, "confirmed_fuel", fuel)
+
+
+def four_failures_are_final() -> None:
+    Scheduler._has_enough_miners = lambda *_: False
 
 
 VARIANTS = {
@@ -169,5 +183,8 @@ VARIANTS = {
         only_the_newest_demand_counts,
         a_late_replica_is_cancelled,
         only_connected_miners_count,
+        a_lone_demand_is_believed,
+        a_single_replicas_demand_is_believed,
+        four_failures_are_final,
     )
 }

@@ -106,6 +106,8 @@ def _offer(dispute: Dispute, stakes: Stakes) -> list[str]:
         f"The court can take {short_amount(stakes.available)} of its bond.",
         "If the miner is right, you pay the jury. If the jury finds no result, you lose the deposit.",
     ]
+    if evidence.basis != basis.LOCAL:
+        lines.append("Warning: only other miners contradict this miner, and they may be the ones that lie.")
     if not evidence.is_public:
         lines.append("Warning: this job was private.")
     if stakes.available < rules.fixed + 2 * (stakes.refund + dispute.deposit):

@@ -165,6 +165,7 @@ class FuelProbes:
         found: Callable[[Hashable], None],
         clock: Callable[[], float],
     ) -> None:
+        self.running_trials = 0
         self._estimates = estimates
         self._local_runs = local_runs
         self._spawn = spawn
@@ -194,27 +195,38 @@ class FuelProbes:
         self._local_since.pop(unit.kind, None)
         self._found(unit.kind)
 
-    def start_trial(self, unit: WorkUnit, funded: int, *, may_compile: bool) -> Trial | None:
+    def start_trial(
+        self, unit: WorkUnit, funded: int, *, may_compile: bool, most: int = PROBE_FUEL_MAX
+    ) -> Trial | None:
         """Start a local run to see whether a unit needs more than `funded` fuel; None if impossible.
 
-        If the program is not compiled yet, the trial ends without a finding unless `may_compile` is set.
+        The trial ends without a finding after `most` fuel, or if the program is not compiled yet and
+        `may_compile` is not set.
         """
         if self._local_runs is None or not funded:
             return None
         trial = Trial()
-        self._spawn(self._run_trial(unit, self._local_runs, funded, trial, may_compile))
+        self.running_trials += 1
+        self._spawn(self._run_trial(unit, self._local_runs, funded, most, trial, may_compile))
         return trial
 
     async def _run_trial(
-        self, unit: WorkUnit, local_runs: LocalExecution, funded: int, trial: Trial, may_compile: bool
+        self,
+        unit: WorkUnit,
+        local_runs: LocalExecution,
+        funded: int,
+        most: int,
+        trial: Trial,
+        may_compile: bool,
     ) -> None:
-        limit = min(funded, PROBE_FUEL_MAX)
+        limit = min(funded, most)
         outcome = await _run_locally(local_runs, unit, limit, may_compile=may_compile)
         if outcome is not None and outcome.status is not Status.OUT_OF_FUEL:
             trial.fuel = outcome.fuel
         elif outcome is not None:
             trial.is_unaffordable = limit == funded
         trial.is_over = True
+        self.running_trials -= 1
         self._found(unit.kind)
 
     def ordered(self, unit: WorkUnit) -> None:

@@ -287,7 +287,7 @@ class Replica:
     is_verified
         Whether its claim was accepted.
     asked
-        Fuel that the miner demands payment for; 0 until it reports that.
+        Fuel that the miner demands payment for, as far as the client believes it; 0 until it reports that.
     signed
         The claim's receipt. It outlasts a ban, so that a miner cannot destroy evidence by provoking one.
     sent_at
@@ -382,14 +382,16 @@ class UnitState:
         Whether `WorkUnit.on_start` has been called.
     first_at
         Time of the first order; 0 before it.
-    failures
-        Reasons why replicas failed.
+    failures, failed_by
+        Reasons why replicas failed, and the keys of their assignments.
     age
         The unit's position in the order of submission.
     need
         Fuel for which money is reserved.
     trial
         The local measurement of the unit's fuel, if any.
+    confirmed_fuel
+        The highest demand for payment that a partial local run has made credible.
     replicas_min
         The value of `required` without an audit, a dispute or a shortage of miners.
     on_late
@@ -416,9 +418,11 @@ class UnitState:
     is_started: bool = False
     first_at: float = 0.0
     failures: list[str] = field(default_factory=list)
+    failed_by: set[int] = field(default_factory=set)
     age: int = 0
     need: int = 0
     trial: Trial | None = None
+    confirmed_fuel: int = 0
     on_late: Callable[[Replica], None] | None = None
     is_audited: bool = False
     replicas_min: int = field(init=False)

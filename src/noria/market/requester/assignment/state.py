@@ -208,6 +208,10 @@ class AssignmentState:
         """Return why the miner gets no unit with this folder; empty if it may."""
         return self.folders.objection(folder)
 
+    def has_answered_since(self, moment: float) -> bool:
+        """Return whether the miner has answered since then, and nothing here holds up its results."""
+        return self.channel.answered_at >= moment and not self.may_wait_for_client
+
     def ordered_units(self) -> dict[int, WorkUnit]:
         """Return the units whose results this miner still owes, by number."""
         return {
@@ -218,7 +222,10 @@ class AssignmentState:
 
     def due(self) -> int:
         """Return the total wei that the miner earns if its in-flight units burn their reserved fuel."""
-        return self.budget.received + self.price * sum(
+        budget = self.budget
+        # A result that the miner has released without a voucher counts only once it is verified.
+        earned = min(budget.received, max(budget.allowed, budget.verified))
+        return earned + self.price * sum(
             replica.asked or replica.state.need
             for replica in self._replicas.all.values()
             if not replica.is_dropped and replica.number not in self._replicas.to_cancel
@@ -450,8 +457,8 @@ class AssignmentState:
         for failure in answer.failures:
             self._on_failure(failure)
         self._needed = int(answer.needed)
-        if self._needed > self.budget.received and self.price:
-            self._events.on_asked(self.index, (self._needed - self.budget.received) // self.price)
+        if self.price:
+            self._events.on_asked(self.index, max(0, self._needed - self.budget.received) // self.price)
         if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
             self.channel.has_news.set()
         self.channel.consider_offers(answer)
@@ -521,6 +528,8 @@ class AssignmentState:
         if self.terms.custody is not None:
             signed = self.terms.custody.check(signed, result, output)
         self.channel.receive(signed.receipt)
+        # Only a cheat releases a result without a voucher, to get round the check of its demand.
+        replica.state.wants_local_run |= self.budget.received > self.budget.allowed
         self._replicas.forget(result.number)
         self.channel.to_acknowledge.add(result.number)
         self._pace.on_result(self._clock())

@@ -48,6 +48,10 @@ class AssignmentLink(Protocol):
         """Return why the miner gets no unit with this folder; empty if it may."""
         ...
 
+    def has_answered_since(self, moment: float) -> bool:
+        """Return whether the miner has answered since then, and nothing here holds up its results."""
+        ...
+
     def slack(self) -> int:
         """Return the wei left after paying for in-flight units; negative if the cap must rise."""
         ...
@@ -110,7 +114,7 @@ class AssignmentEvents(Protocol):
         """Record that this machine can no longer read a file that a replica's miner lacks."""
 
     def on_asked(self, index: int, fuel: int) -> None:
-        """Record the fuel that the miner demands payment for before it releases its next result."""
+        """Record the fuel that the miner demands payment for before it releases its next result, or 0."""
 
     def assignment_lost(self, index: int) -> None:
         """Move the assignment's unanswered replicas to other miners."""

@@ -112,8 +112,12 @@ class Overtaking:
         if now - self._due_since(replica) < REVEAL_SECONDS and not replica.is_dropped:
             return False
         if replica in state.withheld():
-            # If no result has arrived, this machine's own line may be the cause.
-            return any(each.signed is not None for each in state.replicas)
+            if any(each.signed is not None for each in state.replicas):
+                return True
+            # This machine's own line may be the cause, unless it has carried a later answer of this miner.
+            assignment = self._table.assignments[replica.index]
+            due_at = self._due_since(replica) + REVEAL_SECONDS
+            return replica.reveal_requested and assignment.has_answered_since(due_at)
         if replica.is_dropped or replica.has_answered or not replica.is_late:
             return False
         # A miner may be merely slower than this machine, or busy with an earlier unit.

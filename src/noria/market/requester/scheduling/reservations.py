@@ -67,8 +67,11 @@ class Reservations:
         """Return the fuel to reserve: the lowest claim, else a trial's result, else an estimate."""
         unit = state.unit
         assert unit is not None
+        # One miner's claim must not raise the caps of the others, beyond what was believed before it.
         claimed = [
-            replica.claim.signed.receipt.fuel for replica in state.replicas if replica.claim is not None
+            min(replica.claim.signed.receipt.fuel, max(replica.asked, state.need))
+            for replica in state.replicas
+            if replica.claim is not None
         ]
         if claimed:
             return min(claimed)
@@ -162,20 +165,6 @@ class Reservations:
     def is_enough(self) -> bool:
         """Return whether the budget covers the estimated price of all in-flight units."""
         return self.funds().free >= 0
-
-    def on_asked(self, index: int, fuel: int) -> None:
-        """Record the fuel that a miner demands payment for next, up to the unit's limit."""
-        for state in self._table.active:
-            for replica in state.live():
-                if (
-                    replica.index == index
-                    and replica.claim is None
-                    and (replica.reveal_requested or not replica.needs_commitment)
-                ):
-                    if replica.asked != (most := min(fuel, state.fuel_limit)):
-                        replica.asked = most
-                        self.shed_excess()
-                    return
 
     def shed_excess(self) -> None:
         """Withdraw the newest units until the budget covers those in flight."""

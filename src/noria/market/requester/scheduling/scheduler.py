@@ -16,6 +16,7 @@ from typing import Any, Final
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
+from noria.market.requester.scheduling.demands import Demands
 from noria.market.requester.scheduling.overtaking import Overtaking
 from noria.market.requester.scheduling.placement import Placement
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
@@ -34,7 +35,7 @@ from noria.work.files.source import ChunkUnavailable
 from noria.work.workers import Outcome
 
 FAILURES_MAX: Final = 4
-"""Number of failed replicas after which a unit fails."""
+"""A unit fails after so many failed replicas, once too few miners are left that have not failed it."""
 
 
 class Scheduler:
@@ -135,6 +136,7 @@ class Scheduler:
             clock=clock,
         )
         self.reruns = self._verifier.reruns
+        self._demands = Demands(self._table, budget, self._probes, self._verifier)
         self._stragglers = StragglerDetector()
         self.placement = Placement(self._table, can_run_locally=local_runs is not None)
         self.seating = Seating(self._table, choose, may_grow=may_grow, source=source or SystemRandom())
@@ -181,8 +183,8 @@ class Scheduler:
 
     @property
     def is_running_locally(self) -> bool:
-        """Whether a local re-execution is in progress."""
-        return any(state.local_running for state in self._table.active)
+        """Whether a local re-execution or measurement is in progress."""
+        return self._probes.running_trials > 0 or any(state.local_running for state in self._table.active)
 
     @property
     def expected_fuel(self) -> float | None:
@@ -254,10 +256,14 @@ class Scheduler:
         for index in self.seating.watch(now):
             self.assignment_lost(index)
         self.ordering.reconsider()
+        self._demands.tick()
         self._reservations.shed_excess()
         self._verifier.tick()
         if not self.is_covered():
             self._excuse_unpaid()
+        # A doubted demand may be true, and the unit's other miner may withhold its confirmation.
+        for index in self._demands.doubted:
+            self.excuse(index)
         self._overtaking.tick()
         self.fill()
         self.ordering.duplicate_stragglers(now)
@@ -313,6 +319,11 @@ class Scheduler:
         if state.ended:
             return
         state.failures.append(f"{reason}: {message}" if message else reason)
+        state.failed_by.add(replica.index)
+        # Colluders can fail any unit, so their number alone must not end it.
+        if self._has_enough_miners(state):
+            self._table.request_replica(state)
+            return
         others = self.has_others(state)
         unit = state.unit
         is_last = reason == "fuel-limit" and (not others or len(state.failures) >= FAILURES_MAX)
@@ -331,6 +342,18 @@ class Scheduler:
             )
             return
         self._table.request_replica(state)
+
+    def _has_enough_miners(self, state: UnitState) -> bool:
+        """Return whether the miners that have not failed a unit can still fill its seats."""
+        source = None if state.unit is None else state.unit.folder
+        holders = {replica.index for replica in state.live()}
+        others = {
+            index
+            for index, assignment in self.assignments.items()
+            if index not in state.failed_by and not self.seating.has_left(index)
+            if source is None or not assignment.objection(source.folder)
+        }
+        return len(others | holders) >= state.required
 
     def on_returned(self, replica: Replica) -> None:
         """Order a replica again that could not start, without counting a failure."""
@@ -412,8 +435,9 @@ class Scheduler:
         return self._table.disputes.awaits_local_run(index)
 
     def on_asked(self, index: int, fuel: int) -> None:
-        """Record the fuel that a miner demands payment for before it releases its next result."""
-        self._reservations.on_asked(index, fuel)
+        """Record the fuel that a miner demands payment for before it releases its next result, or 0."""
+        if self._demands.record(index, fuel):
+            self._reservations.shed_excess()
 
     def is_covered(self) -> bool:
         """Return whether the budget covers the estimated price of all in-flight units."""

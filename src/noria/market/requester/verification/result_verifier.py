@@ -210,6 +210,7 @@ class ResultVerifier:
             # A miner that has inherited the unit from an accomplice would know who comes first in its order.
             state.lot = SeatLot()
             state.failures.clear()
+            state.failed_by.clear()
         # A held payment would betray the audit, and miners that audit each other could deadlock.
         self._table.pay(audited)
         state.required = 2
