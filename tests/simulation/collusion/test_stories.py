@@ -162,6 +162,14 @@ def test_an_ordered_unit_reserves_no_more_than_its_limit():
     assert not outcome.invariant, str(outcome)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "has_runtime"), [(1, False), (3, True)])
+def test_a_miner_that_reports_no_work_is_overtaken_before_the_job_gives_up(seed, has_runtime):
+    hire = Hire("CHH", choose="best", has_runtime=has_runtime, **AUDITED)
+    outcome = SCENARIO.run(seed, [hire, Refuse("full"), Pause(1), Submit(3, (40,))])
+    assert not outcome.invariant, str(outcome)
+
+
 async def colluders_that_all_withhold_sit_out(world):
     steps = [Hire("CCHH"), Hold(FOR_EVER, at="reveal", when="shared"), Submit(40), Pause(60)]
     stage = JobStage(world, steps[0])

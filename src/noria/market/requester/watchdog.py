@@ -70,7 +70,7 @@ class Watchdog:
 
         `confirmation_seconds` extends the patience, because a light client sees progress that much later.
         """
-        self._timer.seconds = self._patience + confirmation_seconds
+        self._timer.seconds = self._patience + confirmation_seconds + self._scheduler.grace_seconds
         self._check_miners()
         self._check_enclaves()
         self._check_program()

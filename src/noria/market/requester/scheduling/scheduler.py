@@ -22,7 +22,7 @@ from noria.market.requester.scheduling.placement import Placement
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.reservations import Reservations
 from noria.market.requester.scheduling.seating import Choice, Seating
-from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, StragglerDetector
+from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, STUCK_FACTOR, StragglerDetector
 from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Claim, Replica, UnitState, WorkUnit
 from noria.market.requester.verification.cover import CourtLimits
@@ -185,6 +185,17 @@ class Scheduler:
     def is_running_locally(self) -> bool:
         """Whether a local re-execution or measurement is in progress."""
         return self._probes.running_trials > 0 or any(state.local_running for state in self._table.active)
+
+    @property
+    def grace_seconds(self) -> float:
+        """How long a connected miner may keep a unit before it is overtaken; 0 if none owes an answer.
+
+        A job that gave up sooner could be failed by one miner that holds a unit and reports no work.
+        """
+        replicas = (replica for state in self._table.active for replica in state.live())
+        waiting = (each for each in replicas if each.waits_since is not None)
+        is_owed = any(self.assignments[each.index].is_usable for each in waiting)
+        return STUCK_FACTOR * self._stragglers.usual_seconds if is_owed else 0.0
 
     @property
     def expected_fuel(self) -> float | None:

@@ -119,9 +119,14 @@ class StragglerDetector:
             return inf
         return max(CHUNK_SECONDS_MIN, STUCK_FACTOR * size * statistics.median(self._seconds_per_byte))
 
+    @property
+    def usual_seconds(self) -> float:
+        """The median time of a replica; 0 before the first."""
+        return statistics.median(self._durations) if self._durations else 0.0
+
     def timeout(self, *, others_wait: bool) -> float:
         """Return the seconds to wait for a replica before also ordering the unit from another miner."""
-        usual = statistics.median(self._durations) if self._durations else 0.0
+        usual = self.usual_seconds
         if others_wait or not self._durations:
             return max(STUCK_SECONDS, STUCK_FACTOR * usual)
         return max(STRAGGLER_SECONDS, STRAGGLER_FACTOR * usual)
