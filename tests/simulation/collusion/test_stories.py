@@ -117,7 +117,7 @@ STORIES = {
         [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)],
     ),
 }
-SEEDS = {"a_duplicate_audits": 6}
+SEEDS = {"a_duplicate_audits": 5}
 """Stories that need other lots than those of seed 1."""
 
 

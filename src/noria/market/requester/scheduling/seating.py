@@ -149,5 +149,7 @@ class Seating:
         if self._may_grow:
             most = max(HOLDERS_MIN, self._table.replicas + 1) + max(0, state.age - 1) // UNITS_PER_HOLDER
         places = {ticket.miner: place for place, ticket in self._tickets.items()}
-        holders = order_of_holders(list(self._tickets.values()), most, self._random)
+        # A secret seed for each order is as safe as a system call for each ticket, and much cheaper.
+        dice = random.Random(self._random.getrandbits(256))
+        holders = order_of_holders(list(self._tickets.values()), most, dice)
         return SeatOrder([places[miner] for miner in holders])
