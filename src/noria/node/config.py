@@ -59,6 +59,9 @@ class NodeConfig:
         Addresses to advertise to peers, if they differ from ``listen``.
     bootstrap
         Addresses of peers that the node keeps dialling.
+    seeds
+        Addresses of a public network's first nodes, each with its peer id. The node dials them while it lacks
+        other peers.
     relay
         ``auto`` relays for registered miners while this node is public; ``off`` never does.
     own_relays
@@ -228,6 +231,7 @@ class NodeConfig:
     hours: str = ALWAYS
     when_idle: bool = False
     cores_per_member: int = 0
+    seeds: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -254,13 +258,13 @@ class NodeConfig:
         _check_relays(self.relay, self.own_relays)
         if not self.listen:
             raise InvalidSetting("listen", "is empty; give an address like /ip4/0.0.0.0/tcp/30400")
-        for name in ("listen", "external", "bootstrap"):
+        for name in ("listen", "external", "bootstrap", "seeds"):
             for address in getattr(self, name):
                 if not _is_multiaddress(address):
                     raise InvalidSetting(
                         name, f"{address!r:.80} is not an address; use the form /ip4/192.0.2.1/tcp/30400"
                     )
-                if name != "bootstrap" and address.startswith("/dns"):
+                if name in ("listen", "external") and address.startswith("/dns"):
                     raise InvalidSetting(name, f"{address!r:.80} has a host name: use an IP address")
         for name in ("miner_address", "fee_recipient"):
             _check_address(name, getattr(self, name))

@@ -83,6 +83,8 @@ MAX_GENESIS_ACCOUNTS: Final = 100_000
 MAX_CODE_BYTES: Final = 24_576
 """Maximum size of contract code (EIP-170)."""
 MAX_EXTRA_DATA_BYTES: Final = 32
+PUBLIC_KIND: Final = b"noria-public"
+"""The ``extra_data`` in the genesis of a public network."""
 MIN_GAS_LIMIT: Final = 1_000_000
 MAX_GAS_LIMIT: Final = 2**63 - 1
 MAX_CHAIN_ID: Final = 2**63 - 37
@@ -215,6 +217,11 @@ class ChainSpec:
     def grants(self) -> dict[Address, int]:
         """Genesis weights by miner, in fuel (protocol 4.3)."""
         return {miner.address: miner.grant for miner in self.miners if miner.grant}
+
+    @property
+    def is_public(self) -> bool:
+        """Whether the chain is a public network, whose founders publish a network file."""
+        return self.extra_data == PUBLIC_KIND
 
     def is_active(self, fork: str, timestamp: int) -> bool:
         """Return whether one of Noria's forks applies to a block with this time, in Unix seconds."""
