@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack
 from typing import Any
 
@@ -11,6 +11,7 @@ import pytest
 from noria._core import Engine
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import ChainSpec
+from tests.chain.full_rules import compare_short_cuts
 
 MakeChain = Callable[..., Awaitable[DevChain]]
 
@@ -23,6 +24,15 @@ class Wall:
 
     def __call__(self) -> float:
         return self.seconds
+
+
+@pytest.fixture(autouse=True)
+def short_cuts(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str | None]]:
+    """Every node in this process compares its head with the full rules after each import."""
+    differences: list[str | None] = []
+    compare_short_cuts(monkeypatch.setattr, differences.append)
+    yield differences
+    assert not any(differences), next(filter(None, differences))
 
 
 @pytest.fixture

@@ -144,5 +144,8 @@ class CheckQueue:
 
     def _preferred(self, checks: list[Check]) -> list[Check]:
         """Return the checks of the head's chain, or all if none belongs to it."""
+        if len(checks) == 1:
+            # Listing the head's chain takes long while finality stalls.
+            return checks
         chain = self._head_chain()
         return [check for check in checks if any(root in chain for root in check.blocks)] or checks

@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from itertools import takewhile
 from typing import Any, Protocol, TypeVar
 
 import structlog
@@ -32,7 +33,7 @@ from noria.chain.slot_clock import SlotClock
 from noria.chain.unit_runner import UnitRunner
 from noria.chain.validation_outcome import ValidationOutcome
 from noria.consensus.blocks import Block, decode_block
-from noria.consensus.fork_choice import ancestors, descends, final_checkpoint
+from noria.consensus.fork_choice import ancestors, branches, descends, final_checkpoint
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import ChainRules, Rejected
@@ -308,7 +309,8 @@ class ConsensusChain:
         """Return up to ``count`` canonical roots, starting at height ``first``. Reads the disk."""
         found = [block.root for block in self.store.final_range(first, count)]
         if len(found) < count:
-            above = [node.root for node in ancestors(self.tree.nodes, self.head.root) if node.height >= first]
+            chain = ancestors(self.tree.nodes, self.head.root)
+            above = [node.root for node in takewhile(lambda node: node.height >= first, chain)]
             known = set(found)
             found += [
                 root for root in reversed(above) if root not in known and root != self.tree.genesis.root
@@ -397,9 +399,11 @@ class ConsensusChain:
 
     async def update_head(self) -> None:
         """Advance finality and run fork choice. The caller must hold `lock`."""
-        await self.finalise()
-        self._fork_choice_epoch = epoch_of(self.rules.parameters, self.slot)
-        new = await self.selector.choose(self._fork_choice_epoch, self.flagged)
+        new = await self.selector.follow(epoch_of(self.rules.parameters, self.slot), self.flagged)
+        if new is None:
+            await self.finalise()
+            self._fork_choice_epoch = epoch_of(self.rules.parameters, self.slot)
+            new = await self.selector.choose(self._fork_choice_epoch, self.flagged)
         root = new.root
         old = self.head
         # Switch even if the head is unchanged. The execution chain follows a block as soon as it stores it,
@@ -457,13 +461,10 @@ class ConsensusChain:
             await self.pruner.catch_up(self.execution, self.lock)
 
     def _reorg_depth(self, old: KnownBlock, new: KnownBlock) -> int:
-        canonical = {node.root for node in ancestors(self.tree.nodes, new.root)}
-        depth = 0
-        for node in ancestors(self.tree.nodes, old.root):
-            if node.root in canonical:
-                break
-            depth += 1
-        return depth
+        # Finality may have removed the old head's branch from the tree.
+        if old.root not in self.tree:
+            return 0
+        return len(branches(self.tree.nodes, old.node, new.node)[0])
 
     # ------------------------------------------------------------ certificates
 

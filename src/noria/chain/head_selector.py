@@ -5,16 +5,33 @@ The rules apply in this order:
 1. The branches that the majority has deserted are left out, also for finality.
 2. Flagged blocks and their descendants are unviable, unless they are pardoned.
 3. `noria.consensus.fork_choice.choose_head` chooses among the rest.
+
+Each step reads the whole tree, which grows without limit while finality stalls. Most blocks are *routine*:
+they cannot affect finality, desertions or pardons. `HeadSelector.follow` only compares those with the head.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
+from itertools import takewhile
+from typing import Protocol, TypeVar
 
 import structlog
 
 from noria.chain.blocks.tree import BlockTree, KnownBlock
-from noria.consensus.fork_choice import Blocks, choose_head, descendants, pardoned, pardoned_in_stall
+from noria.consensus.fork_choice import (
+    KNOWN_EPOCHS,
+    BlockNode,
+    Blocks,
+    choose_head,
+    head_after,
+    highest_justified,
+    pardoned,
+    pardoned_in_stall,
+    unviable,
+    was_made_in_stall,
+)
 from noria.consensus.majority import deserted, has_majority, may_be_deserted
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.validity import ChainRules
@@ -23,7 +40,51 @@ from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.primitives.types import Hash32
 
+T = TypeVar("T")
+
 _log = structlog.get_logger(__name__)
+
+
+class OffLoop(Protocol):
+    """Calls a function off the event loop."""
+
+    def __call__(self, function: Callable[[], T], /) -> Awaitable[T]:
+        """Return the function's result."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Circumstances:
+    """All that the choice of the head depends on, except for the blocks."""
+
+    final: Checkpoint
+    epoch: int
+    flagged: frozenset[Hash32]
+    voted: frozenset[Checkpoint]
+
+
+@dataclass(slots=True)
+class _Choice:
+    """The latest choice of the head, and what is needed to continue it.
+
+    Attributes
+    ----------
+    start_height
+        The height of the highest justified checkpoint's block.
+    majority
+        The last epoch with a majority that counts against other chains; None if none can be deserted yet.
+    last_root, last_slot
+        The latest block that the tree had received, and the highest slot in it.
+    head_before
+        The head without the blocks of `last_slot`; None if it is unknown.
+    """
+
+    circumstances: _Circumstances
+    head: BlockNode
+    start_height: int
+    majority: int | None
+    last_root: Hash32
+    last_slot: int
+    head_before: BlockNode | None = None
 
 
 class HeadSelector:
@@ -44,12 +105,7 @@ class HeadSelector:
         The flagged blocks that the latest choice of the head has treated as viable.
     """
 
-    def __init__(
-        self,
-        rules: ChainRules,
-        tree: BlockTree,
-        thread: Callable[[Callable[[], frozenset[Hash32]]], Awaitable[frozenset[Hash32]]],
-    ) -> None:
+    def __init__(self, rules: ChainRules, tree: BlockTree, thread: OffLoop) -> None:
         self._rules = rules
         self._parameters = rules.parameters
         self._tree = tree
@@ -60,6 +116,8 @@ class HeadSelector:
         self._deserted_for: tuple[Checkpoint, Hash32] | None = None
         self._majorities: dict[Hash32, int] = {}
         self._majorities_since: Checkpoint | None = None
+        self._choice: _Choice | None = None
+        self._former_final: Checkpoint | None = None
 
     async def attended(self) -> Blocks:
         """Return the known blocks, except for those that the majority has deserted."""
@@ -81,19 +139,95 @@ class HeadSelector:
                     break
             self._deserted = found
             self._deserted_for = state
-        if not self._deserted:
-            return blocks
-        return {root: node for root, node in blocks.items() if root not in self._deserted}
+        return self._without_deserted() if self._deserted else blocks
+
+    def _without_deserted(self) -> Blocks:
+        blocks = self._tree.nodes.copy()
+        for root in self._deserted:
+            blocks.pop(root, None)
+        return blocks
 
     def view(self, flagged: Collection[Hash32]) -> ForkChoiceView:
         """Return a copy of what fork choice now sees, with the desertions and pardons of its latest run."""
-        blocks = {root: node for root, node in self._tree.nodes.items() if root not in self._deserted}
-        return ForkChoiceView(blocks, frozenset(flagged) - self.pardoned, frozenset(self.voted))
+        return ForkChoiceView(
+            self._without_deserted(), frozenset(flagged) - self.pardoned, frozenset(self.voted)
+        )
+
+    async def follow(self, epoch: int, flagged: Collection[Hash32]) -> KnownBlock | None:
+        """Return the head if only routine blocks have come since the latest choice, and nothing else is new.
+
+        The final checkpoint then stays too. After None, advance it and call `choose`.
+        """
+        choice = self._current_choice(epoch, flagged)
+        # A failure must not leave a choice that has seen only some of the blocks.
+        self._choice = None
+        if choice is None:
+            return None
+        blocks = self._tree.nodes
+        added = list(takewhile(lambda node: node.root != choice.last_root, reversed(blocks.values())))
+        for node in reversed(added):
+            if not (await self._is_routine(choice, node) and self._advance(choice, node)):
+                return None
+        self._choice = choice
+        return self._tree.get(choice.head.root)
+
+    def _circumstances(self, epoch: int, flagged: Collection[Hash32]) -> _Circumstances:
+        return _Circumstances(self._tree.final, epoch, frozenset(flagged), frozenset(self.voted))
+
+    def _current_choice(self, epoch: int, flagged: Collection[Hash32]) -> _Choice | None:
+        choice = self._choice
+        is_current = choice is not None and choice.circumstances == self._circumstances(epoch, flagged)
+        return choice if is_current else None
+
+    async def _is_routine(self, choice: _Choice, node: BlockNode) -> bool:
+        """Return whether a new block leaves finality, justification, pardons and desertions as they are."""
+        parameters = self._parameters
+        blocks = self._tree.nodes
+        parent = blocks[node.parent_root]
+        circumstances = choice.circumstances
+        if (node.justified, node.finalised) != (parent.justified, parent.finalised):
+            return False
+        if node.root in circumstances.flagged or any(each.root == node.root for each in circumstances.voted):
+            return False
+        is_in_stall = was_made_in_stall(parameters, blocks, node)
+        if circumstances.flagged and is_in_stall and not was_made_in_stall(parameters, blocks, parent):
+            return False
+        epoch = epoch_of(parameters, node.slot)
+        if epoch > epoch_of(parameters, choice.last_slot):
+            # Desertion counts the epochs up to the newest block's.
+            return not may_be_deserted(parameters, circumstances.final, epoch)
+        return choice.majority is None or await self._thread(lambda: self._deserts_nothing(choice, node))
+
+    def _deserts_nothing(self, choice: _Choice, node: BlockNode) -> bool:
+        """Return whether a block's chain has missed no majority, and the block adds none that counts yet."""
+        final = choice.circumstances.final
+        trusted = self._tree.snapshot(final.root, final.epoch)
+        assert choice.majority is not None
+        if trusted is None or (before := self._majorities.get(node.parent_root, -1)) < choice.majority:
+            return False
+        majority = self._majorities[node.root] = self._last_majority(node.root, node.parent_root, trusted)
+        return majority == before or majority > self._last_counted_epoch(choice.last_slot)
+
+    def _last_counted_epoch(self, last_slot: int) -> int:
+        return epoch_of(self._parameters, last_slot) - KNOWN_EPOCHS
+
+    def _advance(self, choice: _Choice, node: BlockNode) -> bool:
+        """Take a routine block into a choice, or return False if it needs the full rules after all."""
+        avoided = choice.circumstances.flagged - self.pardoned
+        head = head_after(self._tree.nodes, choice.head, node, choice.start_height, avoided)
+        if head is None:
+            return False
+        if node.slot != choice.last_slot:
+            choice.head_before = choice.head if node.slot > choice.last_slot else None
+        choice.head = head
+        choice.last_root = node.root
+        choice.last_slot = max(choice.last_slot, node.slot)
+        return True
 
     async def choose(
         self, epoch: int, flagged: Collection[Hash32], before_slot: int | None = None
     ) -> KnownBlock:
-        """Return the head.
+        """Return the head by the full rules.
 
         Parameters
         ----------
@@ -104,6 +238,8 @@ class HeadSelector:
         before_slot
             If given, blocks of this slot and later ones are left out.
         """
+        if before_slot is not None and (known := self._known_head_before(epoch, flagged, before_slot)):
+            return known
         blocks = await self.attended()
         final = self._tree.final
         if before_slot is not None:
@@ -119,9 +255,41 @@ class HeadSelector:
                     reason="its certificate may be false, but finality might not return without it",
                 )
             self.pardoned = pardons
-        head = self._tree.get(choose_head(blocks, final, epoch, set(flagged) - pardons, voted=self.voted))
+        avoided = set(flagged) - pardons
+        head = self._tree.get(choose_head(blocks, final, epoch, avoided, voted=self.voted))
         assert head is not None
+        if before_slot is None:
+            # A new final checkpoint can end a desertion, and so let finality advance again at once.
+            is_settled = final == self._former_final
+            self._former_final = final
+            self._choice = self._new_choice(blocks, head.node, epoch, flagged) if is_settled else None
         return head
+
+    def _new_choice(
+        self, blocks: Blocks, head: BlockNode, epoch: int, flagged: Collection[Hash32]
+    ) -> _Choice:
+        final = self._tree.final
+        excluded = unviable(blocks, final, set(flagged) - self.pardoned)
+        start = blocks[highest_justified(blocks, final, excluded, self.voted).root]
+        last_slot = max(node.slot for node in self._tree.nodes.values())
+        last = self._last_counted_epoch(last_slot)
+        majority = max((each for each in set(self._majorities.values()) if each <= last), default=0)
+        return _Choice(
+            self._circumstances(epoch, flagged),
+            head,
+            start_height=start.height,
+            majority=None if self._deserted_for is None else majority,
+            last_root=next(reversed(self._tree.nodes)),
+            last_slot=last_slot,
+        )
+
+    def _known_head_before(self, epoch: int, flagged: Collection[Hash32], slot: int) -> KnownBlock | None:
+        choice = self._current_choice(epoch, flagged)
+        if choice is None or choice.head_before is None:
+            return None
+        if (choice.last_root, choice.last_slot) != (next(reversed(self._tree.nodes)), slot):
+            return None
+        return self._tree.get(choice.head_before.root)
 
     def _pardons(self, blocks: Blocks, epoch: int, flagged: set[Hash32]) -> frozenset[Hash32]:
         in_stall: frozenset[Hash32] = frozenset()
@@ -140,7 +308,8 @@ class HeadSelector:
         if self._majorities_since != final:
             self._majorities = {final.root: final.epoch}
             self._majorities_since = final
-        for node in descendants(tree.nodes, final.root):
+        # The tree receives each block after its parent.
+        for node in tree.nodes.values():
             if node.root not in self._majorities:
                 self._majorities[node.root] = self._last_majority(node.root, node.parent_root, trusted)
         return deserted(self._parameters, tree.nodes, final, epoch, self._majorities)

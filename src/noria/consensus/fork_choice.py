@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import takewhile
 from typing import Final
@@ -262,14 +262,15 @@ def pardoned_in_stall(
     """
     if not flagged:
         return frozenset()
+    stalled = (node.root for node in blocks.values() if was_made_in_stall(parameters, blocks, node))
+    return frozenset(with_ancestors(blocks, stalled).intersection(flagged))
 
-    def was_made_in_stall(node: BlockNode) -> bool:
-        # The parent's state counts, because the block itself may end the stall.
-        parent = blocks.get(node.parent_root, node)
-        return epoch_of(parameters, node.slot) - parent.finalised.epoch >= LONG_STALL_EPOCHS
 
-    stalled = with_ancestors(blocks, (node.root for node in blocks.values() if was_made_in_stall(node)))
-    return frozenset(stalled.intersection(flagged))
+def was_made_in_stall(parameters: ChainParameters, blocks: Blocks, node: BlockNode) -> bool:
+    """Return whether a block's chain was in a long stall when the block was made (protocol 4.5)."""
+    # The parent's state counts, because the block itself may end the stall.
+    parent = blocks.get(node.parent_root, node)
+    return epoch_of(parameters, node.slot) - parent.finalised.epoch >= LONG_STALL_EPOCHS
 
 
 def choose_head(
@@ -356,6 +357,57 @@ def choose_head(
         tied = [node for node in candidates if reach[node.root] == most]
         head = min(tied, key=lambda node: (node.tie, node.root)).root
     return head
+
+
+def branches(blocks: Blocks, one: BlockNode, other: BlockNode) -> tuple[list[BlockNode], list[BlockNode]]:
+    """Return the blocks of two chains above their common ancestor, newest first (protocol 4.7).
+
+    The walk ends there, so its cost does not depend on the distance to the final block. Both blocks must
+    descend from the final one.
+    """
+    ones: list[BlockNode] = []
+    others: list[BlockNode] = []
+    while one.root != other.root:
+        if one.height >= other.height:
+            ones.append(one)
+            one = blocks[one.parent_root]
+        else:
+            others.append(other)
+            other = blocks[other.parent_root]
+    return ones, others
+
+
+def head_after(
+    blocks: Blocks, head: BlockNode, new: BlockNode, start_height: int, avoided: Container[Hash32]
+) -> BlockNode | None:
+    """Return the result of `choose_head` after one more block, or None if only that function can tell (4.7).
+
+    The rules of `choose_head` rank the viable chains through the highest justified checkpoint, and `head`
+    ends the best one so far. A block with its parent's checkpoints changes neither that checkpoint nor the
+    rank of another chain, so it only has to be compared with `head`.
+
+    Parameters
+    ----------
+    blocks, head
+        The known blocks, and the head without `new`.
+    new
+        A block without children, which has its parent's justified checkpoint and is no voted target.
+    start_height
+        The height of the highest justified checkpoint's block.
+    avoided
+        The flagged blocks that are not pardoned.
+    """
+    if new.height < head.height:
+        # Its parent has not won by its justification, or it would be the head.
+        return head
+    if new.justified.epoch != head.justified.epoch:
+        return None
+    gained, lost = branches(blocks, new, head)
+    if head.height - len(lost) < start_height or any(node.root in avoided for node in gained):
+        return head
+    if new.height > head.height:
+        return new
+    return new if (gained[-1].tie, gained[-1].root) < (lost[-1].tie, lost[-1].root) else head
 
 
 def snapshot_block(parameters: ChainParameters, blocks: Blocks, head: Hash32, epoch: int) -> Hash32:

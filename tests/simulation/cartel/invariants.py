@@ -8,6 +8,7 @@ from noria.consensus.vote_leader import STALLED_EPOCHS, vote_leader
 from noria.consensus.votes import decode_signed_vote
 from noria.consensus.voting import due_tally, unfinalised_ancestors
 from tests.chain import harness
+from tests.chain.full_rules import compare_short_cuts
 from tests.simulation.cartel.genesis import EPOCH, LONG_STALL, PARAMETERS, QUICK_SECONDS
 from tests.simulation.cartel.steps import Founders
 from tests.simulation.kernel.trace import now, say
@@ -23,7 +24,8 @@ VOTED = "a checkpoint with two thirds of the votes stays"
 PARDONS = "honest miners vote for a flagged block only to end a stall"
 LIES = "a quick lie becomes final only by a pardon"
 GROWTH = "each honest win makes the chain grow"
-BY_GRAVITY = (AGREEMENT, WEIGHT, FINALITY, STALL, VOTES, UNITED, VOTED, PARDONS, LIES, GROWTH)
+SHORT_CUTS = "a short cut gives the head of the full rules"
+BY_GRAVITY = (AGREEMENT, WEIGHT, FINALITY, STALL, VOTES, UNITED, VOTED, PARDONS, LIES, GROWTH, SHORT_CUTS)
 LED_EPOCHS_MAX = 4
 """So many epochs in a row with honest leaders must end a stall, unless weight is absent.
 
@@ -49,6 +51,8 @@ class Auditor:
         """The most epochs by which a node's final checkpoint has lagged behind the clock."""
         for node in nodes:
             node.publish_vote = lambda data, node=node: self._on_vote(node, data)
+        # Each story has a process of its own.
+        compare_short_cuts(setattr, lambda difference: self.require(not difference, SHORT_CUTS, difference))
 
     def require(self, holds: object, invariant: str, details: str) -> None:
         if not holds and invariant not in self._breaches:

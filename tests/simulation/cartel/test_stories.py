@@ -78,6 +78,7 @@ CATCHES = {
     "votes_count_only_in_blocks": (invariants.VOTED, BRANCHES_TAKE_TURNS),
     "no_branch_is_deserted": (invariants.WEIGHT, TAKEOVER),
     "proposers_yield_to_early_blocks": (invariants.GROWTH, EARLY_BLOCKS),
+    "a_sibling_never_wins": (invariants.SHORT_CUTS, EARLY_BLOCKS),
     "the_head_is_final": (invariants.AGREEMENT, (1, [])),
 }
 

@@ -61,6 +61,13 @@ def nobody_checks() -> None:
     CertificateChecker.submit = lambda *_: None
 
 
+def a_sibling_never_wins() -> None:
+    head_after = head_selector.head_after
+    head_selector.head_after = lambda blocks, head, new, *rest: (
+        head if new.height == head.height else head_after(blocks, head, new, *rest)
+    )
+
+
 def the_head_is_final() -> None:
     # No block can compete with a final one.
     proposers_yield_to_early_blocks()
@@ -69,6 +76,7 @@ def the_head_is_final() -> None:
         newest = max(blocks.values(), key=lambda node: node.height)
         return type(current)(newest.slot // EPOCH, newest.root)
 
+    head_selector.HeadSelector._current_choice = lambda *_: None
     consensus_chain.final_checkpoint = finalise_the_newest
 
 
@@ -85,6 +93,7 @@ VARIANTS = {
         nobody_leads,
         no_view_is_merged,
         nobody_checks,
+        a_sibling_never_wins,
         the_head_is_final,
     )
 }

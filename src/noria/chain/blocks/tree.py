@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -21,17 +21,16 @@ from noria.consensus.fork_choice import (
     UnknownAncestor,
     ancestors,
     genesis_node,
-    snapshot_block,
 )
 from noria.consensus.genesis import genesis_states
 from noria.consensus.lottery import tie_break
 from noria.consensus.payloads import PayloadHeader
-from noria.consensus.slots import first_slot
+from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.snapshot_encoding import decode_snapshot
 from noria.consensus.validity import BlockState, ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot, take_snapshot
-from noria.primitives.types import Address, Hash32
+from noria.primitives.types import ZERO_HASH, Address, Hash32
 
 SNAPSHOTS_MAX: Final = 64
 VIEWS_MAX: Final = 256
@@ -51,12 +50,15 @@ class KnownBlock:
         The proposer's address; zero for genesis.
     certificate
         The work certificate, if it shows a receipt.
+    before_epoch
+        The root of the last ancestor from an earlier epoch. If the tree lacks that, any root that it lacks.
     """
 
     node: BlockNode
     state: BlockState
     proposer: Address
     certificate: Certificate | None
+    before_epoch: Hash32 = field(default=ZERO_HASH, compare=False)
 
     @property
     def root(self) -> Hash32:
@@ -182,10 +184,17 @@ class BlockTree:
             justified=state.finality.justified,
             finalised=state.finality.finalised,
         )
-        known = KnownBlock(node, state, header.proposer, block.certificate)
+        known = KnownBlock(node, state, header.proposer, block.certificate, self._before_epoch(node))
         self._blocks[node.root] = known
         self.nodes[node.root] = node
         return known
+
+    def _before_epoch(self, node: BlockNode) -> Hash32:
+        parameters = self._rules.parameters
+        parent = self._blocks.get(node.parent_root)
+        if parent is None or epoch_of(parameters, parent.node.slot) < epoch_of(parameters, node.slot):
+            return node.parent_root
+        return parent.before_epoch
 
     def discard(self, roots: Iterable[Hash32]) -> None:
         """Remove newly added blocks after the store failed to write them."""
@@ -285,16 +294,18 @@ class BlockTree:
         parameters = self._rules.parameters
         if epoch <= 1:
             return self.genesis.payload_hash
-        try:
-            known = self._blocks.get(snapshot_block(parameters, self.nodes, root, epoch))
-        except UnknownAncestor:
-            known = None
+        # This finds `noria.consensus.fork_choice.snapshot_block` in steps of an epoch. In a long stall, votes
+        # still need the snapshot of the last justified epoch.
+        boundary = first_slot(parameters, epoch - 1)
+        known = self._blocks.get(root)
+        while known is not None and known.node.slot >= boundary:
+            known = self._blocks.get(known.before_epoch)
         if known is not None:
             return known.payload_hash
         if root not in self._blocks:
             return None
         # The source block is below the final block, where the chain has no forks.
-        stored = self._store.last_final_before(first_slot(parameters, epoch - 1))
+        stored = self._store.last_final_before(boundary)
         if stored is not None:
             return stored.payload
         return self.genesis.payload_hash if self._store.first_height == 1 else None
