@@ -21,6 +21,8 @@ from noria.primitives.system import require_linux
 PORT_MAX: Final = 65_535
 WORKERS_MAX: Final = 1_024
 PEERS_MAX: Final = 256
+MAX_PEERS_LEAST: Final = 8
+MAX_PEERS_MOST: Final = 512
 RELAY_MODES: Final = ("auto", "off")
 OWN_RELAYS_MAX: Final = 3
 LIST_MAX: Final = 256
@@ -70,6 +72,8 @@ class NodeConfig:
         Whether to discover peers on the local network.
     peers
         Target number of connections, 0 to 256. Below it, the node dials known peers.
+    max_peers
+        Limit on peers, 8 to 512. Three quarters may be inbound. Then each newcomer replaces one of them.
     rpc_host, rpc_port
         The address that serves JSON-RPC, the web pages, metrics and health.
     rpc_own
@@ -232,6 +236,7 @@ class NodeConfig:
     when_idle: bool = False
     cores_per_member: int = 0
     seeds: tuple[str, ...] = ()
+    max_peers: int = 64
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -247,6 +252,7 @@ class NodeConfig:
         _within("rpc_port", self.rpc_port, 0, PORT_MAX)
         _within("workers", self.workers, 1, WORKERS_MAX)
         _within("peers", self.peers, 0, PEERS_MAX)
+        _within("max_peers", self.max_peers, MAX_PEERS_LEAST, MAX_PEERS_MOST)
         _within("job_workers", self.job_workers, 0, WORKERS_MAX)
         _within("job_storage_mb", self.job_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.keep_blocks_days:
