@@ -26,6 +26,7 @@ MAX_PEERS_MOST: Final = 512
 RELAY_MODES: Final = ("auto", "off")
 OWN_RELAYS_MAX: Final = 3
 LIST_MAX: Final = 256
+FAUCET_BONDS_MAX: Final = 1_000
 JOB_STORAGE_MB_MIN: Final = 64
 JOB_STORAGE_MB_MAX: Final = 1 << 24
 KEEP_DAYS_MIN: Final = 10
@@ -150,6 +151,8 @@ class NodeConfig:
         The port and address that serve hosted applications, and whether a free port replaces a taken one.
     gateway_domain, gateway_custom, gateway_block, gateway_proxy, gateway_rate
         See `noria.hosting.gateway.settings.GatewaySettings`. A custom domain has the form ``DOMAIN=NAME``.
+    faucet, faucet_bonds
+        Whether the miner's account gives coins to strangers, and how many bonds it gives in total.
     programs
         A folder with pinned modules in addition to the bundled ones.
     archive
@@ -237,6 +240,8 @@ class NodeConfig:
     cores_per_member: int = 0
     seeds: tuple[str, ...] = ()
     max_peers: int = 64
+    faucet: bool = False
+    faucet_bonds: int = 3
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -286,6 +291,9 @@ class NodeConfig:
         for name in ("enclave", "hosting"):
             if getattr(self, name) and not self.takes_jobs:
                 raise InvalidSetting(name, "needs a miner with miner_account_keystore and mine_jobs")
+        if self.faucet and not self.takes_jobs:
+            raise InvalidSetting("faucet", "needs a miner with miner_account_keystore and mine_jobs")
+        _within("faucet_bonds", self.faucet_bonds, 0, FAUCET_BONDS_MAX)
         check_pccs(self.pccs)
         _within("oracle_storage_mb", self.oracle_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.oracle:
