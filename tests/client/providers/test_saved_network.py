@@ -1,6 +1,7 @@
 """The saved network: its file, its precedence and its fund."""
 
 import asyncio
+import json
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +16,7 @@ from noria.client.providers.local_network import NoNode, find_nodes, miner_point
 from noria.client.providers.node_url import DEFAULT_URL
 from noria.client.providers.saved_network import (
     GroupNetwork,
+    PublicNetwork,
     SavedNetworkError,
     forget_network,
     load_network,
@@ -47,6 +49,15 @@ def test_the_network_is_saved_privately_until_it_is_forgotten() -> None:
     forget_network()
     save_nodes(GROUP.genesis_root, GROUP.nodes)
     assert load_network() is None
+
+
+@pytest.mark.parametrize("urls", [(), ("https://rpc.example.org",)])
+def test_a_public_network_is_saved_without_the_nodes_that_older_releases_demand(urls) -> None:
+    public = PublicNetwork("https://example.org/network.json", urls, "mailto:coins@example.org")
+    save_network(GroupNetwork("open-1", GROUP.genesis_root, (), "", b"", "/folder", public=public))
+    assert load_network().public == public
+    assert find_nodes() == list(urls)
+    assert json.loads(network_file().read_bytes())["nodes"] == []
 
 
 def test_neither_a_late_refresh_nor_an_invalid_network_replaces_the_choice() -> None:

@@ -52,7 +52,7 @@ def _describe(url: str, chain: ChainFacts | int) -> str:
     number = chain if isinstance(chain, int) else chain.chain_id
     names = [f"the network in {folder}" for folder, urls in local_networks().items() if url in urls]
     with suppress(SavedNetworkError):
-        if (group := load_network()) is not None and url in (*group.nodes, group.folder):
+        if (group := load_network()) is not None and url in (*group.rpc_urls, group.folder):
             names.insert(0, group.name)
     if not isinstance(chain, int) and chain.parameters and not chain.programs:
         names = ["noria dev"]

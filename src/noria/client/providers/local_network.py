@@ -82,7 +82,7 @@ def find_networks(node: str | None = None) -> list[Candidate]:
         return [_named(named)]
     try:
         if (group := load_network()) is not None:
-            return [Candidate(group.nodes, group, Path(group.folder) if group.folder else None)]
+            return [Candidate(group.rpc_urls, group, Path(group.folder) if group.folder else None)]
     except SavedNetworkError as error:
         raise NoNode(str(error)) from None
     found = [*local_networks().values(), (miner_url() or DEFAULT_URL,), (DEFAULT_URL,)]

@@ -87,7 +87,9 @@ async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAcces
         try:
             await access.start()
             if group is not None:
-                await _refresh_nodes(access, group)
+                # On a public network, the nodes that one reports are strangers'.
+                if group.public is None:
+                    await _refresh_nodes(access, group)
                 await _warn_of_local_network(group, warn)
         except BaseException as error:
             await access.close()

@@ -1,4 +1,4 @@
-"""The group's network that this user has chosen. Its file holds secrets and is private."""
+"""The network that this user has chosen: a group's or a public one. Its file holds secrets and is private."""
 
 from __future__ import annotations
 
@@ -30,15 +30,35 @@ class SavedNetworkError(Error):
 
 
 @dataclass(frozen=True, slots=True)
+class PublicNetwork:
+    """What a stranger keeps of a public network's file. The founders have signed the last two values.
+
+    Attributes
+    ----------
+    source
+        The URL or the absolute path from which the user took the file, without a root.
+    rpc_urls
+        The founders' RPC servers, which may run a faucet. There may be none.
+    contact
+        Where to ask the founders for coins.
+    """
+
+    source: str
+    rpc_urls: tuple[str, ...]
+    contact: str
+
+
+@dataclass(frozen=True, slots=True)
 class GroupNetwork:
-    """A group's network. Its representation does not show the secrets.
+    """A group's network, or a public one. Its representation does not show the secrets.
 
     Attributes
     ----------
     name, genesis_root
         The display name, and the hash that identifies the chain.
     nodes
-        RPC URLs, best first. The first `NODES_MAX` are saved.
+        RPC URLs, best first. The first `NODES_MAX` are saved. A public network has none here, so releases up
+        to 0.4.0 refuse its file. They would otherwise rewrite it without `public`, and miss its forks.
     invitation
         The line with which this machine came to the group.
     fund_key
@@ -47,6 +67,8 @@ class GroupNetwork:
         The network's folder if jobs use a light client; empty if they trust `nodes`.
     sponsor, own_sponsor
         The issuer of the invitation, and on a member its own node. They fill the wallet.
+    public
+        Set only for a public network, which has no invitation, fund or sponsor.
     """
 
     name: str
@@ -57,6 +79,12 @@ class GroupNetwork:
     folder: str = ""
     sponsor: Sponsor | None = None
     own_sponsor: Sponsor | None = None
+    public: PublicNetwork | None = None
+
+    @property
+    def rpc_urls(self) -> tuple[str, ...]:
+        """The nodes for commands that need JSON-RPC."""
+        return self.nodes if self.public is None else self.public.rpc_urls
 
     @property
     def sponsors(self) -> tuple[Sponsor, ...]:
@@ -95,7 +123,7 @@ def load_network() -> GroupNetwork | None:
         reason = error.strerror if isinstance(error, OSError) else "it is damaged"
         raise SavedNetworkError(
             f"cannot read the saved network in {path}: {reason}; delete the file, then run "
-            "`noria network use` with an invitation"
+            "`noria network use` with an invitation or a network's file"
         ) from None
 
 
@@ -125,9 +153,9 @@ def _decode(data: bytes) -> GroupNetwork:
         raise ValueError("its genesis root or its fund's key has the wrong length")
     if not network.name.isprintable():
         raise ValueError("its name contains control characters")
-    if not 1 <= len(network.nodes) <= NODES_MAX:
+    if network.public is None and not 1 <= len(network.nodes) <= NODES_MAX:
         raise ValueError(f"it must have 1 to {NODES_MAX} nodes")
-    for url in (*network.nodes, *(url for sponsor in network.sponsors for url in sponsor.urls)):
+    for url in (*network.rpc_urls, *(url for sponsor in network.sponsors for url in sponsor.urls)):
         socket_url(url)
     return network
 

@@ -58,7 +58,7 @@ async def _public_gateway_of_group(access: RpcAccess) -> str:
                 return await _gateway_of(other)
         return ""
 
-    urls = await asyncio.gather(*(ask(node) for node in group.nodes if node != access.url))
+    urls = await asyncio.gather(*(ask(node) for node in group.rpc_urls if node != access.url))
     return next(filter(_PUBLIC.fullmatch, urls), "")
 
 

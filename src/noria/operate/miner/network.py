@@ -9,6 +9,7 @@ from pathlib import Path
 from noria.client.providers import saved_network
 from noria.client.providers.light.folder import read_peers
 from noria.client.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
+from noria.client.providers.saved_network import PublicNetwork
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.market.sponsorship import Sponsor
@@ -36,6 +37,8 @@ class NetworkTarget:
         What pays the bond of a group's member: the fund of release 0.2, or the issuer of its invitation.
     skipped
         The folder of a local network that was passed over, because the miner belongs to another local one.
+    public
+        On a public network, the faucets and the contact that its file names.
     """
 
     spec: Path | None
@@ -45,6 +48,7 @@ class NetworkTarget:
     fund: PrivateKey | None = None
     sponsors: tuple[Sponsor, ...] = ()
     skipped: Path | None = None
+    public: PublicNetwork | None = None
 
 
 def host_and_port(multiaddress: str) -> str:
