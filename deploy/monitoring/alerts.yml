@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not voted for two hours"
           description: "Run `noria miner status`."
+      - alert: NoriaSigningHeld
+        expr: noria_miner_signing_held == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} holds its votes and blocks"
+          description: "/health names the reason and the remedy. Do not delete the signing record."
       - alert: NoriaMinerPaused
         expr: noria_miner_paused{cause="fault"} == 1
         for: 1m

@@ -18,6 +18,7 @@ from noria.chain.blocks.tree import BlockView, KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.leader_round import LeaderRound, find_leader
 from noria.chain.operation_pool import OperationPool, Signer
+from noria.chain.signing_holds import SigningHolds
 from noria.chain.slashing_protection import SlashingProtection, SlashingProtectionError
 from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
@@ -72,6 +73,8 @@ class MinerStatus:
         Number of slots that the miner won but could not produce a block for.
     last_reason
         The reason why the last vote or proposal failed; empty if it succeeded.
+    held
+        The reason why the miner now signs neither votes nor blocks; normally empty.
     """
 
     address: Address
@@ -79,6 +82,7 @@ class MinerStatus:
     votes: int
     lost: int
     last_reason: str
+    held: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +130,11 @@ class ValidatorDuties:
         Returns whether the node has the head of every peer. If the signing record is newer than the chain and
         no recent checkpoint is justified, the first vote waits for this, because only blocks then reveal the
         sources of earlier votes.
+
+    Attributes
+    ----------
+    holds
+        The checks that can hold the miner's votes and blocks.
     """
 
     def __init__(
@@ -151,6 +160,7 @@ class ValidatorDuties:
         self._fee_recipient = fee_recipient or address
         self._extra_data = extra_data
         self._voted_epoch = self._abstained_epoch = 0
+        self.holds = SigningHolds()
         self._voting = asyncio.Lock()
         self._round: LeaderRound | None = None
         self._blocks = self._votes = self._lost = 0
@@ -163,7 +173,8 @@ class ValidatorDuties:
     @property
     def status(self) -> MinerStatus:
         """The miner's activity since the node started."""
-        return MinerStatus(self._address, self._blocks, self._votes, self._lost, self._reason)
+        held = self.holds.reason(self._chain.slot)
+        return MinerStatus(self._address, self._blocks, self._votes, self._lost, self._reason, held)
 
     async def run(self) -> None:
         """Vote and propose until cancelled."""
@@ -190,7 +201,7 @@ class ValidatorDuties:
     async def vote(self, slot: int) -> SignedVote | None:
         """Cast this epoch's vote if it is due and safe."""
         async with self._voting:
-            return await self._vote(slot)
+            return None if self.holds.reason(slot) else await self._vote(slot)
 
     async def _vote(self, slot: int) -> SignedVote | None:
         chain = self._chain
@@ -325,6 +336,8 @@ class ValidatorDuties:
             # If a write failed after the engine's commit, the execution chain is ahead. This resets it.
             await chain.update_head()
             head = chain.head
+            if self.holds.reason(slot):
+                return None
             if head.node.slot > slot or slot <= self._protection.record.proposed_slot:
                 return None
             parent = head

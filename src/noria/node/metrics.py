@@ -82,6 +82,7 @@ class NodeCollector(Collector):
         if self._node.miner is None:
             return
         status = self._node.miner.status
+        yield _gauge("miner_signing_held", "1 while the miner holds its signing.", int(bool(status.held)))
         for name, text, value in (
             ("miner_blocks", "Blocks made since the start.", status.blocks),
             ("miner_votes", "Votes cast since the start.", status.votes),

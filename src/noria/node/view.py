@@ -54,6 +54,7 @@ class NodeView:
         # A node that stores no blocks cannot tell whether the others finalise.
         problems = [
             *storage,
+            node.miner.status.held if node.miner else None,
             node.sync.missing_history,
             stalled if self._is_stalled() and not storage else None,
         ]
@@ -202,6 +203,7 @@ class NodeView:
             "votes": status.votes,
             "slotsLost": status.lost,
             "lastReason": status.last_reason,
+            "held": status.held,
         }
 
     # ------------------------------------------------------------ weights and miners
@@ -378,6 +380,8 @@ class NodeView:
         at = self._node.chain.status
         parameters = node.chain.rules.parameters
         problems = self.storage_problems()
+        if node.miner is not None and (held := node.miner.status.held):
+            problems.append(held)
         if node.sync.goal > at.head_height + BEHIND_MAX:
             problems.append(f"{node.sync.goal - at.head_height} blocks behind its peers")
         if at.slot - at.head_slot > parameters.epoch_slots:
