@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import statistics
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -51,6 +52,9 @@ class Followed:
         The reason for each peer that sent a false proof, and for each that failed in another way.
     steps
         The last verified steps, oldest first.
+    reported_epoch
+        The newest epoch that more than half of the peers that answered call final. It is unproven if it lies
+        after `anchor`: the miners may have changed too much for any step, as after ``LEAK``.
     """
 
     anchor: Anchor
@@ -60,6 +64,7 @@ class Followed:
     liars: Mapping[PeerId, str]
     problems: Mapping[PeerId, str]
     steps: tuple[Step, ...]
+    reported_epoch: int
 
     def __str__(self) -> str:
         """Return a line for the user."""
@@ -162,6 +167,11 @@ class StepFollower:
                     group.create_task(run(walk, limit))
         self._compare(walks, findings)
         best = max(walks, key=lambda walk: walk.anchor.checkpoint.epoch, default=_Walk(PeerId(""), start))
+        reported = [
+            (walk.claimed or walk.anchor.checkpoint).epoch
+            for walk in walks
+            if (walk.claimed or walk.finished) and walk.peer not in findings.liars
+        ]
         return Followed(
             anchor=best.anchor,
             age_seconds=age_seconds(self.rules, best.anchor.checkpoint.epoch, self.wall()),
@@ -170,6 +180,7 @@ class StepFollower:
             liars=findings.liars,
             problems=findings.problems,
             steps=tuple(best.steps),
+            reported_epoch=statistics.median_low(reported or [best.anchor.checkpoint.epoch]),
         )
 
     def _suffices(self, reached: Checkpoint, sought: Checkpoint | None) -> bool:

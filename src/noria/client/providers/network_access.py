@@ -7,6 +7,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 from urllib.parse import urlsplit
 
@@ -178,10 +179,18 @@ def _is_usable(url: str, source: str) -> bool:
 
 
 async def finality_problem(access: RequesterAccess) -> str:
-    """Return a warning if finality has stopped; empty if it continues or the node does not say."""
+    """Return a warning if finality has stopped or cannot be verified; empty if the node does not say."""
     if isinstance(access, TrailingAccess):
         observer = "this machine"
         lag = access.finality_lag_epochs
+        if access.reported_lag_epochs <= FINALITY_LAG_MAX < lag:
+            return (
+                "the nodes report that blocks become final, but this machine cannot verify it, because the "
+                f"miners have changed too much in the last {lag} epochs. Jobs still run: to count their "
+                "payments as final, run `noria chain checkpoint` on a node that you trust, and save its line "
+                f"as {Path(access.url, 'checkpoint')}"
+            )
+        lag = min(lag, access.reported_lag_epochs)
     else:
         try:
             async with asyncio.timeout(ADVISORY_SECONDS):

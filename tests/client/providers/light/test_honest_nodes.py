@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -9,17 +11,19 @@ from noria.bindings.access import CallReverted, ChainAccessError, InsufficientFu
 from noria.bindings.market.views import read_job_count
 from noria.bindings.sending import send_transaction
 from noria.bindings.transactions import sign_transaction
-from noria.client.providers.light import tracker
+from noria.client.providers.light import nodes, tracker
 from noria.client.providers.light.nodes import NodesTooOld
+from noria.client.providers.network_access import finality_problem
 from noria.execution.system_contracts import JOB_MARKET
 from noria.light import messages as m
-from noria.light.checkpoints import is_recent
-from noria.network.errors import Refusal
+from noria.light.checkpoints import format_checkpoint, is_recent
+from noria.light.step_messages import encode_answer
+from noria.network.errors import DialFailed, Refusal
 from noria.network.light import PEER_QUERIES
 from noria.network.peer_lists import PeerRecord, encode_peers, socket_of
 from noria.network.transport import Request
 from noria.node.sync.light_server import ALL_QUERIES
-from tests.chain.harness import PROGRAM, heads
+from tests.chain.harness import PARAMETERS, PROGRAM, heads
 from tests.client.providers.light.world import PLAN, SESSION, USER, in_world, jobs
 
 
@@ -197,3 +201,63 @@ async def test_a_node_refuses_what_it_cannot_answer(world):
     for query in queries:
         with pytest.raises(Refusal):
             await world.servers[0].answer(Request("", "peer", m.encode_message(query)))
+
+
+@in_world()
+async def test_a_host_name_is_resolved_at_each_dial_and_must_lead_to_the_named_peer(world, monkeypatch):
+    seed, other = world.servers[:2]
+    answers = [DialFailed("Name or service not known"), other.address, seed.address]
+
+    async def resolve(address):
+        assert address == f"/dns/seed.test/tcp/1/p2p/{seed.peer}"
+        if isinstance(answer := answers.pop(0), Exception):
+            raise answer
+        return [f"{answer.partition('/p2p/')[0]}/p2p/{seed.peer}"]
+
+    async def dial(address):
+        return next(server.peer for server in world.servers if server.address.startswith(f"{address}/"))
+
+    monkeypatch.setattr(nodes, "resolve", resolve)
+    transport = SimpleNamespace(dial=dial, peers=list, request=AsyncMock(side_effect=DialFailed("")))
+    transport.disconnect = lambda peer: None
+    named = nodes.Nodes(transport, world.root, [f"/dns/seed.test/tcp/1/p2p/{seed.peer}"], print)
+    named.start(lambda node: asyncio.Event().wait())
+    try:
+        await world.network.run_until(lambda: "cannot resolve seed.test" in str(named.failure()))
+        await world.network.run_until(lambda: "another node than the expected one" in str(named.failure()))
+        assert named.active == []
+        await world.network.run_until(lambda: named.active)
+        assert named.active[0].socket == socket_of(seed.address)
+    finally:
+        await named.close()
+
+
+@pytest.mark.long
+@in_world(miners=2, leak_epochs=10)
+async def test_finality_that_returns_without_a_trusted_miner_is_not_called_stopped(world):
+    stays, leaves = world.nodes
+    servers = world.servers[::2]
+
+    def lag():
+        return stays.chain.status.epoch - stays.chain.status.finalised.epoch
+
+    await world.network.run_until(lambda: stays.chain.status.finalised.epoch > 0)
+    await leaves.stop()
+    await world.network.run_until(lambda: lag() > 5)
+    laptop = await world.laptop(*servers)
+    assert "finality has stopped" in await finality_problem(laptop)
+
+    await world.network.run_until(lambda: lag() <= 2)
+    await asyncio.sleep(2 * PARAMETERS.epoch_slots + 8)
+    for client in (laptop, await world.laptop(*servers)):
+        problem = await finality_problem(client)
+        assert "stopped" not in problem
+        assert "cannot verify" in problem
+        assert str(world.folder / "laptop" / "checkpoint") in problem
+
+    # One node's word, against another's, is not enough.
+    servers[0].transport.serve(world.steps_protocol, AsyncMock(return_value=encode_answer(b"", b"")))
+    assert "finality has stopped" in await finality_problem(await world.laptop(*servers))
+
+    (world.folder / "laptop" / "checkpoint").write_text(format_checkpoint(stays.chain.status.finalised))
+    assert await finality_problem(await world.laptop(*servers)) == ""

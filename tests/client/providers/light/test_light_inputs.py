@@ -49,6 +49,13 @@ def test_peers_may_have_comments_and_windows_line_ends(folder):
     assert read_folder(folder).peers == (PEER,)
 
 
+def test_peers_may_have_host_names(folder):
+    good = [PEER.replace("ip4/127.0.0.1", host) for host in ("dns/a.example", "dns4/localhost", "dns6/b-1.c")]
+    bad = [PEER.replace("ip4/127.0.0.1", host) for host in ("dns/", "dns/a b", "dns/a\nb", "dnsaddr/a")]
+    write_folder(folder, read_folder(folder).spec, [*good, *bad, good[0].replace("tcp/1", "tcp/65536")])
+    assert read_folder(folder).peers == tuple(good)
+
+
 @pytest.mark.parametrize(
     ("content", "cause"),
     [(b"", "names no node"), (b"\n/ip4/127.0.0.1/tcp/1", "line 2"), (b"# Zo\xeb", "not UTF-8")],

@@ -72,9 +72,11 @@ class Server(LightServer):
 
 
 class World:
-    def __init__(self, folder: Path, miners: int, has_wages: bool = True):
+    def __init__(self, folder: Path, miners: int, has_wages: bool = True, **parameters):
         self.folder, self.servers, self.laptops, self.warnings = folder, [], [], []
-        self.network = network = fast_network(folder, miners, parameters=replace(PARAMETERS, epoch_slots=8))
+        self.network = network = fast_network(
+            folder, miners, parameters=replace(PARAMETERS, epoch_slots=8, **parameters)
+        )
         named = [
             replace(each, peer_id=peer_id(bytes([n]) * 32).encode())
             for n, each in enumerate(network.spec.miners, 1)
@@ -153,13 +155,13 @@ def jobs(access) -> JobContract:
     return JobContract(access, TransactionSender(access, USER))
 
 
-def in_world(miners: int = 1, *, has_wages: bool = True):
+def in_world(miners: int = 1, *, has_wages: bool = True, **parameters):
     """Run an asynchronous test, whose first argument is a started `World`."""
 
     def decorate(test):
         @functools.wraps(test)
         def run(tmp_path, **arguments):
-            run_virtually(World(tmp_path, miners, has_wages).run(test, **arguments))
+            run_virtually(World(tmp_path, miners, has_wages, **parameters).run(test, **arguments))
 
         first, *others = inspect.signature(test).parameters.values()
         run.__signature__ = inspect.Signature([first.replace(name="tmp_path"), *others])

@@ -156,6 +156,11 @@ class LightAccess:
         """The age of the last checkpoint that is proven final."""
         return self.slot // self._rules.parameters.epoch_slots - self._tracker.chain.anchor.checkpoint.epoch
 
+    @property
+    def reported_lag_epochs(self) -> int:
+        """The age of the last checkpoint that most nodes call final, with or without proof."""
+        return self.slot // self._rules.parameters.epoch_slots - self._tracker.reported_epoch
+
     async def head(self) -> Head:
         """Return the newest confirmed block."""
         return _head(await self._confirmed())

@@ -36,7 +36,7 @@ async def find_contact(nodes: Nodes, genesis_root: Hash32, miner: Address, peer:
         return [at.text(peer) for at in map(socket_of, hints.addresses) if at and node.may_name(at)]
 
     def is_usable(address: SocketAddress) -> bool:
-        is_local = all(node.socket.ip.is_loopback for node in nodes.active) and bool(nodes.active)
+        is_local = all(node.is_loopback for node in nodes.active) and bool(nodes.active)
         return address.is_routable and (is_local or not address.ip.is_loopback)
 
     # In turns, so that no node's hints can displace those of the others.

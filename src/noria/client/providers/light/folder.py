@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -27,7 +28,8 @@ from noria.primitives.text import as_utf8
 
 PEERS_MAX: Final = 64
 GENESIS_STORE_BYTES: Final = 1 << 30
-_FORM: Final = "/ip4/192.0.2.1/tcp/30400/p2p/PEER_ID"
+_FORM: Final = "/ip4/192.0.2.1/tcp/30400/p2p/PEER_ID or /dns/example.org/tcp/30400/p2p/PEER_ID"
+_NAMED: Final = re.compile(r"/dns[46]?/([\w.-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +85,12 @@ def peer_of(address: str) -> PeerId:
     return PeerId(address.partition("/p2p/")[2])
 
 
+def host_of(address: str) -> str | None:
+    """Return the host name in a multiaddress, or None if it has none or is malformed."""
+    found = _NAMED.fullmatch(address.partition("/p2p/")[0])
+    return found[1] if found is not None and 0 < int(found[2]) < 1 << 16 else None
+
+
 @dataclass(frozen=True, slots=True)
 class Memory:
     """The last verified checkpoint and the nodes that others have reported. A client works without them."""
@@ -119,7 +127,8 @@ def _genesis_header(genesis: bytes) -> Header:
 
 
 def _is_address(text: str) -> bool:
-    return socket_of(text) is not None and text.isascii() and peer_of(text).isalnum()
+    has_place = socket_of(text) is not None or host_of(text) is not None
+    return has_place and text.isascii() and peer_of(text).isalnum()
 
 
 def read_peers(path: Path) -> tuple[str, ...]:

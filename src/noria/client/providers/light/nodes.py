@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from noria.bindings.access import MinerContact
-from noria.client.providers.light.folder import PEERS_MAX, peer_of
+from noria.client.providers.light.folder import PEERS_MAX, host_of, peer_of
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.consensus.wire import InvalidMessage
 from noria.light.errors import FalseProof, Unproven
@@ -18,9 +18,10 @@ from noria.market.requester.assignment.connection import NotReachable, dial_mine
 from noria.market.requester.errors import plain_text
 from noria.network import peer_lists
 from noria.network.config import Budget
-from noria.network.errors import ProtocolUnsupported, RequestRefused, TransportError
+from noria.network.errors import DialFailed, ProtocolUnsupported, RequestRefused, TransportError
 from noria.network.light import PEER_QUERIES, light_protocol
-from noria.network.peer_lists import SocketAddress, socket_of
+from noria.network.names import resolve
+from noria.network.peer_lists import Scope, SocketAddress, socket_of
 from noria.network.peers import PeerId
 from noria.network.rate_limit import RateLimit
 from noria.network.topics import chain_topics
@@ -56,10 +57,14 @@ class NodesTooOld(NodeUnreachable):
 
 @dataclass(eq=False, slots=True)
 class Node:
-    """One address of a node, and this client's experience of it."""
+    """One address of a node, and this client's experience of it.
+
+    If `address` has a host name, `socket` is where it last led, and None until the first connection.
+    """
 
     peer: PeerId
-    socket: SocketAddress
+    address: str
+    socket: SocketAddress | None
     task: asyncio.Task[None] | None = None
     failures: int = 0
     refusals: int = 0
@@ -69,11 +74,17 @@ class Node:
     """Its suggested tip; None until it has sent all its headers."""
 
     def __str__(self) -> str:
-        return f"node {self.peer} at {self.socket}"
+        return f"node {self.peer} at {host_of(self.address) or self.socket}"
+
+    @property
+    def is_loopback(self) -> bool:
+        """Whether the node runs on this machine."""
+        return self.socket is not None and self.socket.ip.is_loopback
 
     def may_name(self, address: SocketAddress) -> bool:
         """Return whether to dial an address from this node. None may be more local than the node itself."""
-        return address.is_routable and (address.scope or 0) >= (self.socket.scope or 0)
+        own = Scope.PUBLIC if self.socket is None else self.socket.scope
+        return address.is_routable and (address.scope or 0) >= (own or 0)
 
 
 class Nodes:
@@ -124,14 +135,15 @@ class Nodes:
     def add(self, addresses: Sequence[str]) -> None:
         """Add candidates. In a full table, each displaces a reported one that has failed."""
         for address in addresses:
-            if address in self._known or (socket := socket_of(address)) is None:
+            socket = socket_of(address)
+            if address in self._known or (socket is None and host_of(address) is None):
                 continue
             if len(learnt := self._learnt()) >= PEERS_MAX:
                 worst = self._known[learnt[-1]]
                 if worst.task is not None or not worst.failures:
                     return
                 del self._known[learnt[-1]]
-            self._known[address] = Node(peer_of(address), socket)
+            self._known[address] = Node(peer_of(address), address, socket)
 
     def _learnt(self) -> list[str]:
         found = [address for address in self._known if address not in self._named]
@@ -170,8 +182,7 @@ class Nodes:
 
     async def _use(self, node: Node, follow: Callable[[Node], Awaitable[None]]) -> None:
         try:
-            contact = MinerContact(node.peer, (node.socket.text(node.peer),))
-            await dial_miner(self.transport, contact, "the expected one")
+            await self._dial(node)
             if node in self._unused():
                 node.refusals = 0
                 node.tip = None
@@ -183,6 +194,18 @@ class Nodes:
         finally:
             node.task = None
             self._release(node)
+
+    async def _dial(self, node: Node) -> None:
+        """Connect, or raise `NotReachable`. A name may lead anywhere: the handshake proves the peer ID."""
+        host = host_of(node.address)
+        try:
+            addresses = await resolve(node.address)
+        except DialFailed as error:
+            raise NotReachable(f"cannot resolve {host}: {plain_text(error.cause)}") from error
+        await dial_miner(self.transport, MinerContact(node.peer, tuple(addresses)), "the expected one")
+        if host is not None:
+            connected = [info.address for info in self.transport.peers() if info.peer == node.peer]
+            node.socket = next(filter(None, map(socket_of, [*connected, *addresses])), None)
 
     async def _learn_from(self, node: Node) -> None:
         request = peer_lists.encode_peers_request(LEARNT_PER_NODE)
@@ -228,7 +251,8 @@ class Nodes:
         failed.sort(key=lambda node: node.peer not in self.liars)
         reasons = [summary] if summary else []
         for node in failed[:NODES]:
-            reasons.append(node.problem if str(node.socket.ip) in node.problem else f"{node}: {node.problem}")
+            place = host_of(node.address) or node.address.split("/")[2]
+            reasons.append(node.problem if place in node.problem else f"{node}: {node.problem}")
         is_old = any(node.problem == UNSUPPORTED for node in failed) and not self.liars
         return (NodesTooOld if is_old else NodeUnreachable)("; ".join(reasons) or "no node answered in time")
 

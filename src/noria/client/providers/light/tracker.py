@@ -13,7 +13,7 @@ from noria.client.providers.light.nodes import GRACE_SECONDS, Node, Nodes, Unans
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.consensus.headers import SIGNED_HEADER_BYTES_MAX, read_signed_header
 from noria.consensus.wire import Reader
-from noria.light.checkpoints import is_recent
+from noria.light.checkpoints import CURRENT_EPOCHS, age_seconds, is_recent
 from noria.light.errors import ConflictingFinality, LightError, Unproven
 from noria.light.headers import HeaderChain
 from noria.light.messages import PAGE_HEADERS, GetHeaders, GetPayload, Headers, Payload
@@ -27,6 +27,8 @@ CONNECT_SECONDS: Final = 15.0
 STALE_SECONDS: Final = 15.0
 """Time to look for a node with a recent block."""
 REFRESH_SECONDS_MAX: Final = 300.0
+LAGGING_SECONDS: Final = 8.0
+"""Time between refreshes while finality lags. It is shorter than the two polls that lead to a warning."""
 RETRY_SECONDS: Final = 1.0
 PAUSE_SECONDS: Final = 0.25
 """Pause between two polls of one node."""
@@ -46,7 +48,10 @@ class _Follower(StepFollower):
 
 
 class ChainTracker:
-    """Holds in `chain` the best branch that any node has proven. `wall` returns Unix seconds."""
+    """Holds in `chain` the best branch that any node has proven. `wall` returns Unix seconds.
+
+    `reported_epoch` is the newest epoch that most nodes call final. It is unproven, and only for messages.
+    """
 
     def __init__(
         self, network: NetworkFolder, memory: Memory, nodes: Nodes, wall: Callable[[], float]
@@ -59,6 +64,7 @@ class ChainTracker:
         self._follower.accuse = nodes.accuse
         self._known = memory.anchor(network.rules)
         self.chain = HeaderChain(network.rules, self._known or network.genesis)
+        self.reported_epoch = 0
         self._tasks = BackgroundTasks("light-tracker")
         self._anchored = asyncio.Event()
         self._changed = asyncio.Event()
@@ -154,15 +160,21 @@ class ChainTracker:
         finally:
             nodes.voters = ()
         anchor = self._known = followed.anchor
+        self.reported_epoch = followed.reported_epoch
         # Headers that expired keys have confirmed prove nothing.
         self._adopt(self.chain.rebase(anchor) if was_trusted else HeaderChain(network.rules, anchor))
         self._anchored.set()
         self._memory.save(self._network.rules, anchor, nodes.worth_saving())
 
+    def _refresh_seconds(self) -> float:
+        """Return the time until the next look for a newer checkpoint."""
+        rules = self._network.rules
+        lags = age_seconds(rules, self.chain.anchor.checkpoint.epoch + CURRENT_EPOCHS + 1, self._wall()) >= 0
+        half_epoch = rules.parameters.epoch_slots * rules.parameters.slot_seconds / 2
+        return min(half_epoch, LAGGING_SECONDS if lags else REFRESH_SECONDS_MAX)
+
     async def _keep_anchored(self) -> None:
-        parameters = self._network.rules.parameters
-        period = min(parameters.epoch_slots * parameters.slot_seconds / 2, REFRESH_SECONDS_MAX)
-        due = self._wall() + period
+        due = self._wall() + self._refresh_seconds()
         while not isinstance(self._problem, ConflictingFinality):
             # The event loop's clock stops while a laptop sleeps.
             await asyncio.sleep(RETRY_SECONDS)
@@ -170,7 +182,7 @@ class ChainTracker:
                 try:
                     await self._anchor()
                     self._problem = None
-                    due = self._wall() + period
+                    due = self._wall() + self._refresh_seconds()
                 except NodeUnreachable:
                     continue
                 except LightError as error:
