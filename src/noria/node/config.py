@@ -16,6 +16,7 @@ from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
 from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
 from noria.primitives.machine.share import Share, check_share
+from noria.primitives.proxies import check_proxies
 from noria.primitives.system import require_linux
 
 PORT_MAX: Final = 65_535
@@ -79,6 +80,10 @@ class NodeConfig:
         The address that serves JSON-RPC, the web pages, metrics and health.
     rpc_own
         Whether other machines may also see the earnings by day and the state of this machine.
+    rpc_proxy
+        Addresses or networks of the reverse proxies whose last ``X-Forwarded-For`` value names the client.
+    rpc_public
+        Whether the RPC server limits each client, and drops traces, ``txpool_*`` and the owner's methods.
     cors_origins, allowed_hosts
         Additional browser origins and host names that the RPC server accepts.
     workers
@@ -242,6 +247,8 @@ class NodeConfig:
     max_peers: int = 64
     faucet: bool = False
     faucet_bonds: int = 3
+    rpc_proxy: tuple[str, ...] = ()
+    rpc_public: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -254,7 +261,7 @@ class NodeConfig:
             If this system cannot honour a setting.
         """
         check_system({name: getattr(self, name) for name in LINUX_SETTINGS})
-        _within("rpc_port", self.rpc_port, 0, PORT_MAX)
+        self._check_rpc()
         _within("workers", self.workers, 1, WORKERS_MAX)
         _within("peers", self.peers, 0, PEERS_MAX)
         _within("max_peers", self.max_peers, MAX_PEERS_LEAST, MAX_PEERS_MOST)
@@ -315,6 +322,15 @@ class NodeConfig:
                 parse_amount(self.unbonded_ask)
             except InvalidAmount as error:
                 raise InvalidSetting("unbonded_ask", str(error)) from None
+
+    def _check_rpc(self) -> None:
+        _within("rpc_port", self.rpc_port, 0, PORT_MAX)
+        try:
+            check_proxies(self.rpc_proxy)
+        except ValueError as error:
+            raise InvalidSetting("rpc_proxy", f"{error}; give an address like 127.0.0.1") from error
+        if self.rpc_public and self.rpc_own:
+            raise InvalidSetting("rpc_own", "rpc_public turns the owner's methods off: set only one of them")
 
     def _check_sharing(self) -> None:
         if self.job_memory_mb:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, fields
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from noria.primitives.errors import Error
+from noria.primitives.proxies import check_proxies
 from noria.primitives.system.limits import total_cores
 from noria.primitives.types import MIB
+
+if TYPE_CHECKING:
+    from noria.node.config import NodeConfig
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 """Always accepted in the ``Host`` header. Other names must be configured, to prevent DNS rebinding."""
@@ -28,7 +32,7 @@ class RpcConfig:
     Raises
     ------
     InvalidRpcConfig
-        If a limit is not positive, or the port is not 0..65535.
+        If a limit is not positive, the port is not 0..65535, or a proxy is no IP address or network.
     """
 
     host: str = "127.0.0.1"
@@ -79,10 +83,38 @@ class RpcConfig:
     shares_own: bool = False
     """Whether other machines may call the methods that are meant for the node's owner."""
 
+    proxies: tuple[str, ...] = ()
+    """Addresses or networks of the reverse proxies whose last ``X-Forwarded-For`` value names the client."""
+    is_public: bool = False
+    """Whether to drop traces, ``txpool_*`` and the owner's methods, and to apply the following limits."""
+    client_calls_per_second: float = 50.0
+    client_burst: int = 1_000
+    """Calls that a client may save up. It covers the largest batch, and the draws of several jobs."""
+    max_client_filters: int = 16
+    max_client_websockets: int = 8
+
     def __post_init__(self) -> None:
         if not 0 <= self.port <= 65535:
             raise InvalidRpcConfig(f"port is {self.port}; use 0 for any free port, or 1 to 65535")
         for item in fields(self):
             value = getattr(self, item.name)
-            if item.name not in ("port", "shares_own") and isinstance(value, int | float) and value <= 0:
+            is_limit = item.name not in ("port", "shares_own", "is_public")
+            if is_limit and isinstance(value, int | float) and value <= 0:
                 raise InvalidRpcConfig(f"{item.name} is {value}; it must be positive")
+        try:
+            check_proxies(self.proxies)
+        except ValueError as error:
+            raise InvalidRpcConfig(f"proxies: {error}") from error
+
+
+def node_rpc_config(node: NodeConfig) -> RpcConfig:
+    """Return the settings of a full node's RPC server."""
+    return RpcConfig(
+        host=node.rpc_host,
+        port=node.rpc_port,
+        cors_origins=node.cors_origins,
+        allowed_hosts=node.allowed_hosts,
+        shares_own=node.rpc_own,
+        proxies=node.rpc_proxy,
+        is_public=node.rpc_public,
+    )

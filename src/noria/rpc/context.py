@@ -204,12 +204,19 @@ class Context:
         The subscriptions of a WebSocket connection, ``None`` over HTTP.
     sees_own
         Whether the client may call the methods that are meant for the node's owner.
+    client
+        Who calls, for quotas: an IPv4 address, or an IPv6 network such as ``2001:db8:1::/48``. Behind a
+        trusted proxy, it is the one that the proxy names. All users of any other proxy are one client.
+    is_limited
+        Whether a public server's limits for each client apply. Programs on the node's machine are exempt.
     """
 
     node: Services
     owner: str
     subscriptions: Subscriptions | None = None
     sees_own: bool = False
+    client: str = ""
+    is_limited: bool = False
 
     async def call(self, name: str, *arguments: Any) -> Any:
         """Call the server's own method of this name with decoded arguments."""

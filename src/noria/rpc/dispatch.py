@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from types import CoroutineType
 from typing import Any, Final
@@ -96,12 +96,16 @@ def failure(error: RpcError, request_id: Raw = _NULL) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Dispatcher:
-    """Dispatches requests to the methods of a registry, with size and time limits."""
+    """Dispatches requests to the methods of a registry, with size and time limits.
+
+    `count_call` gets the context of each call, also in a batch, and may return an error that refuses it.
+    """
 
     registry: Registry
     max_batch: int
     max_response_bytes: int
     request_seconds: float
+    count_call: Callable[[Any], RpcError | None] | None = None
 
     async def answer(self, body: bytes | str, context: Any) -> bytes | None:
         """Answer a request or batch; return ``None`` if it has only notifications. Raises no `Exception`."""
@@ -116,7 +120,7 @@ class Dispatcher:
         except _PARSE_FAILURES as error:
             return failure(errors.parse_error(_parse_reason(error)))
         if isinstance(parsed, RpcRequest):
-            return await self._single(self._prepare(parsed, context), context)
+            return await self._single(self._counted(self._prepare(parsed, context), context), context)
         if not parsed:
             return failure(errors.invalid_request("empty batch"))
         if len(parsed) > self.max_batch:
@@ -133,9 +137,17 @@ class Dispatcher:
         except (msgspec.MsgspecError, *_PARSE_FAILURES):
             return None
         call = self._prepare(request, context)
-        return self._begin(call, context) if type(call) is _Call and call.id is not None else None
+        if type(call) is not _Call or call.id is None:
+            return None
+        if self.count_call is not None and (busy := self.count_call(context)) is not None:
+            return failure(busy, call.id)
+        return self._begin(call, context)
 
     # -- one request
+
+    def _counted(self, call: _Call | _Refused, context: Any) -> _Call | _Refused:
+        busy = None if self.count_call is None else self.count_call(context)
+        return call if busy is None else _Refused(call.id, busy)
 
     def _prepare(self, request: RpcRequest, context: Any) -> _Call | _Refused:
         text = bytes(request.id)
@@ -198,7 +210,7 @@ class Dispatcher:
     # -- batches
 
     async def _batch(self, items: Sequence[Raw], context: Any) -> bytes | None:
-        calls = [self._prepare_item(item, context) for item in items]
+        calls = [self._counted(self._prepare_item(item, context), context) for item in items]
         answers: list[bytes] = []
         size = 0
         index = 0

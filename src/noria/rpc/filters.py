@@ -19,7 +19,7 @@ from noria.rpc.params import LogFilter
 
 if TYPE_CHECKING:
     from noria.rpc.config import RpcConfig
-    from noria.rpc.context import Services
+    from noria.rpc.context import Context, Services
     from noria.rpc.feed import RecentEntries
 
 T = TypeVar("T")
@@ -30,6 +30,7 @@ Kind = Literal["logs", "blocks", "pending"]
 class _Filter:
     kind: Kind
     owner: str
+    client: str
     position: int
     expires: float
     logs: LogFilter | None
@@ -43,6 +44,7 @@ class Filters:
 
     def __init__(self, config: RpcConfig) -> None:
         self._max_per_owner = config.max_filters
+        self._max_per_client = config.max_client_filters
         self._max_total = config.max_total_filters
         self._idle_seconds = config.filter_idle_seconds
         self._now = time.monotonic
@@ -52,16 +54,22 @@ class Filters:
         """Return the number of installed filters."""
         return len(self._filters)
 
-    def install(self, node: Services, owner: str, kind: Kind, logs: LogFilter | None = None) -> str:
+    def install(self, context: Context, kind: Kind, logs: LogFilter | None = None) -> str:
         """Install a filter for future events and return its identifier.
 
         Raises
         ------
         RpcError
-            -32005 if the owner or the server has too many.
+            -32005 if the owner, the client or the server has too many.
         """
+        node = context.node
+        owner = context.owner
+        client = context.client
         self.expire()
         node.feed.catch_up()
+        most = self._max_per_client
+        if context.is_limited and sum(each.client == client for each in self._filters.values()) >= most:
+            raise limit_exceeded(f"too many filters: {client} may have {most}; uninstall some")
         if sum(installed.owner == owner for installed in self._filters.values()) >= self._max_per_owner:
             raise limit_exceeded(f"too many filters: at most {self._max_per_owner}; uninstall some")
         if len(self._filters) >= self._max_total:
@@ -69,7 +77,7 @@ class Filters:
         position = node.feed.pending.end if kind == "pending" else node.feed.heads.end
         # HTTP filters are not tied to a connection, so only an unguessable id protects them.
         name = hex(secrets.randbits(127) | 1 << 127)
-        self._filters[name] = _Filter(kind, owner, position, self._now() + self._idle_seconds, logs)
+        self._filters[name] = _Filter(kind, owner, client, position, self._now() + self._idle_seconds, logs)
         return name
 
     def uninstall(self, name: str) -> bool:

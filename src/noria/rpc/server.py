@@ -13,7 +13,7 @@ from noria.rpc.context import Services
 from noria.rpc.http.app import RpcApp
 from noria.rpc.http.origins import HostGate
 from noria.rpc.http.server import HttpServer
-from noria.rpc.methods import registry_for
+from noria.rpc.methods import public_methods, registry_for
 from noria.rpc.node_clients import NodeClients
 from noria.rpc.registry import Registry
 
@@ -49,6 +49,8 @@ class RpcServer:
         methods = registry or registry_for(
             development=backend.accounts is not None, consensus=backend.consensus is not None
         )
+        if self._config.is_public:
+            methods = public_methods(methods)
         self._services = services = Services(backend, self._config, methods)
         app = _guarded(RpcApp(self._config, methods, NodeClients(services), backend.consensus), self._config)
         self._http = HttpServer(app, self._config, services.filters.expire)

@@ -7,9 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import lru_cache
 from http import HTTPStatus
-from ipaddress import ip_address, ip_network
 from typing import Final
 from urllib.parse import unquote
 
@@ -35,6 +33,7 @@ from noria.hosting.http_messages import (
 )
 from noria.network.config import Budget
 from noria.network.rate_limit import RateLimit
+from noria.primitives.proxies import forwarded_address, is_among, subscriber
 from noria.primitives.types import MIB
 
 BODY_SECONDS: Final = 30.0
@@ -51,6 +50,7 @@ STREAMS_MAX: Final = 256
 """The open requests and WebSockets to native services of one visitor without a login."""
 _PIECE_BYTES: Final = 256 * 1024
 _VISITORS_MAX: Final = 65_536
+_VISITOR_IPV6_BITS: Final = 64
 # WSGI cannot tell an underscore from a hyphen, so such a name could pass for another.
 _DROPPED: Final = re.compile(
     HOP_HEADERS + rb"|content-length|expect|http2-settings|.*forwarded.*|.*-(real|client|connecting)-ip|.*_.*"
@@ -75,7 +75,7 @@ class Front:
         self._settings = settings
         self._streams = streams
         self._rate = RateLimit(Budget(settings.rate, BURST_SECONDS * settings.rate), _VISITORS_MAX)
-        self._streaming = Counter[bytes]()
+        self._streaming = Counter[str]()
         self._held = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -131,7 +131,7 @@ class Front:
         """Serve a request to a native service, or return False."""
         if self._streams is None or not await self._streams.is_native(arrival.name):
             return False
-        visitor = _subscriber(arrival.address)
+        visitor = subscriber(arrival.address, _VISITOR_IPV6_BITS)
         is_limited = self._settings.rate and not self._streams.is_logged_in(arrival)
         if is_limited and self._streaming[visitor] >= STREAMS_MAX:
             raise HttpError(429, f"Your address may have {STREAMS_MAX} requests open. Close some pages.")
@@ -151,10 +151,8 @@ class Front:
         last: dict[bytes, bytes] = dict(scope["headers"])
         visitor = scope["client"][0]
         scheme = "http"
-        if settings.proxy and _is_among(visitor, settings.proxy):
-            with suppress(ValueError):
-                forwarded = last.get(b"x-forwarded-for", b"").rpartition(b",")[2].partition(b"%")[0]
-                visitor = str(ip_address(forwarded.strip().decode()))
+        if settings.proxy and is_among(visitor, settings.proxy):
+            visitor = forwarded_address(scope["headers"]) or visitor
             scheme = "https" if last.get(b"x-forwarded-proto") == b"https" else "http"
         try:
             arrival = self._clean(scope, last, visitor, scheme)
@@ -167,7 +165,7 @@ class Front:
 
     def _count(self, visitor: str) -> None:
         rate = self._settings.rate
-        if rate and not self._rate.take(_subscriber(visitor)):
+        if rate and not self._rate.take(subscriber(visitor, _VISITOR_IPV6_BITS)):
             message = f"Your address may send {rate} requests a second. Try again later."
             raise HttpError(429, message, retry_seconds=1)
 
@@ -292,15 +290,3 @@ async def _send_body(send: Send, body: bytes, start: Message | None = None, *, h
             # Yield, so that the transport can write and detect a stalled client.
             await asyncio.sleep(0)
         await send({"type": "http.response.body", "body": body, "more_body": has_more})
-
-
-@lru_cache(1_024)
-def _is_among(address: str, networks: tuple[str, ...]) -> bool:
-    return any(ip_address(address) in ip_network(network) for network in networks)
-
-
-@lru_cache(1_024)
-def _subscriber(address: str) -> bytes:
-    """Return the part of an address that one visitor cannot vary: in IPv6, the first 64 bits."""
-    parsed = ip_address(address)
-    return (getattr(parsed, "ipv4_mapped", None) or parsed).packed[:8]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import ip_network
 from typing import Final
 
 from noria.primitives.errors import Error
+from noria.primitives.proxies import check_proxies
 
 NAME: Final = re.compile(r"[a-z0-9-]{3,40}")
 # A browser reads a name whose last label starts with a digit as an IP address.
@@ -58,7 +58,7 @@ class GatewaySettings:
         if "localhost" in self.custom:
             raise InvalidGatewaySettings("custom", "a node trusts pages from localhost: use another domain")
         try:
-            list(map(ip_network, self.proxy))
+            check_proxies(self.proxy)
         except ValueError as error:
             raise InvalidGatewaySettings("proxy", str(error)) from None
         if self.rate < 0:

@@ -34,7 +34,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import BadArgument, NodeError, OperationError
 from noria.rpc.backend import Backend
-from noria.rpc.config import RpcConfig
+from noria.rpc.config import node_rpc_config
 from noria.rpc.methods import registry_for
 from noria.rpc.registry import Registry
 from noria.rpc.server import RpcServer
@@ -148,7 +148,7 @@ class MinerNode:
         async with FullNode(config, client_version(), self._on_progress, self.options.capacity) as full:
             self.home.remember(SavedNetwork(self.target.chain.name, list(config.bootstrap)))
             backend = Backend(full.execution, full.version, consensus=NodeView(full))
-            rpc = RpcConfig(host=config.rpc_host, port=config.rpc_port)
+            rpc = node_rpc_config(config)
             async with self.methods(full) as methods, RpcServer(backend, rpc, methods) as server:
                 if not config.rpc_host.startswith(("127.", "localhost", "::1")):
                     full.announce_rpc(server.port)

@@ -21,7 +21,7 @@ from noria.operate.servers.gateway import serving_gateway
 from noria.operate.version import client_version
 from noria.primitives.errors import bad_argument
 from noria.rpc.backend import Backend
-from noria.rpc.config import InvalidRpcConfig, RpcConfig
+from noria.rpc.config import InvalidRpcConfig, RpcConfig, node_rpc_config
 from noria.rpc.server import RpcServer
 
 
@@ -29,13 +29,7 @@ def serve(config: NodeConfig, report: Report) -> None:
     """Run a node until a signal arrives. Raise `BadArgument` if its RPC settings are invalid."""
     configure_logging(config.log_level, json=config.log_json)
     with bad_argument(InvalidRpcConfig):
-        server = RpcConfig(
-            host=config.rpc_host,
-            port=config.rpc_port,
-            cors_origins=config.cors_origins,
-            allowed_hosts=config.allowed_hosts,
-            shares_own=config.rpc_own,
-        )
+        server = node_rpc_config(config)
     try:
         uvloop.run(_serve(config, server, report))
     except KeyInUse as error:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 import structlog
 from starlette.types import Receive, Scope, Send
 
 from noria.rpc import errors
+from noria.rpc.client_limits import ClientLimits
 from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher, failure
 from noria.rpc.http.origins import header
@@ -48,8 +49,8 @@ class Clients(Protocol):
         """Return whether a request's origin may open a WebSocket or fetch the pages."""
         ...
 
-    def context(self, scope: Scope) -> object:
-        """Return the context of an HTTP request."""
+    def context(self, scope: Scope) -> Any:
+        """Return the context of an HTTP request. On a public server, it is a `noria.rpc.context.Context`."""
         ...
 
     async def serve(self, scope: Scope, session: WebSocketSession) -> None:
@@ -66,8 +67,10 @@ class RpcApp:
         self._config = config
         self._clients = clients
         self._view = view
+        self._limits = ClientLimits(config) if config.is_public else None
+        count_call = None if self._limits is None else self._limits.count_call
         self._dispatcher = Dispatcher(
-            registry, config.max_batch, config.max_response_bytes, config.request_seconds
+            registry, config.max_batch, config.max_response_bytes, config.request_seconds, count_call
         )
         self._buffered = self._websockets = 0
 
@@ -82,7 +85,9 @@ class RpcApp:
 
     async def _http(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["method"] != "POST" or scope["path"] not in ("/", ""):
-            if (file := requested_file(scope)) is not None:
+            if self._limits is not None and (busy := self._limits.count_call(self._clients.context(scope))):
+                await _respond(send, 429, failure(busy), close=True)
+            elif (file := requested_file(scope)) is not None:
                 if self._clients.allows_origin(scope):
                     await file.response(scope)(scope, receive, send)
                 else:
@@ -207,22 +212,35 @@ class RpcApp:
 
     async def _websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
         await receive()
-        config = self._config
         if not self._clients.allows_origin(scope):
             await _reject_websocket(send, 403, b"origin not allowed")
             return
-        if self._websockets >= config.max_websockets:
+        if self._limits is not None and (context := self._clients.context(scope)).is_limited:
+            # Strangers have places of their own, so that they cannot shut out the node's operator.
+            if (reason := self._limits.open_websocket(context)) is not None:
+                await _reject_websocket(send, 429, reason.encode())
+                return
+            try:
+                await self._serve_websocket(scope, receive, send)
+            finally:
+                self._limits.close_websocket(context)
+            return
+        if self._websockets >= self._config.max_websockets:
             await _reject_websocket(send, 503, b"too many WebSocket connections")
             return
         self._websockets += 1
         try:
+            await self._serve_websocket(scope, receive, send)
+        finally:
+            self._websockets -= 1
+
+    async def _serve_websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
             await send({"type": "websocket.accept"})
-            await self._clients.serve(scope, WebSocketSession(config, self._dispatcher, receive, send))
+            await self._clients.serve(scope, WebSocketSession(self._config, self._dispatcher, receive, send))
         except OSError:
             # The client disconnected during a send.
             _log.debug("rpc_websocket_lost")
-        finally:
-            self._websockets -= 1
 
 
 async def _discard(receive: Receive) -> None:

@@ -14,7 +14,9 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from noria.rpc.config import LOCAL_HOSTS
 
 _CACHED_HOSTS_MAX: Final = 64
-_PROXY_HEADERS: Final = (b"forwarded", b"x-forwarded-for", b"x-real-ip")
+_PROXY_HEADERS: Final = frozenset(
+    (b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip")
+)
 _IP_HOST: Final = re.compile(rb"(?:([0-9.]{7,15})|\[([0-9a-fA-F:.]{2,45})\])(?::[0-9]{1,5})?")
 
 
@@ -90,10 +92,24 @@ def is_own_origin(scope: Scope) -> bool:
     return bool(host) and origin.lower() in (b"http://" + host, b"https://" + host)
 
 
-def is_local_client(scope: Scope) -> bool:
-    """Return whether a request comes from this machine, and not through a proxy that declares itself."""
+def is_from_this_machine(scope: Scope) -> bool:
+    """Return whether a program on this machine has opened a request's connection. It may be a proxy."""
     client = scope.get("client")
     server = scope.get("server")
-    if not client or any(name in _PROXY_HEADERS for name, _ in scope["headers"]):
-        return False
-    return bool(client[0].startswith("127.") or (server and client[0] == server[0]))
+    return bool(client and (client[0].startswith("127.") or (server and client[0] == server[0])))
+
+
+def is_local_client(scope: Scope) -> bool:
+    """Return whether a request comes from this machine, and not through a proxy that declares itself."""
+    return is_from_this_machine(scope) and not any(name in _PROXY_HEADERS for name, _ in scope["headers"])
+
+
+def is_addressed_directly(scope: Scope) -> bool:
+    """Return whether a request lacks the traces of a proxy that does not declare itself.
+
+    Such a proxy passes on the public ``Host``, or speaks HTTP/1.0, as nginx does by default.
+    """
+    host = (header(scope, b"host") or b"").decode("latin-1").lower()
+    name = host if host.endswith("]") else host.rsplit(":", 1)[0]
+    is_own_name = name in LOCAL_HOSTS or name.strip("[]") in (scope["server"][0], "0.0.0.0", "::")
+    return is_own_name and scope.get("http_version") != "1.0"

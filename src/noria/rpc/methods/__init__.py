@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from noria.rpc.fork_history import route_history
 from noria.rpc.methods import (
     accounts,
@@ -22,6 +24,26 @@ from noria.rpc.methods import (
     txpool,
 )
 from noria.rpc.registry import Registry
+
+_NOT_PUBLIC: Final = (
+    # One call can replay a whole block.
+    "debug_traceBlockByHash",
+    "debug_traceBlockByNumber",
+    "debug_traceCall",
+    "debug_traceTransaction",
+    "trace_block",
+    "trace_transaction",
+    # One call can list the whole mempool.
+    *txpool.registry.methods,
+    # Nobody gets the owner's methods, because a proxy on the same machine can look just like the owner.
+    "noria_earningsByDay",
+    "noria_machine",
+)
+
+
+def public_methods(registry: Registry) -> Registry:
+    """Return the methods that a public server offers."""
+    return Registry({method.name: method for method in registry if method.name not in _NOT_PUBLIC})
 
 
 def registry_for(*, development: bool, consensus: bool = False) -> Registry:

@@ -38,19 +38,19 @@ async def get_logs(context: Context, wanted: FilterArg) -> Raw:
 @registry.method("eth_newFilter", TEXT)
 def new_filter(context: Context, wanted: FilterArg) -> str:
     """Install a filter for logs and return its identifier."""
-    return context.node.filters.install(context.node, context.owner, "logs", wanted)
+    return context.node.filters.install(context, "logs", wanted)
 
 
 @registry.method("eth_newBlockFilter", TEXT)
 def new_block_filter(context: Context) -> str:
     """Install a filter for the hashes of new blocks and return its identifier."""
-    return context.node.filters.install(context.node, context.owner, "blocks")
+    return context.node.filters.install(context, "blocks")
 
 
 @registry.method("eth_newPendingTransactionFilter", TEXT)
 def new_pending_filter(context: Context) -> str:
     """Install a filter for the hashes of pending transactions and return its identifier."""
-    return context.node.filters.install(context.node, context.owner, "pending")
+    return context.node.filters.install(context, "pending")
 
 
 @registry.method("eth_getFilterChanges", array_of({}))

@@ -1,0 +1,170 @@
+"""A public server: who a client is, behind a proxy too, and what each client may do."""
+
+import asyncio
+import json
+import re
+from contextlib import AsyncExitStack
+
+import pytest
+from structlog.testing import capture_logs
+from websockets.asyncio.client import connect
+from websockets.exceptions import InvalidStatus
+
+from noria.node.config import NodeConfig
+from noria.node.errors import InvalidSetting
+from noria.rpc import client_limits
+from noria.rpc.config import node_rpc_config
+from noria.rpc.methods import public_methods, registry_for
+from tests.rpc.conftest import RpcFailure, Ws
+
+PUBLIC = {"is_public": True, "proxies": ("127.0.0.1",)}
+NO_REFILL = {"client_calls_per_second": 1e-6}
+ONE = {"x-forwarded-for": "198.51.100.1"}
+OTHER = {"x-forwarded-for": "198.51.100.2"}
+
+
+def request(method="eth_chainId"):
+    return {"jsonrpc": "2.0", "id": 1, "method": method}
+
+
+async def refusals(http, server, headers, count=1, method="eth_chainId"):
+    """Send a batch, and return the messages of its errors."""
+    response = await http.post(server.http_url, json=[request(method)] * count, headers=headers)
+    return [each["error"]["message"] for each in response.json() if "error" in each]
+
+
+def socket_of(server, headers):
+    return connect(server.websocket_url, additional_headers=headers, proxy=None)
+
+
+@pytest.mark.parametrize(
+    ("forwarded", "client"),
+    [
+        (["203.0.113.9, 198.51.100.1"], "198.51.100.1"),
+        (["203.0.113.9", "198.51.100.1"], "198.51.100.1"),
+        (["::ffff:198.51.100.1"], "198.51.100.1"),
+        (["2001:db8:1:ffff::1%eth0"], "2001:db8:1::/48"),
+        (["198.51.100.1, unknown"], "127.0.0.1"),
+        ([""], "127.0.0.1"),
+    ],
+)
+async def test_the_last_forwarded_value_names_the_client(serve, http, forwarded, client):
+    headers = [("x-forwarded-for", value) for value in forwarded]
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=1) as server:
+        (refusal,) = await refusals(http, server, headers, 2)
+    assert refusal.startswith(f"server busy: {client} may")
+
+
+async def test_a_forged_header_from_another_address_changes_nothing(serve, http):
+    async with serve(is_public=True, proxies=("192.0.2.0/24",), **NO_REFILL, client_burst=2) as server:
+        with capture_logs() as logs:
+            assert await refusals(http, server, ONE, 2) == []
+            assert "127.0.0.1 may" in (await refusals(http, server, OTHER))[0]
+        assert [each["event"] for each in logs] == ["rpc_proxy_not_trusted"]
+        assert await refusals(http, server, {}, 3) == []
+
+
+@pytest.mark.parametrize("trace", [{"host": "rpc.example"}, {"host": "203.0.113.9"}, {"via": "1.1 proxy"}])
+async def test_the_users_of_a_proxy_that_names_nobody_are_limited_together(serve, http, trace):
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=2, allowed_hosts=("rpc.example",)) as server:
+        with capture_logs() as logs:
+            assert await refusals(http, server, {}, 3) == []
+            assert logs == []
+            assert len(await refusals(http, server, trace, 3)) == 1
+    assert [each["event"] for each in logs] == ["rpc_proxy_names_no_client"]
+
+
+async def test_every_path_draws_on_one_allowance(serve, http):
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=10) as server, socket_of(server, ONE) as socket:
+
+        async def single(headers):
+            return (await http.post(server.http_url, json=request(), headers=headers)).json()
+
+        assert await Ws(socket)("eth_chainId")
+        assert (await http.get(server.http_url, headers=ONE | {"accept": "text/html"})).status_code == 200
+        assert len(await refusals(http, server, ONE, 2, "no_method")) == 2
+        assert ["result" in await single(ONE) for _ in range(7)] == [True] * 5 + [False] * 2
+        with pytest.raises(RpcFailure, match="server busy"):
+            await Ws(socket)("eth_chainId")
+        assert (await http.get(server.http_url, headers=ONE)).status_code == 429
+        assert "result" in await single(OTHER)
+
+
+async def test_the_fast_path_tells_clients_on_one_connection_apart(serve):
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=3) as server:
+        reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+        body = json.dumps(request())
+        served = []
+        for user in [1] * 5 + [2] * 5 + [1]:
+            head = "POST / HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n"
+            head += f"content-length: {len(body)}\r\nx-forwarded-for: 198.51.100.{user}\r\n\r\n"
+            writer.write((head + body).encode())
+            length = re.search(rb"content-length: (\d+)", await reader.readuntil(b"\r\n\r\n"))[1]
+            served.append(b"result" in await reader.readexactly(int(length)))
+        writer.close()
+    assert served == [True, True, True, False, False] * 2 + [False]
+
+
+async def test_a_client_has_a_burst_of_1000_and_16_filters_in_total(serve, http):
+    async with serve(**PUBLIC, **NO_REFILL) as server, socket_of(server, ONE) as socket:
+        assert await refusals(http, server, ONE, 15, "eth_newBlockFilter") == []
+        await Ws(socket)("eth_newBlockFilter")
+        with pytest.raises(RpcFailure, match=r"too many filters: 198.51.100.1 may have 16"):
+            await Ws(socket)("eth_newBlockFilter")
+        assert await refusals(http, server, OTHER, 16, "eth_newBlockFilter") == []
+        assert len(await refusals(http, server, OTHER, 1_000)) == 16
+
+
+async def test_strangers_websockets_leave_room_for_other_clients_and_the_operator(serve):
+    async with serve(**PUBLIC, max_websockets=9) as server, AsyncExitStack() as held:
+
+        async def refusal(headers):
+            with pytest.raises(InvalidStatus) as refused:
+                await socket_of(server, headers)
+            return refused.value.response.body
+
+        sockets = [await held.enter_async_context(socket_of(server, ONE)) for _ in range(8)]
+        assert b"198.51.100.1 may have 8" in await refusal(ONE)
+        await held.enter_async_context(socket_of(server, OTHER))
+        assert b"too many WebSocket" in await refusal(OTHER)
+        own = [await held.enter_async_context(socket_of(server, {})) for _ in range(9)]
+        await sockets[0].close()
+        for socket in own:
+            assert await Ws(socket)("eth_chainId")
+        await held.enter_async_context(socket_of(server, ONE))
+
+
+async def test_the_table_of_clients_is_bounded_and_keeps_the_active_ones(serve, http, monkeypatch):
+    monkeypatch.setattr(client_limits, "CLIENTS_MAX", 3)
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=1) as server:
+        await refusals(http, server, OTHER)
+        await refusals(http, server, ONE)
+        for number in range(4):
+            await refusals(http, server, {"x-forwarded-for": f"203.0.113.{number}"})
+            assert await refusals(http, server, ONE)
+        assert await refusals(http, server, OTHER) == []
+
+
+async def test_a_proxy_alone_only_separates_the_filters(serve, http):
+    async with serve(proxies=("127.0.0.1",), client_burst=1) as server:
+        assert len(await refusals(http, server, ONE, 129, "eth_newBlockFilter")) == 1
+        assert await refusals(http, server, OTHER, 1, "eth_newBlockFilter") == []
+        assert await refusals(http, server, OTHER, 1, "txpool_status") == []
+
+
+async def test_a_public_server_lacks_traces_the_mempool_and_the_owners_methods(serve, http):
+    every = registry_for(development=False, consensus=True)
+    costly = {name for name in every.methods if "trace" in name or "txpool" in name}
+    dropped = set(every.methods) - set(public_methods(every).methods)
+    assert dropped == costly | {"noria_machine", "noria_earningsByDay"}
+    async with serve(is_public=True) as server:
+        assert "does not exist" in (await refusals(http, server, {}, 1, "txpool_status"))[0]
+
+
+def test_a_nodes_settings_reach_its_server_or_are_refused():
+    config = node_rpc_config(NodeConfig(rpc_public=True, rpc_proxy=("10.0.0.0/8",)))
+    assert (config.is_public, config.proxies) == (True, ("10.0.0.0/8",))
+    with pytest.raises(InvalidSetting, match=r"rpc_proxy.*localhost"):
+        NodeConfig(rpc_proxy=("localhost",))
+    with pytest.raises(InvalidSetting, match="only one"):
+        NodeConfig(rpc_public=True, rpc_own=True)
