@@ -2,16 +2,37 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections import Counter
+from contextlib import closing
+from typing import Final
 
+from noria._core import Engine, Header
 from noria.consensus.lottery import genesis_randomness
 from noria.consensus.payloads import decode_payload_header
+from noria.consensus.rules import chain_rules
 from noria.consensus.validity import ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot, SnapshotRow, bond_grant, bond_weight_limit
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.light.anchors import Anchor
-from noria.primitives.types import Address
+from noria.primitives.types import Address, Hash32
+
+GENESIS_STORE_BYTES: Final = 1 << 30
+
+
+def genesis_header(genesis: bytes) -> Header:
+    """Return the first header of the chain whose `ChainSpec.engine_json` is `genesis`."""
+    with (
+        tempfile.TemporaryDirectory(prefix="noria-genesis-") as store,
+        closing(Engine(store, genesis, sync=False, max_bytes=GENESIS_STORE_BYTES)) as engine,
+    ):
+        return engine.head
+
+
+def genesis_root_of(spec: ChainSpec) -> Hash32:
+    """Return the hash that identifies a specification's chain."""
+    return chain_rules(spec, genesis_header(spec.engine_json())).genesis_root
 
 
 def genesis_anchor(rules: ChainRules, spec: ChainSpec, header_rlp: bytes) -> Anchor:

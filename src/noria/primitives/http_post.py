@@ -1,4 +1,4 @@
-"""Blocking HTTP requests with a total deadline and a size limit, for JSON-RPC clients."""
+"""Blocking HTTP requests with a total deadline and a size limit."""
 
 from __future__ import annotations
 
@@ -37,13 +37,22 @@ class HttpPoster:
         The response's ``length`` counts the announced bytes that were not read.
         Raise `TimeoutError`, another `OSError` or `http.client.HTTPException`.
         """
+        return self._request("POST", path, body, deadline, bytes_max)
+
+    def get(self, path: str, deadline: float, bytes_max: int) -> tuple[HTTPResponse, bytes]:
+        """Send a GET request. Everything else is as for `post`."""
+        return self._request("GET", path, None, deadline, bytes_max)
+
+    def _request(
+        self, method: str, path: str, body: bytes | None, deadline: float, bytes_max: int
+    ) -> tuple[HTTPResponse, bytes]:
         connection = self._connection()
         try:
             connection.timeout = _seconds_until(deadline)
             if connection.sock is not None:
                 connection.sock.settimeout(connection.timeout)
             connection.response_class = partial(_TimedResponse, deadline=deadline)  # type: ignore[assignment]
-            connection.request("POST", path, body, self._headers)
+            connection.request(method, path, body, self._headers)
             with connection.getresponse() as response:
                 text = response.read(bytes_max + 1)
         except BaseException:

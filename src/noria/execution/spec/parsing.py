@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import Counter
 from typing import Any, Final
 
 from noria.execution.spec.checks import SpecError, quote
@@ -10,7 +11,8 @@ from noria.primitives.text import as_utf8
 MAX_SPEC_BYTES: Final = 16 * 1024 * 1024
 MAX_DEPTH: Final = 8
 """Maximum nesting of objects and arrays. A specification needs four levels."""
-_STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[\[\]{}]')
+# A string may lack its end. Otherwise the search would begin again at each of its escaped quotes.
+_STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|[\[\]{}]', re.DOTALL)
 
 
 def parse_json(data: bytes) -> object:
@@ -22,8 +24,7 @@ def parse_json(data: bytes) -> object:
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         result = dict(pairs)
         if len(result) != len(pairs):
-            names = [name for name, _ in pairs]
-            twice = next(name for name in names if names.count(name) > 1)
+            twice = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
             raise SpecError(f"{quote(twice)} appears twice in the same object: keep one")
         return result
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-import tempfile
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria._core import CallVerifier, Engine, Header
+from noria._core import CallVerifier
 from noria.client.providers.local_network import PEERS_FILE, SPEC_FILE, NoNode
 from noria.client.providers.saved_network import network_file
 from noria.consensus.rules import chain_rules
@@ -20,14 +19,14 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.light.anchors import ANCHOR_BYTES_MAX, Anchor, read_anchor
 from noria.light.checkpoints import read_checkpoint
 from noria.light.errors import LightError
-from noria.light.genesis import genesis_anchor
+from noria.light.genesis import genesis_anchor, genesis_header
+from noria.light.genesis import genesis_root_of as genesis_root_of
 from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerId
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.text import as_utf8
 
 PEERS_MAX: Final = 64
-GENESIS_STORE_BYTES: Final = 1 << 30
 _FORM: Final = "/ip4/192.0.2.1/tcp/30400/p2p/PEER_ID or /dns/example.org/tcp/30400/p2p/PEER_ID"
 _NAMED: Final = re.compile(r"/dns[46]?/([\w.-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
 
@@ -51,7 +50,7 @@ def read_folder(path: Path) -> NetworkFolder:
     spec = ChainSpec.load(path / SPEC_FILE)
     checkpoint = read_checkpoint(path / "checkpoint")
     genesis = spec.engine_json()
-    header = _genesis_header(genesis)
+    header = genesis_header(genesis)
     rules = chain_rules(spec, header)
     anchor = genesis_anchor(rules, spec, header.rlp())
     return NetworkFolder(path.absolute(), spec, peers, checkpoint, rules, anchor, CallVerifier(genesis))
@@ -68,11 +67,6 @@ def save_folder(spec: ChainSpec, peers: Sequence[str]) -> Path:
     path = state_folder(genesis_root_of(spec))
     write_folder(path, spec, peers)
     return path
-
-
-def genesis_root_of(spec: ChainSpec) -> bytes:
-    """Return the hash that identifies a specification's chain."""
-    return chain_rules(spec, _genesis_header(spec.engine_json())).genesis_root
 
 
 def state_folder(genesis_root: bytes) -> Path:
@@ -116,14 +110,6 @@ class Memory:
             if anchor.checkpoint.epoch > (0 if saved is None else saved.checkpoint.epoch):
                 _replace(self.path / "anchor", anchor.encoded)
             _replace(self.path / "known-peers", "\n".join(peers).encode())
-
-
-def _genesis_header(genesis: bytes) -> Header:
-    with (
-        tempfile.TemporaryDirectory(prefix="noria-genesis-") as store,
-        closing(Engine(store, genesis, sync=False, max_bytes=GENESIS_STORE_BYTES)) as engine,
-    ):
-        return engine.head
 
 
 def _is_address(text: str) -> bool:

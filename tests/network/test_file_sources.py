@@ -1,0 +1,150 @@
+"""Fetching and storing network files."""
+
+import datetime
+import ipaddress
+import os
+import ssl
+import threading
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from noria.light.genesis import genesis_root_of
+from noria.network.file_sources import (
+    FileUnavailable,
+    InvalidLocator,
+    Locator,
+    load_file,
+    parse_locator,
+    read_stored,
+    refresh_file,
+)
+from noria.network.network_file import InvalidNetworkFile, WrongNetwork
+from tests.network.public_files import public_chain, signed_file, web_server
+
+SPEC, KEYS = public_chain()
+ROOT = genesis_root_of(SPEC)
+
+
+def redirect(location):
+    def answer(handler):
+        handler.send_response(302)
+        handler.send_header("Location", location)
+        handler.send_header("Content-Length", "0")
+        handler.end_headers()
+
+    return answer
+
+
+def test_only_https_and_paths_may_omit_the_root(tmp_path):
+    for place in ("https://example.org/n.json", str(tmp_path / "n.json")):
+        assert parse_locator(place) == Locator(place)
+        assert parse_locator(f"{place}#{ROOT.hex()}") == Locator(place, ROOT)
+    pinned = Locator("http://example.org/n.json", ROOT)
+    assert parse_locator(str(pinned)) == pinned
+    for text in (
+        pinned.place,
+        f"https://example.org/n#{ROOT.hex()[:60]}",
+        "n#",
+        "ftp://example.org",
+        "",
+        "\0",
+    ):
+        with pytest.raises(InvalidLocator):
+            parse_locator(text)
+
+
+def test_only_a_higher_serial_of_the_same_chain_replaces_the_copy(tmp_path):
+    stored, source = tmp_path / "stored.json", tmp_path / "source.json"
+    source.write_bytes(signed_file(SPEC, KEYS, serial=5))
+    first = refresh_file(Locator(str(source)), stored).file
+    for data in (
+        signed_file(SPEC, KEYS, serial=4),
+        signed_file(SPEC, KEYS, serial=5, contact="mailto:a@example.org"),
+        signed_file(SPEC, KEYS[:2], serial=6),
+        signed_file(*public_chain(1), serial=6),
+        b"",
+    ):
+        source.write_bytes(data)
+        assert refresh_file(Locator(str(source)), stored).file == first == read_stored(stored)
+    source.write_bytes(signed_file(SPEC, KEYS, serial=6))
+    assert refresh_file(Locator(str(source)), stored).file.serial == read_stored(stored).serial == 6
+    with pytest.raises(WrongNetwork):
+        refresh_file(Locator(str(source), bytes(32)), stored)
+
+
+def test_a_mirror_helps_when_the_first_place_is_stale_or_gone(tmp_path):
+    pages = {}
+    with web_server(pages) as url:
+        locator = Locator(f"{url}/first", ROOT)
+        pages["/first"] = signed_file(SPEC, KEYS, rpc_urls=[f"{url}/rpc"])
+        pages["/rpc/network.json"] = signed_file(SPEC, KEYS, serial=2, rpc_urls=[f"{url}/rpc"])
+        assert refresh_file(locator, tmp_path / "stored.json").file.serial == 2
+        del pages["/rpc/network.json"]
+        result = refresh_file(locator, tmp_path / "stored.json")
+    assert (result.file.serial, result.is_confirmed) == (2, False)
+    assert "HTTP status 404" in result.failures[0]
+
+
+def test_a_server_cannot_exceed_the_limits(tmp_path):
+    has_ended = threading.Event()
+
+    def endless(handler):
+        handler.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+        while True:
+            handler.wfile.write(b" " * 65536)
+
+    def dripping(handler):
+        handler.wfile.write(b"HTTP/1.0 200 OK\r\nSlow: ")
+        try:
+            while not has_ended.wait(0.02):
+                handler.wfile.write(b"a")
+        finally:
+            has_ended.set()
+
+    pages = {f"/{number}": redirect(f"/{number - 1}") for number in range(1, 7)}
+    pages |= {"/0": signed_file(SPEC, KEYS), "/endless": endless, "/dripping": dripping}
+    pages["/disk"] = redirect((tmp_path / "network.json").as_uri())
+    pages["/garbage"] = lambda handler: handler.wfile.write(b"\x1b[2J\r\n")
+    with web_server(pages) as url:
+        assert load_file(Locator(f"{url}/5", ROOT)).serial == 1
+        for page, reason in [
+            ("6", "more than 5 times"),
+            ("disk", "less secure"),
+            ("garbage", "not valid HTTP"),
+        ]:
+            with pytest.raises(FileUnavailable, match=reason):
+                load_file(Locator(f"{url}/{page}", ROOT))
+        with pytest.raises(InvalidNetworkFile, match="more than 262,144 bytes"):
+            load_file(Locator(f"{url}/endless", ROOT))
+        with pytest.raises(FileUnavailable, match="in time"):
+            load_file(Locator(f"{url}/dripping", ROOT), 0.5)
+        assert has_ended.wait(30), "the connection is still open"
+    os.mkfifo(tmp_path / "pipe")
+    with pytest.raises(FileUnavailable, match="no such file"):
+        load_file(Locator(str(tmp_path / "pipe")))
+
+
+def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeypatch):
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string("CN=test")
+    period = datetime.datetime(2020, 1, 1), datetime.datetime(2120, 1, 1)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, *period)
+    names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+    certificate = builder.add_extension(names, critical=False).sign(key, hashes.SHA256())
+    pem = serialization.Encoding.PEM
+    secret = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    (tmp_path / "server.pem").write_bytes(certificate.public_bytes(pem) + secret)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "server.pem")
+    pages = {"/file": signed_file(SPEC, KEYS)}
+    with web_server(pages, tls) as url, web_server(pages) as plain:
+        pages["/plain"] = redirect(f"{plain}/file")
+        with pytest.raises(FileUnavailable, match="SSL_CERT_FILE"):
+            load_file(Locator(f"{url}/file"))
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "server.pem"))
+        assert load_file(Locator(f"{url}/file")).genesis_root == ROOT
+        with pytest.raises(FileUnavailable, match="less secure"):
+            load_file(Locator(f"{url}/plain"))
