@@ -116,8 +116,17 @@ STORIES = {
         "each unit gets a result",
         [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)],
     ),
+    "a_full_late_miner_is_awaited": (
+        "the job finishes",
+        [
+            Hire("CHCHHHC", replicas=1, audit=0.2, has_runtime=False, may_grow=True),
+            Announce(1, 1),
+            Hold(FOR_EVER, at="order", when="first"),
+            Submit(20, (0.1,)),
+        ],
+    ),
 }
-SEEDS = {"a_duplicate_audits": 5}
+SEEDS = {"a_duplicate_audits": 5, "a_full_late_miner_is_awaited": 640013}
 """Stories that need other lots than those of seed 1."""
 
 

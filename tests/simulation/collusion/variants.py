@@ -160,6 +160,10 @@ def four_failures_are_final() -> None:
     Scheduler._has_enough_miners = lambda *_: False
 
 
+def a_full_late_miner_is_awaited() -> None:
+    replica_ordering.ReplicaOrdering._next_in_order = lambda self, state: self._seating.next_in_order(state)
+
+
 VARIANTS = {
     each.__name__: each
     for each in (
@@ -186,5 +190,6 @@ VARIANTS = {
         a_lone_demand_is_believed,
         a_single_replicas_demand_is_believed,
         four_failures_are_final,
+        a_full_late_miner_is_awaited,
     )
 }

@@ -7,7 +7,7 @@ gets a duplicate. `noria.market.requester.scheduling.seating` describes the othe
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
@@ -76,6 +76,7 @@ class ReplicaOrdering:
         self._clock = clock
         self._objections: set[str] = set()
         self._numbers: dict[int, int] = {}
+        self._late: set[int] = set()
 
     def set_court_limit(self, unit: WorkUnit) -> None:
         """Tell a new unit the highest fuel limit that a jury judges, if the court covers it."""
@@ -85,6 +86,8 @@ class ReplicaOrdering:
     def reconsider(self) -> None:
         """Queue the units that were set aside again, because their miners or estimates may have changed."""
         self._placement.wants_cover = False
+        replicas = (replica for state in self._table.active for replica in state.live())
+        self._late = {replica.index for replica in replicas if replica.is_late and replica.claim is None}
         self._table.backlog.unseat()
         self._table.backlog.resume(_UNPLACED)
         self._table.backlog.resume_unless(self._probes.must_wait)
@@ -219,11 +222,18 @@ class ReplicaOrdering:
 
     def _holders(self, state: UnitState) -> list[AssignmentLink]:
         """Return the miners to which the lot gives a unit's vacant seats."""
-        candidates: Iterable[AssignmentLink] = self._seating.next_in_order(state)
+        candidates: Iterable[AssignmentLink] = self._next_in_order(state)
         # Under "lot", a cartel could stay below the cover, and inherit the seats of those that reach it.
         if not self._seating.is_lot:
             candidates = self._placement.within_cover(state, list(candidates))
         return list(islice(candidates, max(0, state.vacancies)))
+
+    def _next_in_order(self, state: UnitState) -> Iterator[AssignmentLink]:
+        order = self._seating.next_in_order(state)
+        if not self._late or self._verifier.can_run(state):
+            return order
+        # No local run frees a miner that is full of late units, so the unit could wait for it for ever.
+        return iter(sorted(order, key=lambda each: each.index in self._late and each.room() <= 0))
 
     def _begin(self, state: UnitState) -> bool:
         unit = state.unit
@@ -282,7 +292,7 @@ class ReplicaOrdering:
                 continue
             willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
             if straggler.is_drawn:
-                successor = next(self._seating.next_in_order(state), None)
+                successor = next(self._next_in_order(state), None)
                 willing = [each for each in willing if each is successor]
             if chosen := self._placement.within_cover(state, self._placement.candidates(state, willing)):
                 assignment = max(chosen, key=lambda assignment: assignment.spare_capacity())
