@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from noria.consensus.wire import InvalidMessage
 from noria.network.config import ProtocolSpec
 from noria.network.errors import DialFailed, InvalidAddress, Refusal, RequestTimeout
+from noria.network.outbound import OutboundPolicy
 from noria.network.peer_exchange import (
     DIALS_PER_MINUTE,
     DIALS_WAITING,
@@ -225,7 +226,7 @@ async def test_six_nodes_that_know_one_find_each_other() -> None:
             )
             stack.push_async_callback(node.close)
             nodes.append(node)
-            exchange = PeerExchange(node, PROTOCOL, wanted=5, intervals=QUICK)
+            exchange = PeerExchange(node, PROTOCOL, policy=OutboundPolicy(5), intervals=QUICK)
             exchange.start()
             stack.push_async_callback(exchange.stop)
         await eventually(lambda: all(len(node.peers()) == 5 for node in nodes))
@@ -275,7 +276,9 @@ class Stub:
         if not any(address.startswith(present) for present in self.present):
             raise DialFailed("unreachable")
         peer = PeerId(address.rpartition("/")[2])
-        self.infos.append(replace(self.infos[0], peer=peer, address=address.partition("/p2p/")[0]))
+        self.infos.append(
+            replace(self.infos[0], peer=peer, address=address.partition("/p2p/")[0], outbound=True)
+        )
         return peer
 
     def score(self, peer: PeerId, delta: float, reason: str) -> None:
@@ -299,7 +302,7 @@ def run_exchange(stub: Stub, seconds: float, *, wanted: int = 16) -> Stub:
     """Run peer exchange on a stub for the given time."""
 
     async def story() -> None:
-        exchange = PeerExchange(stub, PROTOCOL, wanted=wanted)  # type: ignore[arg-type]
+        exchange = PeerExchange(stub, PROTOCOL, policy=OutboundPolicy(wanted))  # type: ignore[arg-type]
         exchange.start()
         await asyncio.sleep(seconds)
         await exchange.stop()
@@ -348,7 +351,7 @@ def test_the_dial_queue_is_bounded_across_sources() -> None:
     async def story() -> None:
         stub = Inventive(PUBLIC, b"")
         stub.infos += [info(number, f"/ip4/9.9.9.{number}/tcp/9") for number in range(2, 60)]
-        exchange = PeerExchange(stub, PROTOCOL, wanted=64)  # type: ignore[arg-type]
+        exchange = PeerExchange(stub, PROTOCOL, policy=OutboundPolicy(64))  # type: ignore[arg-type]
         exchange.start()
         most = 0
         for _ in range(600):
@@ -384,7 +387,7 @@ def test_the_known_and_this_node_itself_are_not_dialled() -> None:
 
 
 def test_a_node_with_enough_peers_requests_no_lists() -> None:
-    stub = run_exchange(Stub(PUBLIC, listed(PEERS_MAX)), 120, wanted=1)
+    stub = run_exchange(Stub(replace(PUBLIC, outbound=True), listed(PEERS_MAX)), 120, wanted=1)
     assert (stub.asked, stub.dialled) == (0, [])
 
 
@@ -415,7 +418,7 @@ def test_silence_costs_nothing() -> None:
 def test_a_refused_question_has_a_reason() -> None:
     async def story() -> None:
         stub = Stub(PUBLIC, b"")
-        exchange = PeerExchange(stub, PROTOCOL, wanted=0)  # type: ignore[arg-type]
+        exchange = PeerExchange(stub, PROTOCOL, policy=OutboundPolicy(0))  # type: ignore[arg-type]
         exchange.start()
         for data in (b"", b"\xff" * 4, encode_peers_request(PEERS_MAX + 1)):
             with pytest.raises(Refusal):
@@ -436,7 +439,7 @@ def test_a_refused_question_has_a_reason() -> None:
 def test_a_peer_that_is_identified_is_asked_at_once() -> None:
     async def story() -> None:
         stub = Stub(replace(PUBLIC, agent=""), listed(1))
-        exchange = PeerExchange(stub, PROTOCOL, wanted=4)  # type: ignore[arg-type]
+        exchange = PeerExchange(stub, PROTOCOL, policy=OutboundPolicy(4))  # type: ignore[arg-type]
         exchange.start()
         await asyncio.sleep(1.0)
         assert stub.asked == 0

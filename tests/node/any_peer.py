@@ -51,6 +51,7 @@ from noria.network.messages import (
     encode_blocks,
     encode_status,
 )
+from noria.network.outbound import OutboundPolicy
 from noria.network.peer_exchange import PeerExchange
 from noria.network.peer_lists import PeerRecord, SocketAddress, encode_peers
 from noria.network.peers import PeerEventKind, PeerId, PeerInfo
@@ -311,7 +312,7 @@ class NodeUnderTest(NetworkedNode):
         attach(memory, self.wire)
         self.bans = BanLogger(self.wire)
         self.bans.start()
-        self.exchange = PeerExchange(self.wire, TOPICS.peers, wanted=64)
+        self.exchange = PeerExchange(self.wire, TOPICS.peers, policy=OutboundPolicy(64))
         self.exchange.start()
         files = {program_id(module): self._module(module) for module in (SPIN, ECHO)}
         self.blobs = BlobServer(ProgramFiles(files))

@@ -11,6 +11,16 @@ from noria.consensus.wire import InvalidMessage
 from noria.primitives.errors import Error
 
 _T = TypeVar("_T")
+_HANGUPS: Final = (
+    "connection reset",
+    "broken pipe",
+    "unexpected end of file",
+    "forcibly closed",
+    "was aborted",
+)
+"""The systems' words for a connection that the other end has closed. The swarm reports only text."""
+TURNED_AWAY: Final = "it may be full, or have too many connections from this machine's address"
+"""Why a node accepts a connection and closes it at once."""
 
 
 class TransportError(Error):
@@ -20,6 +30,11 @@ class TransportError(Error):
     def cause(self) -> str:
         """The reason without the address that failed. The swarm reports both in one text."""
         return re.sub(r"^(.* )?/\S+: ", "", str(self))
+
+    @property
+    def is_hangup(self) -> bool:
+        """Whether the other end accepted the connection and then closed it, which shows an open port."""
+        return any(words in self.cause.lower() for words in _HANGUPS)
 
 
 class InvalidTransportConfig(TransportError):

@@ -25,6 +25,7 @@ from noria.network.errors import (
     TransportError,
     decoded,
 )
+from noria.network.outbound import OutboundPolicy
 from noria.network.peer_lists import (
     PEERS_MAX,
     PeerRecord,
@@ -35,6 +36,7 @@ from noria.network.peer_lists import (
     encode_peers,
     encode_peers_request,
     shareable_peers,
+    spread,
 )
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo, follow_peers, penalise
 from noria.network.transport import Request, TransportProtocol
@@ -103,8 +105,8 @@ class PeerExchange:
         A transport configured with `protocol`.
     protocol
         Name of the peer exchange protocol.
-    wanted
-        Number of connected peers at which discovery pauses.
+    policy
+        Decides when discovery pauses, whose lists count, and which addresses the node dials.
     intervals
         The delays between checks, requests and dials.
     """
@@ -114,12 +116,12 @@ class PeerExchange:
         transport: TransportProtocol,
         protocol: str,
         *,
-        wanted: int,
+        policy: OutboundPolicy,
         intervals: ExchangeIntervals = INTERVALS,
     ) -> None:
         self._transport = transport
         self._protocol = protocol
-        self._wanted = wanted
+        self._policy = policy
         self._intervals = intervals
         self._sources: OrderedDict[PeerId, _Source] = OrderedDict()
         self._tried: OrderedDict[PeerId | SocketAddress, float] = OrderedDict()
@@ -149,8 +151,9 @@ class PeerExchange:
         asker = next((info for info in peers if info.peer == request.peer), None)
         if asker is None:
             raise Refusal("not connected")
-        records = shareable_peers(peers, asker)
-        return encode_peers(self._random.sample(records, min(count, len(records))))
+        # Networks take turns, so that many peers in a few networks cannot fill the head of the list.
+        records = shareable_peers(spread(self._random.sample(peers, len(peers))), asker)
+        return encode_peers(records[:count])
 
     # ------------------------------------------------------------ discovery
 
@@ -170,14 +173,11 @@ class PeerExchange:
 
     def _due_sources(self) -> list[PeerInfo]:
         peers = self._transport.peers()
-        if len(peers) >= self._wanted:
+        if not self._policy.is_short(peers):
             return []
         now = loop_time()
-        return [
-            info
-            for info in peers
-            if info.agent and not info.relayed and self._source(info.peer).ask_from <= now
-        ]
+        advisers = self._policy.advisers(peers)
+        return [info for info in advisers if info.agent and self._source(info.peer).ask_from <= now]
 
     async def _ask(self, source: PeerInfo) -> None:
         try:
@@ -194,19 +194,20 @@ class PeerExchange:
         except InvalidMessage as error:
             penalise(self._transport, source.peer, MALFORMED_PENALTY, str(error))
             return
-        useful = [record for record in records if self._is_new(record.peer)]
-        for record in self._random.sample(useful, min(USED_PER_LIST_MAX, len(useful))):
-            if len(self._dialling_tasks) >= DIALS_WAITING:
+        peers = self._transport.peers()
+        # Seeds have their own dialler, which may have released them.
+        skipped = {self._transport.peer_id, *self._policy.seeds, *(info.peer for info in peers)}
+        used = 0
+        for record in records:
+            if used == USED_PER_LIST_MAX or len(self._dialling_tasks) >= DIALS_WAITING:
                 return
-            addresses = self._usable(record, source)
-            if addresses and len(self._transport.peers()) < self._wanted:
+            if record.peer in skipped or self._was_tried(record.peer):
+                continue
+            addresses = [each for each in self._usable(record, source) if self._policy.wants(each, peers)]
+            if addresses:
+                used += 1
                 self._mark_tried(record.peer)
                 self._dialling_tasks.spawn(self._dial(source.peer, record.peer, addresses))
-
-    def _is_new(self, peer: PeerId) -> bool:
-        if peer == self._transport.peer_id or self._was_tried(peer):
-            return False
-        return all(info.peer != peer for info in self._transport.peers())
 
     def _usable(self, record: PeerRecord, source: PeerInfo) -> list[SocketAddress]:
         """Return the addresses that were not dialled recently and are no more local than the source's."""
@@ -223,11 +224,12 @@ class PeerExchange:
         async with self._dialling:
             for address in addresses:
                 connected = self._transport.peers()
-                if len(connected) >= self._wanted or any(info.peer == peer for info in connected):
+                if not self._policy.wants(address, connected) or any(info.peer == peer for info in connected):
                     return
                 if not self._may_dial() or self._was_tried(address):
                     return
                 self._mark_tried(address)
+                self._policy.choose(peer, connected)
                 try:
                     await self._transport.dial(address.text(peer))
                 except InvalidAddress as error:
@@ -240,6 +242,8 @@ class PeerExchange:
                     return
         if any(info.peer == peer for info in self._transport.peers()):
             return  # The peer has connected to this node in the meantime.
+        if source in self._policy.seeds:
+            return  # Strangers choose the addresses that a seed lists, and it may be the only source.
         state = self._source(source)
         state.unreachable += 1
         if state.unreachable >= UNREACHABLE_MAX:

@@ -284,6 +284,8 @@ class NodeConfig:
                     )
                 if name in ("listen", "external") and address.startswith("/dns"):
                     raise InvalidSetting(name, f"{address!r:.80} has a host name: use an IP address")
+                if name == "seeds" and "/p2p/" not in address:
+                    raise InvalidSetting(name, f"{address!r:.80} has no peer id: append /p2p/ and the id")
         for name in ("miner_address", "fee_recipient"):
             _check_address(name, getattr(self, name))
         if self.miner_keystore is not None and self.miner_address is None:
@@ -374,6 +376,16 @@ class NodeConfig:
             )
         except InvalidGatewaySettings as error:
             raise InvalidSetting(f"gateway_{error.args[0]}", error.args[1]) from None
+
+    @property
+    def first_peers(self) -> tuple[str, ...]:
+        """The addresses through which the node joins its network."""
+        return *self.bootstrap, *self.seeds
+
+    @property
+    def peers_wanted(self) -> int:
+        """The number of peers below which the node dials."""
+        return min(self.peers, self.max_peers)
 
     @property
     def takes_jobs(self) -> bool:

@@ -37,13 +37,13 @@ from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
 from noria.network.light import light_protocol
-from noria.network.peer_exchange import PeerExchange
 from noria.network.peers import PeerId
 from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger
 from noria.node.config import PORT_MAX, NodeConfig
+from noria.node.discovery.eviction import limits_with_room
 from noria.node.discovery.key_guard import MinerKey
 from noria.node.discovery.service import Discovery
 from noria.node.disk_watch import DiskWatch
@@ -326,8 +326,9 @@ class FullNode:
                 external=config.external,
                 bootstrap=bootstrap,
                 mdns=config.mdns,
-                peers_wanted=config.peers,
-                limits=WORK_LIMITS,
+                # The transport would dial any address that an inbound peer has advertised.
+                peers_wanted=0 if config.seeds and not config.mdns else config.peers_wanted,
+                limits=limits_with_room(WORK_LIMITS, config.max_peers),
             ),
         )
         stack.push_async_callback(self.transport.close)
@@ -336,13 +337,11 @@ class FullNode:
         bans.start()
         stack.push_async_callback(bans.stop)
         self.apply_blocked()
-        exchange = PeerExchange(self.transport, topics.peers, wanted=config.peers)
-        exchange.start()
-        stack.push_async_callback(exchange.stop)
         miner = None if key is None else MinerKey(self.miner_address, key.secret)
         self.discovery = Discovery(self.transport, genesis_root, self.folder, miner, self.progress, config)
         self.discovery.start()
         stack.push_async_callback(self.discovery.stop)
+        await self.discovery.seeds.resolve_all()
 
     async def _start_execution(
         self, engine: Engine, missing: Sequence[ProgramId], stack: AsyncExitStack
@@ -370,7 +369,7 @@ class FullNode:
         server = BlobServer(ModelFiles(models, others=files) if self.config.takes_jobs else files)
         self.transport.serve(BLOBS.name, server.answer)
         stack.callback(server.close)
-        if missing and not (self.config.bootstrap or self.config.mdns):
+        if missing and not (self.config.first_peers or self.config.mdns):
             raise ProgramsMissing(
                 f"pinned program {format_data(missing[0])} is not on this machine and no peers are set:"
                 " pass its folder with --programs, or add peers with --bootstrap"
@@ -400,6 +399,10 @@ class FullNode:
         self.gossip = Gossip(self.transport, self._topics, self.chain, self.operations)
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
         self.gossip.has_split = self.sync.forks.has_split
+        self.discovery.evictor.rankings += [
+            lambda: self.market.requesters() if self.market else (),
+            lambda: self.gossip.block_sources,
+        ]
         await self.chain.start()
         stack.push_async_callback(self.chain.stop)
         self.steps = StepService(self.chain, self.transport)
@@ -520,7 +523,7 @@ class FullNode:
     def _is_synced(self) -> bool:
         """Return whether the node has every peer's head. A node that expects peers needs at least one."""
         return (
-            bool(self.sync.peers or not (self.config.bootstrap or self.config.mdns))
+            bool(self.sync.peers or not (self.config.first_peers or self.config.mdns))
             and self.sync.has_all_heads
         )
 
@@ -552,7 +555,7 @@ class FullNode:
 
     async def _mine(self, miner: ValidatorDuties) -> None:
         # Catch up first: blocks on a stale head would be orphaned.
-        if self.config.bootstrap:
+        if self.config.first_peers:
             await self._wait_until_synced(SYNC_IDLE_SLOTS * self.chain.rules.parameters.slot_seconds)
         await miner.run()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -30,6 +30,7 @@ SENDER_FAULTS: Final = frozenset(
     {"encoding", "signature", "chain-id", "blob-unsupported", "type-unsupported", "oversized", "wrong-topic"}
 )
 """Rejections that are the sender's fault. Others may be due to a different head."""
+BLOCK_SOURCES_MAX: Final = 64
 SENDING_MAX: Final = 1_024
 """Maximum number of outgoing messages in flight."""
 
@@ -52,6 +53,8 @@ class Gossip:
     ----------
     counts
         Number of messages since the start, by topic and outcome.
+    block_sources
+        The peers that first delivered the latest valid blocks, the newest first.
     has_split
         Returns whether a peer follows other forks. Its invalid messages then cost it no penalty.
     """
@@ -67,6 +70,7 @@ class Gossip:
         self._tasks = BackgroundTasks("gossip")
         self._lines = LineBudget()
         self.counts: Counter[tuple[str, str]] = Counter()
+        self.block_sources: deque[PeerId] = deque(maxlen=BLOCK_SOURCES_MAX)
         self.has_split: Callable[[PeerId], bool] = lambda peer: False
 
     def start(self) -> None:
@@ -107,6 +111,8 @@ class Gossip:
         async def validator(message: Message) -> Verdict:
             outcome = await validate(message.data, message.source)
             self.counts[message.topic, type(outcome).__name__.lower()] += 1
+            if isinstance(outcome, Accepted) and message.topic == self._topics.blocks:
+                self.block_sources.appendleft(message.source)
             if isinstance(outcome, Rejected):
                 if self.has_split(message.source):
                     return Verdict.IGNORE

@@ -388,7 +388,7 @@ class NodeView:
             problems.append(f"no block for {at.slot - at.head_slot} slots")
         if at.epoch - at.finalised.epoch > FINALITY_LAG_MAX:
             problems.append(f"nothing final for {at.epoch - at.finalised.epoch} epochs")
-        if node.config.bootstrap and not node.transport.peers():
+        if node.config.first_peers and not node.transport.peers():
             problems.append("no peers")
         if node.sync.missing_history:
             problems.append(node.sync.missing_history)

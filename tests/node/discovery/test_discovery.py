@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 from noria._core import Sandbox
-from noria.market.protocol import WORK_LIMITS
 from noria.network.key_proofs import NONCE_BYTES, KeyHolder, decode_challenge, encode_challenge, encode_proof
 from noria.network.topics import chain_topics
 from noria.network.transport import Request, peer_id
@@ -103,10 +102,7 @@ def without_cards(monkeypatch: pytest.MonkeyPatch) -> None:
 # ---------------------------------------------------------------- finding miners and peers
 
 
-async def test_every_node_finds_more_miners_than_it_has_connections(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(full, "WORK_LIMITS", replace(WORK_LIMITS, connections=4))
+async def test_every_node_finds_more_miners_than_it_has_connections(tmp_path: Path) -> None:
     machines = Machines(tmp_path, 7)
     miners: list[FullNode] = []
     async with AsyncExitStack() as stack:

@@ -59,7 +59,7 @@ async def open_requester_access(node: str | None, warn: Callable[[str], None]) -
     except NodeUnreachable as error:
         name = f"in {network.folder}" if network.group is None else network.group.name
         raise NoNode(
-            f"no node answers for the network {name}: {error}. Check the connection and the firewall, run "
+            f"no node answers for the network {name}: {error}. Check the connection, run "
             "`noria network use` with a new invitation, or name a node that you trust with --node"
         ) from None
 

@@ -156,6 +156,10 @@ class MinerService:
         """Why the miner cannot use its journal, with the file and the remedy; normally empty."""
         return self._context.journal.problem
 
+    def requesters(self) -> list[str]:
+        """Return the peers that act for the open assignments."""
+        return [active.assignment.peer for active in self._assignments if active.assignment.peer]
+
     def status(self) -> MarketStatus:
         """Return the miner's current market activity."""
         return MarketStatus(

@@ -120,7 +120,7 @@ class Watchdog:
             self._scheduler.fail_all(
                 MinersUnreachable(
                     f"no miner of the job can be reached: {first_of(reasons)}. No other can be drawn, "
-                    f"because {exhaustion}. Check that the miners run and that no firewall blocks these "
+                    f"because {exhaustion}. Check that the miners run and accept connections on these "
                     "ports; `noria price` tests the connections"
                 )
             )

@@ -10,6 +10,7 @@ from typing import Final
 import structlog
 
 from noria.network.errors import TransportError
+from noria.network.outbound import OutboundPolicy, named_peer
 from noria.network.peer_lists import SocketAddress, read_address, socket_of
 from noria.network.peers import PeerInfo
 from noria.network.transport import Transport
@@ -34,21 +35,28 @@ class KnownPeers:
     ----------
     path
         A file with one multiaddress per line. It holds only hints, so the node skips damaged lines.
-    transport
-        The node's transport.
+    transport, policy
+        The node's transport, and its rules for outbound peers.
     nodes
         Returns the connected peers that are nodes, the most trusted first.
 
     Attributes
     ----------
     addresses
-        The stored multiaddresses, those of the latest peers first.
+        The stored multiaddresses, those of the latest outbound peers first.
     """
 
-    def __init__(self, path: Path, transport: Transport, nodes: Callable[[], Sequence[PeerInfo]]) -> None:
+    def __init__(
+        self,
+        path: Path,
+        transport: Transport,
+        policy: OutboundPolicy,
+        nodes: Callable[[], Sequence[PeerInfo]],
+    ) -> None:
         self._path = path
         self._transport = transport
-        self._nodes = nodes
+        self._policy = policy
+        self._all_nodes = nodes
         self.addresses = read_known_peers(path)
 
     async def keep_dialling(self) -> None:
@@ -56,7 +64,7 @@ class KnownPeers:
         await asyncio.sleep(FIRST_DIAL_SECONDS)
         while True:
             waiting = list(self.addresses)
-            while waiting and (missing := self._transport.config.peers_wanted - len(self._nodes())) > 0:
+            while waiting and (missing := self._policy.wanted - len(self._nodes())) > 0:
                 count = min(missing, DIALS_AT_ONCE)
                 await asyncio.gather(*map(self._dial, waiting[:count]))
                 del waiting[:count]
@@ -72,13 +80,14 @@ class KnownPeers:
 
     def save(self) -> None:
         """Add the connected nodes to the file, if that changes it."""
-        latest: dict[str, str] = {
-            info.peer: address.text(info.peer) for info in self._nodes() if (address := listen_address(info))
-        }
-        for text in self.addresses:
-            latest.setdefault(text.rpartition("/")[2], text)
+        nodes = self._nodes()
+        stored = {named_peer(text): text for text in self.addresses}
+        current = {info.peer: address.text(info.peer) for info in nodes if (address := listen_address(info))}
+        outbound = [info.peer for info in nodes if info.outbound and info.peer in current]
+        # Inbound peers come after the first half of the file, so that they cannot replace all of it.
+        order = dict.fromkeys((*outbound, *list(stored)[: KNOWN_MAX // 2], *current, *stored))
         before = self.addresses
-        self.addresses = tuple(latest.values())[:KNOWN_MAX]
+        self.addresses = tuple(current.get(peer) or stored[peer] for peer in order)[:KNOWN_MAX]
         if set(before) == set(self.addresses):
             return
         lines = "".join(f"{address}\n" for address in self.addresses)
@@ -87,7 +96,16 @@ class KnownPeers:
         except OSError as error:
             _log.warning("known_peers_not_saved", file=str(self._path), reason=str(error))
 
+    def _nodes(self) -> Sequence[PeerInfo]:
+        """Return the nodes that count. On a public network, those are the chosen ones other than seeds."""
+        nodes = self._all_nodes()
+        seeds = self._policy.seeds
+        if not seeds:
+            return nodes
+        return [info for info in nodes if self._policy.is_chosen(info) and info.peer not in seeds]
+
     async def _dial(self, address: str) -> None:
+        self._policy.choose(named_peer(address), self._transport.peers())
         try:
             await self._transport.dial(address)
         except TransportError as error:

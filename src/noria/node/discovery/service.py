@@ -17,6 +17,8 @@ from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
 from noria.network.card_table import CardTable
 from noria.network.dial_back import DialBackServer
 from noria.network.errors import TransportError
+from noria.network.outbound import OutboundPolicy, named_peer
+from noria.network.peer_exchange import PeerExchange
 from noria.network.peer_lists import RELAY_AGENT, SocketAddress, socket_of
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.probe import probe
@@ -25,12 +27,14 @@ from noria.network.transport import Transport
 from noria.node.config import NodeConfig
 from noria.node.discovery.announcer import Announcer
 from noria.node.discovery.directory import MinerDirectory
+from noria.node.discovery.eviction import Evictor
 from noria.node.discovery.isolation import explain_isolation
 from noria.node.discovery.key_guard import KeyGuard, MinerKey
 from noria.node.discovery.known_peers import KnownPeers, listen_address
 from noria.node.discovery.reachability import Reachability
 from noria.node.discovery.relay_duty import relay_for_miners
 from noria.node.discovery.relays import RelayReservations
+from noria.node.discovery.seeds import SeedDialler, is_stalled
 from noria.node.errors import Unreachable
 from noria.node.services.market_access import NodeAccess
 from noria.node.storage.node_folder import NodeFolder
@@ -68,11 +72,11 @@ class Discovery:
     report
         Receives one line for the user about each problem.
     config
-        Supplies the settings for relays.
+        Supplies the settings for peers and relays.
 
     Attributes
     ----------
-    reachability, relays, guard, known, directory
+    outbound, evictor, seeds, reachability, relays, guard, known, directory
         The services. `directory` exists after `start_cards`.
     rpc_port
         The RPC port for the miner's card, or 0.
@@ -94,12 +98,24 @@ class Discovery:
         self._report = report
         self._miner = None if key is None else key.address
         self._topics = chain_topics(genesis_root)
+        self._chain: ConsensusChain | None = None
         self._sync: Sync | None = None
         self._exchange: CardExchange | None = None
         self._isolation: str | None = None
         self._dial_back = DialBackServer(transport)
         self._tasks = BackgroundTasks("discovery")
-        self.known = KnownPeers(folder.known_peers, transport, self.nodes)
+        self.outbound = OutboundPolicy(config.peers_wanted, transport.config.bootstrap)
+        self._peer_exchange = PeerExchange(transport, self._topics.peers, policy=self.outbound)
+        self.seeds = SeedDialler(
+            transport, self.outbound, self.nodes, lambda: is_stalled(self._chain), self._lasting_peers
+        )
+        self.seeds.replace(config.seeds)
+        self.evictor = Evictor(transport, config.max_peers)
+        self.evictor.rankings += [
+            lambda: (*self.outbound.seeds, *self._lasting_peers()),
+            self._relayed_miners,
+        ]
+        self.known = KnownPeers(folder.known_peers, transport, self.outbound, self.nodes)
         self.reachability = Reachability(transport, self._topics.dial_back, self.nodes)
         self.guard = KeyGuard(transport, genesis_root, key, self.reachability, self.entries)
         self.relays = RelayReservations(transport, config.own_relays, self.nodes, self._uses_public_relays)
@@ -110,6 +126,9 @@ class Discovery:
         """Start the services that need no chain."""
         self._transport.serve(self._topics.dial_back, self._dial_back.answer)
         self._transport.serve(self._topics.key_proof, self.guard.answer)
+        self._peer_exchange.start()
+        self._tasks.spawn(self.evictor.run())
+        self._tasks.spawn(self.seeds.run())
         self._tasks.spawn(self.known.keep_dialling())
         self._tasks.spawn(self._watch_isolation())
 
@@ -136,6 +155,7 @@ class Discovery:
         table = CardTable(
             rules.genesis_root, registered_peer, chain.clock.milliseconds, capacity, unbonded_peer
         )
+        self._chain = chain
         self._sync = sync
         sync.clocks.locate = sync.forks.locate = self._locate
         self._exchange = CardExchange(transport, self._topics, table, self.nodes, lambda: sync.is_far_behind)
@@ -168,6 +188,7 @@ class Discovery:
         """Store the peers and stop all services. Further calls are harmless."""
         self.known.save()
         await self._tasks.stop()
+        await self._peer_exchange.stop()
         if self._exchange is not None:
             await self._exchange.stop()
 
@@ -178,9 +199,9 @@ class Discovery:
         return sorted(found, key=lambda info: (not info.outbound, -info.connected_seconds))
 
     def entries(self) -> list[str]:
-        """Return the multiaddresses of the bootstrap peers and the known peers, without this node's own."""
+        """Return the multiaddresses of bootstrap peers, seeds and known peers, without this node's own."""
         own = self.reachability.listening()
-        texts = (*self._transport.config.bootstrap, *self.known.addresses)
+        texts = (*self._transport.config.bootstrap, *self.seeds.resolved, *self.known.addresses)
         return [text for text in dict.fromkeys(texts) if socket_of(text) not in own]
 
     def bootstrap_addresses(self) -> list[str]:
@@ -227,6 +248,19 @@ class Discovery:
             "relayingFor": self._transport.statistics()["relay_reservations"],
             "problem": self._port_problem(),
         }
+
+    def _lasting_peers(self) -> list[PeerId]:
+        """Return the bootstrap peers, and the relays at which this node holds a reservation."""
+        return [
+            *map(named_peer, self._transport.config.bootstrap),
+            *(relay.peer for relay in self.relays.held()),
+        ]
+
+    def _relayed_miners(self) -> list[PeerId]:
+        """Return the miners whose card names this node as a relay."""
+        own = self._transport.peer_id
+        cards = () if self._exchange is None else self._exchange.table.cards()
+        return [card.peer for card in cards if any(relay.peer == own for relay in card.relays)]
 
     def _uses_public_relays(self) -> bool:
         if self._miner is None or self._exchange is None:
@@ -275,7 +309,7 @@ class Discovery:
             if not self._is_alone():
                 self._isolation = None
                 due = loop.time() + ALONE_SECONDS
-            elif loop.time() >= due and (entries := self.entries()):
+            elif loop.time() >= due and (entries := [*self.entries(), *self.seeds.unresolved]):
                 line = await explain_isolation(self._transport, entries)
                 if self._is_alone():
                     self._isolation = line

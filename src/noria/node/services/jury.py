@@ -130,7 +130,7 @@ def start_jury(node: FullNode, account: PrivateKey, sender: TransactionSender) -
 
 def is_local(config: NodeConfig) -> bool:
     """Return whether a node's settings confine it to peers on this machine."""
-    addresses = (*config.listen, *config.external, *config.bootstrap, *config.own_relays)
+    addresses = (*config.listen, *config.external, *config.first_peers, *config.own_relays)
     return not config.mdns and all(address.startswith("/ip4/127.") for address in addresses)
 
 

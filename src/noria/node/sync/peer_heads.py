@@ -35,6 +35,8 @@ class _Peer:
     """Number of backoffs since the peer last advanced this node's head."""
     first_height: int = 1
     """The peer's oldest block if it refused the last range as pruned, otherwise 1."""
+    is_chosen: bool = False
+    """Whether this node has chosen the peer, so that it is less likely to be an attacker's."""
 
 
 class PeerHeads:
@@ -49,11 +51,14 @@ class PeerHeads:
     ----------
     has_split
         Returns whether a peer follows other forks.
+    believes_inbound
+        Whether an inbound peer's claim makes the node count as behind, even if it has chosen peers.
     """
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
         self.has_split: Callable[[PeerId], bool] = lambda peer: False
+        self.believes_inbound = True
         self._peers: dict[PeerId, _Peer] = {}
         self._gone: dict[PeerId, tuple[float, int]] = {}
         """The end of the backoff and the failure count of each disconnected peer."""
@@ -61,17 +66,24 @@ class PeerHeads:
     @property
     def statuses(self) -> dict[PeerId, PeerStatus]:
         """The last status of each peer, in request order."""
-        return {peer: known.status for peer, known in self._peers.items()}
+        return {peer: known.status for peer, known in self._in_order()}
+
+    def _in_order(self) -> list[tuple[PeerId, _Peer]]:
+        """Put chosen peers first until they fail repeatedly. Each inbound peer could waste a time limit."""
+        return sorted(
+            self._peers.items(), key=lambda item: not item[1].is_chosen or item[1].failures >= FAILURES_MAX
+        )
 
     # ------------------------------------------------------------ updates
 
-    def record(self, peer: PeerId, status: PeerStatus) -> bool:
+    def record(self, peer: PeerId, status: PeerStatus, *, is_chosen: bool = False) -> bool:
         """Record a peer's status and return whether it may have blocks that this node lacks."""
         known = self._peers.get(peer)
         if known is None:
             known = _Peer(status, status, loop_time(), *self._gone.pop(peer, (0.0, 0)))
             self._peers[peer] = known
         known.status = status
+        known.is_chosen = is_chosen
         if not self._has_unknown_head(status) or not self._has_unknown_head(known.awaited):
             known.awaited = status
             known.awaited_since = loop_time()
@@ -135,7 +147,7 @@ class PeerHeads:
         now = loop_time()
         return {
             peer: known.status.head_height
-            for peer, known in self._peers.items()
+            for peer, known in self._in_order()
             if known.backoff_until <= now and self._has_unknown_head(known.status)
         }
 
@@ -148,9 +160,11 @@ class PeerHeads:
         now = loop_time()
         # If every peer has pruned the next block, the node is behind, however often its requests fail.
         stranded = all(map(self._has_pruned_next, self._peers.values()))
+        # A stranger could claim a higher head under ever new peer IDs, and backoff would never end that.
+        chosen = [] if self.believes_inbound else [peer for peer in self._peers.values() if peer.is_chosen]
         return [
             peer.status.head_height
-            for peer in self._peers.values()
+            for peer in chosen or self._peers.values()
             if (stranded or peer.backoff_until <= now or peer.failures < FAILURES_MAX)
             and self._has_unknown_head(peer.status)
         ]

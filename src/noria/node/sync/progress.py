@@ -36,7 +36,7 @@ def sync_progress(node: FullNode) -> SyncProgress | None:
     """
     sync = node.sync
     head = node.chain.head.node
-    needs_peers = bool(node.config.bootstrap or node.config.mdns)
+    needs_peers = bool(node.config.first_peers or node.config.mdns)
     is_uncertain = needs_peers and not sync.has_peer_status and node.chain.slot - head.slot > TIP_SLOTS
     if sync.goal <= head.height + 1 and not is_uncertain:
         return None

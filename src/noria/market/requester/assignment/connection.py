@@ -24,7 +24,7 @@ from noria.market.messages import (
 )
 from noria.market.requester.errors import closed_port, plain_text
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
-from noria.network.errors import PeerNotConnected, RequestRefused, TransportError
+from noria.network.errors import TURNED_AWAY, PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
 from noria.primitives.concurrency.staggered import AllFailed, first_success
@@ -140,8 +140,10 @@ async def _dial(transport: WorkTransport, address: str, peer: PeerId, expected: 
                 raise NotReachable(f"another node than {expected} answers at {host} on port {port}")
             return
     except TimeoutError:
-        reason = f"no answer within {seconds:g} s"
+        reason = f"no answer within {seconds:g} s, as behind a firewall"
     except TransportError as error:
+        if error.is_hangup and not is_relayed:
+            raise NotReachable(f"{host} closes the connection on port {port}: {TURNED_AWAY}") from error
         reason = plain_text(error.cause.partition(" (os error")[0]) or "the dial failed"
     if is_relayed:
         raise NotReachable(f"its relay at {host} on port {port} failed ({reason})")

@@ -25,7 +25,7 @@ REDRAW_SECONDS: Final = (1.0, 10.0)
 """First and longest pause between such draws."""
 RESTING: Final = "all miners that answer are resting or paused"
 UNREACHABLE: Final = (
-    "no drawn miner can be reached: {}. Check that the miners run and that no firewall blocks these ports; "
+    "no drawn miner can be reached: {}. Check that the miners run and accept connections on these ports; "
     "`noria price` tests the connections"
 )
 

@@ -46,6 +46,7 @@ async def prepare_stores(node: FullNode, engine: Engine) -> None:
     assert genesis is not None
     rules = chain_rules(node.spec, genesis)
     bootstrap = [each for each in transport.config.bootstrap if each in node.discovery.entries()]
+    bootstrap += node.config.seeds
     await CheckpointStart(
         engine=engine,
         path=node.folder.blocks,
@@ -66,7 +67,7 @@ def start_options(config: NodeConfig) -> StartOptions:
     """Return a configuration's choices, or raise `InvalidConfiguration` for a damaged checkpoint file."""
     try:
         given = None if config.checkpoint is None else parse_checkpoint(config.checkpoint)
-        if config.full or config.archive or not (given or config.bootstrap or config.mdns):
+        if config.full or config.archive or not (given or config.first_peers or config.mdns):
             return StartOptions(replays=True)
         packaged = None if given or not config.spec else read_checkpoint(config.spec.parent / CHECKPOINT_FILE)
     except LightError as error:
