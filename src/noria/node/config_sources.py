@@ -71,9 +71,7 @@ def load_config(
             value = list(dict.fromkeys(host for hosts in lists for host in hosts))
         found[name] = (value, origin)
 
-    for name, value in _file(file).items():
-        if name not in hints:
-            raise InvalidConfiguration(f"{file}: there is no setting {name!r}{_similar(name, hints)}")
+    for name, value in _known_values(file, hints).items():
         found[name] = (value, str(file))
     for name in hints:
         variable = ENVIRONMENT_PREFIX + name.upper()
@@ -104,6 +102,21 @@ def load_config(
         if each.default is not MISSING
     ]
     return config, settings
+
+
+def file_settings(file: Path) -> dict[str, Any]:
+    """Return the settings that a TOML file names, with their types. Raise `InvalidConfiguration`."""
+    hints = get_type_hints(NodeConfig)
+    values = _known_values(file, hints)
+    return {name: _convert(name, hints[name], value, str(file), file) for name, value in values.items()}
+
+
+def _known_values(file: Path | None, hints: Mapping[str, Any]) -> dict[str, Any]:
+    values = _file(file)
+    for name in values:
+        if name not in hints:
+            raise InvalidConfiguration(f"{file}: there is no setting {name!r}{_similar(name, hints)}")
+    return values
 
 
 def _file(path: Path | None) -> dict[str, Any]:

@@ -22,6 +22,7 @@ from noria.operate.network.founders import (
     member_machine,
     vote_on_retirement,
 )
+from noria.operate.network.group.public import NO_MEMBERS, refuse_if_public
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
@@ -89,6 +90,7 @@ def _find_machine(given: Path | None) -> FounderMachine:
         if not has_network(folder := local_folder(given)):
             raise OperationError(f"{folder} holds no network: run this on a founder's machine, or pass --dir")
         return local_machine(load_network(folder.absolute()))
+    refuse_if_public(member, NO_MEMBERS)
     return member_machine(folder, member)
 
 

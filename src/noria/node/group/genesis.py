@@ -12,7 +12,8 @@ from noria.execution.spec.oracle_parameters import GROUP_ORACLE
 from noria.execution.spec.parameters import DEVNET
 from noria.node.devnet.founding import MINER_FUNDS, Founder, founding_spec
 from noria.node.group.invitation import GroupKeys
-from noria.node.group.messages import Founded
+from noria.node.group.messages import Founded, NetworkKind
+from noria.node.group.public_genesis import FOUNDERS_MIN, PUBLIC, REHEARSAL, public_spec
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR, Wei
 from noria.work.runtimes import pinned
@@ -55,13 +56,37 @@ def group_spec(
     )
 
 
+def lobby_spec(
+    kind: NetworkKind,
+    name: str,
+    keys: GroupKeys,
+    timestamp: int,
+    founders: Sequence[Founder],
+    *,
+    science: bool = False,
+) -> ChainSpec:
+    """Return the specification that a lobby of this kind founds, or raise `SpecError`."""
+    if kind == "group":
+        return group_spec(name, keys, timestamp, founders, science=science)
+    parameters = PUBLIC if kind == "public" else REHEARSAL
+    return public_spec(name, keys.chain_id, timestamp, founders, parameters, science=science)
+
+
 def founded_spec(
-    name: str, keys: GroupKeys, founded: Founded, own: Founder | None, *, science: bool = False
+    name: str,
+    keys: GroupKeys,
+    founded: Founded,
+    own: Founder | None,
+    *,
+    science: bool = False,
+    kind: NetworkKind = "group",
 ) -> ChainSpec:
     """Rebuild the lobby's specification. Raise `SpecError` if it differs or omits this founder."""
     if own not in founded.founders:
         raise SpecError("it omits or changes this machine's miner")
-    spec = group_spec(name, keys, founded.timestamp, founded.founders, science=science)
+    if kind != "group" and len(founded.founders) < FOUNDERS_MIN:
+        raise SpecError(f"a public network needs {FOUNDERS_MIN} founders")
+    spec = lobby_spec(kind, name, keys, founded.timestamp, founded.founders, science=science)
     spec = replace(spec, reporter_programs=founded.reporter_programs)
     if blake3(spec.to_json()) != founded.spec_hash:
         raise SpecError("it differs from the one that this machine computes")
@@ -73,6 +98,8 @@ def received_spec(name: str, data: bytes) -> ChainSpec:
     spec = ChainSpec.from_json(data)
     if spec.name != name:
         raise SpecError("it belongs to another group")
+    if spec.is_public:
+        raise SpecError("it is a public network's, which no invitation joins")
     founders = {miner.address for miner in spec.miners}
     others = [account.balance for address, account in spec.alloc.items() if address not in founders]
     # Release 0.2 kept the fund in an account of its own.

@@ -223,10 +223,17 @@ class Inviter:
             reply = await self.ask(poll)
         if not isinstance(reply, Founded):
             raise self._unreadable()
+        welcome = self.welcome
         with self._checking():
-            return founded_spec(
-                self.welcome.group, self.group_keys(), reply, poll.founder, science=self.welcome.science
-            ), self._peers(reply.peers)
+            spec = founded_spec(
+                welcome.group,
+                self.group_keys(),
+                reply,
+                poll.founder,
+                science=welcome.science,
+                kind=welcome.kind,
+            )
+        return spec, self._peers(reply.peers)
 
     def _peers(self, others: tuple[str, ...]) -> tuple[str, ...]:
         return (self.welcome.machine.multiaddress(self.host), *others)

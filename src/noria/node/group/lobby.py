@@ -20,12 +20,22 @@ from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.node.devnet.founding import Founder
 from noria.node.group import messages
 from noria.node.group.errors import GroupError, StoreUnusable, WrongCode
-from noria.node.group.genesis import group_spec
+from noria.node.group.genesis import lobby_spec
 from noria.node.group.invitation import GroupKeys
 from noria.node.group.invited_requests import answer_invited
 from noria.node.group.inviter import SILENT
 from noria.node.group.issued import IssuedInvitations
-from noria.node.group.messages import Enter, Founded, Hello, Poll, Reply, Request, Waiting, Welcome
+from noria.node.group.messages import (
+    Enter,
+    Founded,
+    Hello,
+    NetworkKind,
+    Poll,
+    Reply,
+    Request,
+    Waiting,
+    Welcome,
+)
 from noria.node.group.ports import port_problem
 from noria.primitives.hashes import blake3
 from noria.primitives.hexes import format_data, parse_data
@@ -71,6 +81,8 @@ class Lobby:
         Whether the chain also pins ``python-science``.
     native
         Whether the group uses the native tier.
+    kind
+        Whether the lobby founds a group or a public network.
 
     Attributes
     ----------
@@ -89,8 +101,10 @@ class Lobby:
         science: bool = False,
         native: bool = False,
         reporter_programs: tuple[Hash32, ...] = (),
+        kind: NetworkKind = "group",
     ) -> None:
         self.reason = "the lobby is opening"
+        self._kind = kind
         self._science = science
         self._native = native
         self._issued = issued
@@ -140,7 +154,7 @@ class Lobby:
         if not expected <= self._seats.keys():
             return False
         founders = (sign(timestamp), *(guest.founder for guest in self._seats if guest.founder))
-        spec = group_spec(self._name, self._keys, timestamp, founders, science=self._science)
+        spec = lobby_spec(self._kind, self._name, self._keys, timestamp, founders, science=self._science)
         spec = replace(spec, reporter_programs=self._reporter_programs)
         peers = tuple(
             seat.machine.multiaddress(guest.host) for guest, seat in self._seats.items() if guest.is_public
@@ -193,6 +207,7 @@ class Lobby:
                 guest.session,
                 science=science,
                 native=self._native,
+                kind=self._kind,
             )
         if request.session != guest.session:
             raise GroupError("the request belongs to another connection: run this command again")
@@ -234,7 +249,7 @@ class Lobby:
         try:
             if {founder.work.miner, founder.bls_key, founder.peer_id} != _identifiers(seat):
                 raise SpecError("it names other keys")
-            group_spec(self._name, self._keys, self._timestamp, [founder])
+            lobby_spec(self._kind, self._name, self._keys, self._timestamp, [founder])
         except SpecError as error:
             self._unseat(guest)
             raise GroupError(f"this machine's signature is invalid ({error!s:.300}): join again") from None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Awaitable, Callable
 from importlib.metadata import version
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -32,6 +32,8 @@ NONCE_BYTES: Final = 16
 NAME: Final = r"[a-z0-9][a-z0-9-]{0,31}"
 UNREADABLE: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
+NetworkKind = Literal["group", "public", "rehearsal"]
+"""What a lobby founds. A rehearsal is a public network with short periods."""
 Label = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._+!-]{1,64}\Z")]
 Port = Annotated[int, Meta(ge=1, le=65_535)]
 Timestamp = Annotated[int, Meta(ge=0, le=2**40)]
@@ -101,6 +103,7 @@ class Welcome(Struct, frozen=True, tag=True):
     """None for a request with the group's key, which is also that of an invitation from release 0.2."""
     native: bool = False
     """Whether the group uses the native tier. It sets defaults, and is never a machine's consent."""
+    kind: NetworkKind = "group"
 
 
 class Waiting(Struct, frozen=True, tag=True):

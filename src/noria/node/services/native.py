@@ -56,6 +56,11 @@ async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Hos
 
 async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: AsyncExitStack) -> Host:
     config = node.config
+    if node.spec.is_public and not config.native_for:
+        # Any one founder could otherwise admit anybody to this machine.
+        raise ValueError(
+            "a public network has no members: name the accounts that you trust with --native-for"
+        )
     folder = node.folder.jobs / "native"
     if config.native_storage_mb is None:
         storage_bytes = (await asyncio.to_thread(shutil.disk_usage, node.folder.jobs)).free // 2

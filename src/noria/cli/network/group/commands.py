@@ -17,8 +17,10 @@ from noria.cli.shared.output import Output, interruptible
 from noria.client.providers.saved_network import forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
+from noria.node.group.messages import NetworkKind
 from noria.operate.miner.folder import MustStayStopped
 from noria.operate.network.group.folder import command_for, find_member, has_chain, running_pid
+from noria.operate.network.group.public import NO_INVITATIONS, refuse_if_public
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.times import format_time
@@ -33,7 +35,14 @@ LineArgument = Annotated[
 ]
 
 
-@command(app, examples=["noria network create uni", "noria network create uni --machines 4"])
+@command(
+    app,
+    examples=[
+        "noria network create uni",
+        "noria network create uni --machines 4",
+        "noria network create open-1 --public --machines 4",
+    ],
+)
 def create(
     *,
     name: Annotated[str, typer.Argument(help="The group's name: lower-case letters, digits and hyphens.")],
@@ -43,6 +52,18 @@ def create(
             min=1, help="Start with this many machines, including this one.", show_default="at Enter"
         ),
     ] = None,
+    public: Annotated[
+        bool,
+        typer.Option(
+            "--public", help="Found a network that anybody can join. It takes four machines of 4 GB."
+        ),
+    ] = False,
+    rehearsal: Annotated[
+        bool,
+        typer.Option(
+            "--rehearsal", help="With --public: epochs of 16 s, small grants, and NumPy only with --science."
+        ),
+    ] = False,
     science: ScienceOption = False,
     reporter_program: ReporterProgramOption = None,
     options: MemberOptions,
@@ -54,20 +75,26 @@ def create(
     background. Repeat the command to resume it or to change an option.
 
     **Keep the invitation within the group.** Each machine that joins before the start gets an equal
-    share of the group's money. Later, its holders can spend its allowance.
+    share of the group's money. Later, its holders can spend its allowance. With --public, it is only for the
+    founders, and ends at the start.
     """
     from noria.cli.network.group import operating
     from noria.operate.network.group import creating, process
 
     report = printer(json_output)
-    folder, saved = creating.find_creator(options.folder, name, machines, science=science)
+    if rehearsal and not public:
+        raise BadArgument("--rehearsal is for a public network: add --public")
+    kind: NetworkKind | None = "rehearsal" if rehearsal else "public" if public else None
+    folder, saved = creating.find_creator(options.folder, name, machines, science=science, kind=kind)
     programs = install_programs(reporter_program)
     member = options.apply(saved, science=science or None)
     if has_chain(folder):
         if member != saved:
             member = creating.reconfigure(folder, member, report)
         process.change_reporter_programs(folder, programs, report)
-        if creating.first_invitation(folder, member) is None:
+        if member.is_public:
+            advice = "Strangers join with the file of `noria network publish`."
+        elif creating.first_invitation(folder, member) is None:
             advice = f"To invite other machines, run {command_for('invite', folder)}."
         else:
             advice = f"Other machines can run: {member.join_command(member.invitation().line)}"
@@ -203,7 +230,12 @@ def invite(
                 f"{path} holds no group: name a member's folder with --dir, or run `noria network create "
                 "NAME` or `noria network join`"
             )
+        if saved.public is not None:
+            raise OperationError(f"{saved.name} is a public network: {NO_INVITATIONS}")
         return invitations.pass_on(saved.invitation)
+    # Until genesis, the creator can still replace a line that has leaked.
+    if has_chain(path) or revoke is None:
+        refuse_if_public(member, NO_INVITATIONS)
     if list_issued:
         return invitations.list_issued(path)
     if revoke is not None:

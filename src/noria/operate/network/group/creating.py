@@ -17,11 +17,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from noria.node.group.invitation import KEY_BYTES, GroupKeys, new_code
+from noria.node.group.invitation import KEY_BYTES, GroupKeys, Invitation, new_code
 from noria.node.group.inviter import POLL_SECONDS
 from noria.node.group.issued import Issued, IssuedInvitations, id_of
 from noria.node.group.lobby import Lobby
-from noria.node.group.messages import FOUNDERS_MAX, NAME
+from noria.node.group.messages import FOUNDERS_MAX, NAME, NetworkKind
+from noria.node.group.public_genesis import FOUNDERS_MIN
 from noria.node.programs.science import install_science
 from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.log import last_lines
@@ -60,9 +61,12 @@ class LobbyPlan:
 
 
 def find_creator(
-    given: Path | None, name: str, machines: int | None, *, science: bool
+    given: Path | None, name: str, machines: int | None, *, science: bool, kind: NetworkKind | None = None
 ) -> tuple[Path, Member]:
-    """Return the folder of a group's creator and its saved or first settings, or raise `BadArgument`."""
+    """Return the folder of a group's creator and its saved or first settings, or raise `BadArgument`.
+
+    Without a `kind`, the saved one stays.
+    """
     require_linux("creating a group")
     if not re.fullmatch(NAME, name):
         raise BadArgument(f"the name {name!r:.80} is not 1 to 32 lower-case letters, digits and hyphens")
@@ -72,6 +76,16 @@ def find_creator(
     if saved is None or not saved.is_creator or saved.name != name:
         require_unused(folder, saved)
         saved = Member(name, "", is_creator=True)
+    if kind is not None and kind != saved.kind:
+        if has_chain(folder):
+            raise BadArgument(f"{name} exists already, as another kind of network: pass another --dir")
+        # The holders of a group's invitation must not become a public network's founders.
+        saved = replace(saved, kind=kind, code="", science=kind == "public")
+    if saved.is_public and machines is not None and machines < FOUNDERS_MIN:
+        raise BadArgument(
+            f"--machines {machines} is too few: a public network needs {FOUNDERS_MIN} founders, so that "
+            "finality survives the loss of one"
+        )
     if science and not saved.science and has_chain(folder):
         raise BadArgument(f"{name} was created without --science: create a new group with another --dir")
     return folder, saved
@@ -107,9 +121,10 @@ async def create_group(home: MineFolder, member: Member, plan: LobbyPlan, report
             issued = IssuedInvitations(home.path)
             if (first := first_invitation(home.path, member)) is None:
                 code = new_code()
-                first = issued.add(
-                    GroupKeys(code).key, allowance=member.allowance, note="printed by `create`"
-                )
+                if member.is_public:
+                    _revoke_all(issued)
+                allowance = 0 if member.is_public else member.allowance
+                first = issued.add(GroupKeys(code).key, allowance=allowance, note="printed by `create`")
                 group_key = member.group_key or secrets.token_bytes(KEY_BYTES)
                 own.member = replace(own.member, code=code, group_key=group_key)
             own.save(member.name)
@@ -125,21 +140,39 @@ async def create_group(home: MineFolder, member: Member, plan: LobbyPlan, report
                 science=science,
                 native=member.is_native,
                 reporter_programs=plan.programs,
+                kind=member.kind,
             )
             async with await lobby.open(own.rpc_listener):
-                report("info", f"This machine is {invitation.host}. On each other machine of the group, run:")
-                report("block", f"\n    {member.join_command(invitation.line)}\n")
-                report(
-                    "info", f"{describe(first)} Machines that join before the start share the group's money."
-                )
-                if plan.machines is None:
-                    report(
-                        "info",
-                        "Press Enter to start with the machines that have joined; others can join later.",
-                    )
+                _announce(member, invitation, first, plan, report)
                 await own.run_first_work()
                 await _gather(lobby, own, plan, has_runtime, report)
+            if member.is_public:
+                _revoke_all(issued)
     return own.member
+
+
+def _announce(member: Member, invitation: Invitation, first: Issued, plan: LobbyPlan, report: Report) -> None:
+    if member.is_public:
+        others = "each other founder's machine"
+        terms = (
+            "Give this line only to the founders: each machine that joins gets an equal share of the money, "
+            "the votes and the right to sign the network's file. The line ends at the start."
+        )
+        later = f"it takes at least {FOUNDERS_MIN}"
+    else:
+        others = "each other machine of the group"
+        terms = f"{describe(first)} Machines that join before the start share the group's money."
+        later = "others can join later"
+    report("info", f"This machine is {invitation.host}. On {others}, run:")
+    report("block", f"\n    {member.join_command(invitation.line)}\n")
+    report("info", terms)
+    if plan.machines is None:
+        report("info", f"Press Enter to start with the machines that have joined; {later}.")
+
+
+def _revoke_all(issued: IssuedInvitations) -> None:
+    for each in issued.all():
+        issued.revoke(each.id)
 
 
 def first_invitation(folder: Path, member: Member) -> Issued | None:
@@ -157,7 +190,7 @@ async def _gather(
     host = own.seat.machine.name
     while True:
         if machines is None and plan.should_start():
-            machines = 1
+            machines = FOUNDERS_MIN if own.member.is_public else 1
         is_installed = has_runtime()
         if machines is None:
             lobby.reason = f"waiting until the user of {host} presses Enter"

@@ -19,6 +19,7 @@ from noria.node.group.invitation import (
     parse_invitation,
 )
 from noria.node.group.issued import ALLOWANCE, NATIVE_ALLOWANCE
+from noria.node.group.messages import NetworkKind
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.operate.miner.folder import (
@@ -35,6 +36,7 @@ from noria.primitives.system.processes import may_work_in
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Wei
 
+LOOPBACK: Final = "127.0.0.1"
 STATE: Final = "state.json"
 OUTPUT: Final = "crash.log"
 """Standard error of the latest background process."""
@@ -83,6 +85,8 @@ class Member(msgspec.Struct, frozen=True):
         The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
     gateway
         The settings of `NodeConfig` that begin with ``gateway``. They are empty if the node is none.
+    kind
+        Whether the machine is a group's member, or a founder of a public network or its rehearsal.
     """
 
     name: str
@@ -111,14 +115,21 @@ class Member(msgspec.Struct, frozen=True):
     fleet: dict[str, Any] = {}
     sharing: dict[str, Any] = {}
     gateway: dict[str, Any] = {}
+    kind: NetworkKind = "group"
 
     def __repr__(self) -> str:
         return f"Member({self.name!r})"
 
     @property
+    def is_public(self) -> bool:
+        """Whether this machine founds a public network."""
+        return self.kind != "group"
+
+    @property
     def url(self) -> str:
         """The node's RPC URL for programs on this machine."""
-        return f"http://{'127.0.0.1' if self.host == EVERYWHERE else self.host}:{self.rpc_port}"
+        host = LOOPBACK if self.is_public or self.host == EVERYWHERE else self.host
+        return f"http://{host}:{self.rpc_port}"
 
     @property
     def runs_native(self) -> bool:
@@ -128,7 +139,7 @@ class Member(msgspec.Struct, frozen=True):
     @property
     def is_native(self) -> bool:
         """Whether the group uses the native tier, as far as this machine knows."""
-        return self.runs_native or self.has_native_peers
+        return not self.is_public and (self.runs_native or self.has_native_peers)
 
     @property
     def allowance(self) -> Wei:
@@ -221,9 +232,18 @@ def require_chain(folder: Path, member: Member) -> None:
     """Raise `OperationError` unless the member has finished creating or joining its group."""
     if not has_chain(folder):
         again = f"create {member.name}" if member.is_creator else "join INVITATION"
-        raise OperationError(
-            f"{member.name} has not started here yet: run {command_for(again, folder)} again"
-        )
+        advice = f"run {command_for(again, folder)} again"
+        if member.is_public and not member.is_creator:
+            advice += f"; {missed_genesis_advice(folder)}"
+        raise OperationError(f"{member.name} has not started here yet: {advice}")
+
+
+def missed_genesis_advice(folder: Path) -> str:
+    """Tell a public network's founder what to do if it has signed the genesis, but has not received it."""
+    return (
+        f"if the network has started with this machine's signature, copy {NODE}/{SPEC_FILE} from another "
+        f"founder's folder to {folder / NODE}, and run {command_for('up', folder)}"
+    )
 
 
 def require_unused(folder: Path, saved: Member | None) -> None:

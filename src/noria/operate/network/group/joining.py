@@ -14,7 +14,14 @@ from noria.node.programs.science import require_science_memory
 from noria.operate.miner.folder import MineFolder
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
-from noria.operate.network.group.folder import Member, has_chain, load_member, require_unused
+from noria.operate.network.group.folder import (
+    Member,
+    has_chain,
+    load_member,
+    missed_genesis_advice,
+    require_unused,
+)
+from noria.operate.network.group.public import check_founder
 from noria.operate.network.group.using import replace_invitation
 from noria.operate.reports import Progress, Report
 from noria.primitives.system import require_linux
@@ -31,7 +38,8 @@ def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -
     require_linux("a group's miner")
     member = saved
     if saved is not None and invited.code not in (saved.code, saved.invited_by.partition("/")[2]):
-        member = asyncio.run(with_invitation(saved, invited)) if has_chain(folder) else None
+        takes_new_line = has_chain(folder) and not saved.is_public
+        member = asyncio.run(with_invitation(saved, invited)) if takes_new_line else None
         if member is None:
             require_unused(folder, saved)
         elif member != saved:
@@ -68,12 +76,20 @@ async def join_group(
         own.rpc_listener.close()
         # A member repeats the command to change options, also after its invitation has expired.
         is_member = bool(member.name) and has_chain(home.path)
+        if is_member and member.is_public:
+            own.save(member.name)
+            return own.member
         keys = member.group_keys() if is_member else GroupKeys(invitation.code)
         inviter = Inviter(invitation, keys, member.host)
         try:
             async with inviter:
                 await _check(inviter, own, report)
         except NoAnswer as error:
+            if member.is_public:
+                raise GroupError(
+                    f"{inviter} has no open lobby: repeat `noria network create` there, then this command; "
+                    f"{missed_genesis_advice(home.path)}"
+                ) from error
             if not is_member:
                 raise
             report("warning", f"{error}; this machine now tries the members that it knows")
@@ -84,9 +100,16 @@ async def join_group(
                 "info",
                 "The group runs native code. This machine runs none, unless you repeat this with --native.",
             )
+        if not is_member:
+            own.member = replace(own.member, kind=inviter.welcome.kind)
         own.member = replace(own.member, has_native_peers=inviter.welcome.native)
         if line := inviter.issuer_line():
             own.member = replace(own.member, group_key=inviter.group_keys().key, invited_by=line)
+        if own.member.is_public:
+            check_founder(own.member)
+            # The invitation ends at genesis, so its issuer is no sponsor.
+            own.member = replace(own.member, invited_by="")
+            report("info", f"{inviter.welcome.group} will be a public network, and this machine a founder.")
         if inviter.welcome.running is not None:
             own.keep(*inviter.running_chain())
         elif has_chain(home.path):

@@ -15,7 +15,7 @@ from noria.bindings.access import ChainAccessError
 from noria.childchain.hub.views import read_child, read_count, read_owed
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import forget_network, load_network
+from noria.client.providers.saved_network import GroupNetwork, forget_network, load_network
 from noria.client.wallet import wallet_folder
 from noria.client.wallet_jobs import find_jobs
 from noria.execution.accounts import AccountError, Keystore
@@ -139,12 +139,16 @@ def remove_member(
     process.stop(folder)
     with MineFolder(folder):
         shutil.rmtree(folder)
-    saved = load_network()
-    if saved is not None and (
-        saved.invitation.endswith(member.code) or saved.invitation == member.invited_by
-    ):
+    if (saved := load_network()) is not None and _came_with(saved, member):
         forget_network()
     return absence
+
+
+def _came_with(saved: GroupNetwork, member: Member) -> bool:
+    """Return whether the user's saved network is the one that a member's node has selected."""
+    if saved.public is not None:
+        return member.is_public and saved.rpc_urls == (member.url,)
+    return saved.invitation.endswith(member.code) or saved.invitation == member.invited_by
 
 
 def leave_voting_set(folder: Path, member: Member, report: Report, connect: Connect = RpcAccess) -> str:

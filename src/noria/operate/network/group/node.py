@@ -1,10 +1,10 @@
-"""A member's node: the node of `noria mine`, which also answers invitations and pays their holders."""
+"""A member's node: the node of `noria mine`, which in a group also answers and pays invitations."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +27,7 @@ from noria.operate.miner.node import MinerNode, node_config
 from noria.operate.miner.options import MiningOptions, usable_cores
 from noria.operate.miner.settings import relay_settings
 from noria.operate.network.group.folder import STATE, Member, NodeState
+from noria.operate.network.group.public import founder_config
 from noria.operate.network.group.using import select_own_network
 from noria.operate.servers.gateway import serving_gateway
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -75,6 +76,14 @@ class _MemberNode(MinerNode):
 
     @asynccontextmanager
     async def methods(self, full: FullNode) -> AsyncIterator[Registry]:
+        gateway = serving_gateway(full, lambda _, text: self.reporter.report("gateway", text))
+        async with gateway, super().methods(full) as methods, AsyncExitStack() as stack:
+            if not full.spec.is_public:
+                methods.include(await stack.enter_async_context(self._invitations(full)))
+            yield methods
+
+    @asynccontextmanager
+    async def _invitations(self, full: FullNode) -> AsyncIterator[Registry]:
         issued = IssuedInvitations(self.home.path)
         fund = self.target.fund
         reception = Reception(
@@ -86,10 +95,7 @@ class _MemberNode(MinerNode):
             if fund is not None:
                 tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
             tasks.spawn(payer.admissions.keep_expelling())
-            gateway = serving_gateway(full, lambda _, text: self.reporter.report("gateway", text))
-            async with gateway, super().methods(full) as methods:
-                methods.include(group_registry(reception, payer))
-                yield methods
+            yield group_registry(reception, payer)
         finally:
             await tasks.stop()
             await payer.stop()
@@ -121,7 +127,6 @@ def run_member(folder: Path, member: Member, on_event: Callable[[Event], None] |
 
 def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_network: bool) -> MinerNode:
     listen(member.host, member.port, "--port").close()
-    listen(member.host, member.rpc_port, "--rpc-port").close()
     identity = home.identity()
     sponsors = tuple(filter(None, [member.sponsor()]))
     spec = NodeFolder(home.node).specification(None)
@@ -147,6 +152,9 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
         name: tuple(value) if isinstance(value, list) else value for name, value in member.gateway.items()
     }
     config = replace(config, **gateway)
+    if spec.is_public:
+        config = founder_config(home.path, config)
+    listen(config.rpc_host, config.rpc_port, "--rpc-port").close()
     return _MemberNode(
         home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, selects_network
     )

@@ -34,6 +34,7 @@ from noria.operate.network.group.folder import (
     running_pid,
     save_member,
 )
+from noria.operate.network.group.public import check_founder
 from noria.operate.network.group.service import Autostart
 from noria.operate.network.group.settings import check_sharing
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
@@ -135,8 +136,9 @@ def change_native(folder: Path, member: Member, native: dict[str, Any], report: 
         raise OperationError(
             "--native needs a bonded miner: repeat `noria network join` with --bond --native"
         )
+    check_founder(member := replace(member, native=native))
     stop_for_restart(folder, report)
-    save_member(folder, member := replace(member, native=native))
+    save_member(folder, member)
     return member
 
 
@@ -197,10 +199,8 @@ def _report_start(
     }[autostart]
     miners = None
     if state.event == "alone":
-        report(
-            "warning",
-            f"{state.text}; if their addresses changed, join again with a member's current invitation",
-        )
+        remedy = "; if their addresses changed, join again with a member's current invitation"
+        report("warning", state.text if member.is_public else state.text + remedy)
         if member.science:
             report(
                 "info", "At their first start, the others take minutes to fetch and compile python-science."

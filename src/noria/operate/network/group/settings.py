@@ -15,6 +15,7 @@ from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
 from noria.operate.miner.options import usable_cores
 from noria.operate.miner.settings import check_enclave_options, relay_settings
 from noria.operate.network.group.folder import Member
+from noria.operate.network.group.public import check_founder
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
 from noria.primitives.machine.hours import ALWAYS
@@ -42,6 +43,7 @@ def with_options(member: Member, report: Report, **options: object) -> Member:
         raise BadArgument("--native needs a bonded miner: pass --bond or --no-native")
     if member.hosting and not member.bond:
         raise BadArgument("--hosting needs a bonded miner: pass --bond or --no-hosting")
+    check_founder(member)
     relay_settings(member.relay)
     check_sharing(member)
     _check_enclave(member, report)

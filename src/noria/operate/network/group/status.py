@@ -44,6 +44,8 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
         try:
             found |= _ask(member.url)
             found["disk"] = disk_use(member.url)
+            if member.is_public:
+                found["members"] = None
         except OperationError as error:
             found["problems"] = [str(error)]
         if state.event != "registered":
@@ -53,7 +55,9 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
         with suppress(SpecError):
             found["forks"] = dict(NodeFolder(folder / NODE).specification(None).forks)
             command = f"{command_for('upgrade', folder)} on each member"
-            found["problems"] += fork_problems(found["forks"], found.get("head_seconds"), command)
+            # A public network's node compares its forks with the network's file itself.
+            if not member.is_public:
+                found["problems"] += fork_problems(found["forks"], found.get("head_seconds"), command)
     if host := service.other_host(folder):
         found["problems"].append(
             f"systemd starts the node only on the host {host}, and this one has another name: if the machine "

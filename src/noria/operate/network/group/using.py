@@ -17,7 +17,13 @@ from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
 from noria.client.providers.light.nodes import NodesTooOld
 from noria.client.providers.rpc_access import RpcAccess
-from noria.client.providers.saved_network import GroupNetwork, SavedNetworkError, load_network, save_network
+from noria.client.providers.saved_network import (
+    GroupNetwork,
+    PublicNetwork,
+    SavedNetworkError,
+    load_network,
+    save_network,
+)
 from noria.client.sponsors import seek_admission
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
 from noria.market.sponsorship import Sponsor
@@ -68,6 +74,12 @@ def select_own_network(
     folder: Path, member: Member, genesis_root: bytes, report: Report, others: Sequence[str] = ()
 ) -> None:
     """Make this user's clients use the member's own node first, also to fill their wallet."""
+    if member.is_public:
+        # The other nodes are strangers', and a network that was saved from its file knows more.
+        if (saved := _saved(genesis_root)) is None or not (saved.public and saved.public.source):
+            public = PublicNetwork("", (member.url,), "")
+            save_network(GroupNetwork(member.name, genesis_root, (), "", b"", public=public))
+        return
     line = Invitation("127.0.0.1", member.rpc_port, member.code).line
     urls = [member.url]
     own = None
@@ -203,6 +215,11 @@ async def _started(invitation: Invitation, keys: GroupKeys, wait_seconds: float,
             async with Inviter(invitation, keys) as inviter:
                 if inviter.welcome.running is not None:
                     return inviter
+            if inviter.welcome.kind != "group":
+                raise OperationError(
+                    f"{inviter.welcome.group} will be a public network, whose invitation is only for "
+                    "founders: pass the URL of its network file once they have published it"
+                )
             progress(f"waiting until {inviter} starts {inviter.welcome.group}")
             tries = HANDOVER_TRIES
         except NoAnswer:

@@ -18,6 +18,7 @@ from noria.node.group.messages import PEERS_MAX
 from noria.operate.miner.folder import NODE, MineFolder, SavedNetwork, saved_settings
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid, save_member
+from noria.operate.network.group.public import NO_MEMBER_UPGRADES, refuse_if_public
 from noria.operate.network.upgrade.choosing import (
     ScheduleChange,
     agreed,
@@ -47,6 +48,7 @@ def upgrade_member(
     cancel: bool = False,
 ) -> ScheduleChange:
     """Change a member's schedule and leave its node running. `seconds` is the value of ``--at``."""
+    refuse_if_public(member, NO_MEMBER_UPGRADES)
     if not has_chain(folder):
         raise OperationError(f"{member.name} has not started here yet: finish `create` or `join` first")
     with one_at_a_time(folder):

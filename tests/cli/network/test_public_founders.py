@@ -1,0 +1,140 @@
+"""The founders of a public network: their commands, their settings, and what they refuse."""
+
+from pathlib import Path
+
+import httpx
+import pytest
+
+from noria.client.providers.saved_network import load_network
+from noria.execution.spec.chain_spec import ChainSpec
+from noria.node.config import NodeConfig
+from noria.node.errors import InvalidConfiguration
+from noria.node.group.issued import IssuedInvitations
+from noria.node.group.public_genesis import REHEARSAL
+from noria.operate.network.group.creating import find_creator
+from noria.operate.network.group.folder import Member, load_member, save_member
+from noria.operate.network.group.public import SETTINGS_FILE, founder_config
+from noria.operate.network.group.settings import with_options
+from noria.operate.network.group.using import select_own_network
+from noria.primitives.errors import BadArgument
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
+from tests.cli.network.test_group import LOCAL, Computers, computer, line_with  # noqa: F401
+from tests.node.networks import wait_for
+
+ACCOUNT = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"
+FOUNDER = Member("open-1", "hbqy7rk2va6hm3xe", is_creator=True, kind="public")
+MINER = NodeConfig(
+    miner_keystore=Path("key"),
+    miner_address=ACCOUNT,
+    password_file=Path("password"),
+    miner_account_keystore=Path("account"),
+)
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    """A founder's folder after genesis, as far as the commands read it before they refuse."""
+    save_member(tmp_path, FOUNDER)
+    (tmp_path / "node").mkdir()
+    (tmp_path / "node" / "chain.json").touch()
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        (["invite"], "ends at genesis"),
+        (["invite", "--revoke", "3fa85c1e"], "ends at genesis"),
+        (["admit", ACCOUNT], "has no members"),
+        (["expel", ACCOUNT], "has no members"),
+        (["retire", ACCOUNT], "has no members"),
+        (["upgrade"], "publish"),
+        (["create", "open-1", "--public", "--rehearsal"], "another kind of network"),
+    ],
+)
+def test_a_groups_commands_refuse_with_a_reason(folder: Path, words: list[str], reason: str) -> None:
+    done = noria("network", *words, "--dir", folder)
+    assert done.returncode
+    assert reason in done.stderr
+    assert load_member(folder) == FOUNDER
+
+
+def test_a_public_network_needs_four_machines_and_a_rehearsal_must_be_public(tmp_path: Path) -> None:
+    create = ("network", "create", "open-1", "--dir", tmp_path / "new")
+    assert_one_line_error(noria(*create, "--public", "--machines", "3"), 2, "needs 4 founders")
+    assert_one_line_error(noria(*create, "--rehearsal", "--machines", "4"), 2, "add --public")
+
+
+def test_an_unfinished_group_that_turns_public_loses_its_invitation(tmp_path: Path) -> None:
+    save_member(tmp_path, Member("uni", "hbqy7rk2va6hm3xe", is_creator=True))
+    _, member = find_creator(tmp_path, "uni", 4, science=False, kind="public")
+    assert (member.code, member.science) == ("", True)
+    assert not find_creator(tmp_path, "uni", 4, science=False, kind="rehearsal")[1].science
+
+
+def test_a_founder_runs_native_code_only_for_named_accounts() -> None:
+    with pytest.raises(BadArgument, match="--native-for"):
+        with_options(FOUNDER, print, native={"native": True})
+    member = with_options(FOUNDER, print, native={"native": True, "native_for": [ACCOUNT]})
+    assert member.join_command("LINE") == "noria network join LINE"
+
+
+def test_a_founders_jobs_trust_only_its_own_node_and_no_sponsor(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    select_own_network(tmp_path, FOUNDER, bytes(32), print, ["http://192.0.2.9:8545"])
+    saved = load_network()
+    assert (saved.rpc_urls, saved.invitation, saved.sponsors) == (("http://127.0.0.1:8545",), "", ())
+
+
+def test_a_founder_gets_the_public_settings_and_changes_them_in_a_file(tmp_path: Path) -> None:
+    first = founder_config(tmp_path, MINER)
+    assert (first.max_peers, first.rpc_host, first.faucet, first.faucet_bonds) == (128, "127.0.0.1", True, 3)
+    assert founder_config(tmp_path, MINER) == first
+    (tmp_path / SETTINGS_FILE).write_text('faucet_bonds = 5\nallowed_hosts = ["rpc.example.org"]\n')
+    changed = founder_config(tmp_path, MINER)
+    assert (changed.faucet_bonds, changed.allowed_hosts, changed.max_peers) == (5, ("rpc.example.org",), 128)
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("faucet_bond = 5", "did you mean 'faucet_bonds'"),
+        ("faucet_bonds = -1", "faucet_bonds"),
+        ("faucet = 'yes'", "neither true nor false"),
+        ("data_dir = 'elsewhere'", "remove data_dir"),
+        ("rpc_host = '192.0.2.1'", "rpc_host must be"),
+        ("faucet =", "invalid TOML"),
+    ],
+)
+def test_a_wrong_setting_names_the_file(tmp_path: Path, text: str, problem: str) -> None:
+    (tmp_path / SETTINGS_FILE).write_text(text)
+    with pytest.raises(InvalidConfiguration, match=f"{SETTINGS_FILE}: .*{problem}"):
+        founder_config(tmp_path, MINER)
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("runtime")
+def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(computer: Computers) -> None:  # noqa: F811
+    first, *others = founders = [computer(f"founder-{number}") for number in range(4)]
+    creating = first.start("create", "open-1", "--public", "--rehearsal", "--machines", "4", *LOCAL)
+    line = line_with(creating, "noria network join").split()[-1]
+    for child in [creating, *[each.start("join", line, *LOCAL) for each in others]]:
+        assert child.wait(3 * LIMIT_SECONDS) == 0, child.communicate()
+    spec = ChainSpec.load(first.folder / "node" / "chain.json")
+    assert (spec.is_public, spec.parameters, len(spec.miners)) == (True, REHEARSAL, 4)
+    assert IssuedInvitations(first.folder).all() == []
+    for each in founders:
+        call = {"jsonrpc": "2.0", "id": 1, "method": "noria_group", "params": ["0x00"]}
+        answer = httpx.post(load_member(each.folder).url, json=call, trust_env=False).json()
+        assert answer["error"]["code"] == -32601
+    assert computer("late").run("join", line, *LOCAL).returncode == 1
+    assert computer("laptop").run("use", line).returncode == 1
+
+    last = others[-1]
+    (last.folder / SETTINGS_FILE).write_text("max_peers = 1")
+    last.output("down")
+    assert f"{SETTINGS_FILE}: max_peers" in last.run("up").stderr
+    (last.folder / SETTINGS_FILE).unlink()
+    last.output("join", line, *LOCAL, "--cores", "2")
+    wait_for("a final epoch", lambda: last.status()["finalized_epoch"], 3 * LIMIT_SECONDS, pause=5)
+    assert "Members" not in last.output("status")
