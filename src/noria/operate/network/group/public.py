@@ -20,6 +20,8 @@ SETTINGS_FILE: Final = "node.toml"
 DEFAULTS: Final[dict[str, Any]] = {
     "max_peers": 128,
     "rpc_host": LOOPBACK,
+    "rpc_public": True,
+    "rpc_proxy": (LOOPBACK,),
     "allowed_hosts": ("*",),
     "cors_origins": ("*",),
     "faucet": True,
