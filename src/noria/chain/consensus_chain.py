@@ -515,8 +515,7 @@ class ConsensusChain:
     async def _tick(self) -> None:
         slot = self.slot
         while True:
-            slot = max(slot + 1, self.slot)
-            await self.clock.wait_for(slot)
+            slot = await self.clock.next_slot(slot)
             if slot % self.rules.parameters.epoch_slots == 0:
                 # The epoch's first block stores this snapshot's root, and its proposer has little time.
                 self.spawn(self.importer.thread(self.snapshot, epoch_of(self.rules.parameters, slot) + 1))

@@ -46,10 +46,12 @@ class SlashingProtection:
         The chain and the miner that the file must belong to.
     new_from
         The first slot and epoch that are safe to sign for. Used only if the file is missing, because the
-        miner's earlier signatures are then unknown.
+        miner's earlier signatures are then unknown. With `None`, call `create` before signing.
 
     Attributes
     ----------
+    exists
+        Whether the file exists.
     record
         The last vote, the highest source epoch and the highest proposed slot.
     last_vote
@@ -66,7 +68,7 @@ class SlashingProtection:
     """
 
     def __init__(
-        self, path: Path, genesis_root: Hash32, miner: Address, *, new_from: tuple[int, int] = (0, 0)
+        self, path: Path, genesis_root: Hash32, miner: Address, *, new_from: tuple[int, int] | None = (0, 0)
     ) -> None:
         self._path = path
         self._genesis_root = genesis_root
@@ -80,11 +82,18 @@ class SlashingProtection:
             data = path.read_bytes() if path.exists() else None
         except OSError as error:
             raise SlashingProtectionError(f"{path} cannot be read: {error.strerror}") from error
+        self.exists = data is not None
         if data is not None:
             self._read(data)
-            return
+        elif new_from is not None:
+            self.create(new_from)
+
+    def create(self, new_from: tuple[int, int]) -> None:
+        """Write the missing file with the first safe slot and epoch, or raise `SlashingProtectionError`."""
+        assert not self.exists
         slot, self.first_vote_epoch = new_from
         self._write(replace(self.record, proposed_slot=max(slot - 1, 0)), None)
+        self.exists = True
 
     @property
     def is_new(self) -> bool:

@@ -27,6 +27,7 @@ from noria.consensus.certificate import Certificate, CertificateError, PaidBatch
 from noria.consensus.finality import Tally, enter_epoch
 from noria.consensus.large_inputs import check_chunks, split_input
 from noria.consensus.lottery import after_block, draw, eta_for, tie_break, vrf_message, wins
+from noria.consensus.parameters import ChainParameters
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slashing import Evidence
@@ -74,7 +75,7 @@ class MinerStatus:
     last_reason
         The reason why the last vote or proposal failed; empty if it succeeded.
     held
-        The reason why the miner now signs neither votes nor blocks; normally empty.
+        The reason why the miner now holds its votes or blocks; normally empty.
     """
 
     address: Address
@@ -106,7 +107,12 @@ def first_unsigned(chain: ConsensusChain) -> tuple[int, int]:
     They follow the current slot, or the newest block's slot if the clock has been set back.
     """
     slot = max(chain.slot, *(node.slot for node in chain.tree.nodes.values()))
-    return (slot + 1, epoch_of(chain.rules.parameters, slot) + 1) if slot else (0, 0)
+    return first_after(chain.rules.parameters, slot)
+
+
+def first_after(parameters: ChainParameters, slot: int) -> tuple[int, int]:
+    """Return the first slot and epoch that are safe for a miner that may have signed up to a slot."""
+    return (slot + 1, epoch_of(parameters, slot) + 1) if slot else (0, 0)
 
 
 class ValidatorDuties:
@@ -160,7 +166,7 @@ class ValidatorDuties:
         self._fee_recipient = fee_recipient or address
         self._extra_data = extra_data
         self._voted_epoch = self._abstained_epoch = 0
-        self.holds = SigningHolds()
+        self.holds = SigningHolds(chain, protection)
         self._voting = asyncio.Lock()
         self._round: LeaderRound | None = None
         self._blocks = self._votes = self._lost = 0
@@ -182,8 +188,7 @@ class ValidatorDuties:
         self._running = True
         slot = self._chain.slot
         while True:
-            slot = max(slot + 1, self._chain.slot)
-            await self._chain.clock.wait_for(slot)
+            slot = await self._chain.clock.next_slot(slot)
             for duty in (self.vote, self.propose):
                 try:
                     await duty(slot)
@@ -201,7 +206,7 @@ class ValidatorDuties:
     async def vote(self, slot: int) -> SignedVote | None:
         """Cast this epoch's vote if it is due and safe."""
         async with self._voting:
-            return None if self.holds.reason(slot) else await self._vote(slot)
+            return await self._vote(slot) if self.holds.allow(slot) else None
 
     async def _vote(self, slot: int) -> SignedVote | None:
         chain = self._chain
@@ -336,7 +341,7 @@ class ValidatorDuties:
             # If a write failed after the engine's commit, the execution chain is ahead. This resets it.
             await chain.update_head()
             head = chain.head
-            if self.holds.reason(slot):
+            if not self.holds.allow(slot):
                 return None
             if head.node.slot > slot or slot <= self._protection.record.proposed_slot:
                 return None

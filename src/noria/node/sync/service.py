@@ -235,7 +235,7 @@ class Sync:
         answer = await self._transport.request(peer, protocol, self._encoded_status(has_forks))
         return decode_status(answer, has_forks=has_forks)
 
-    async def _newest_status(self, peer: PeerId) -> PeerStatus:
+    async def request_status(self, peer: PeerId) -> PeerStatus:
         """Request the newest version of the status that a peer speaks."""
         with suppress(ProtocolUnsupported):
             return await self._exchange_status(peer, has_forks=True)
@@ -248,7 +248,7 @@ class Sync:
     async def _ask_status(self, peer: PeerId) -> None:
         begun = self._chain.clock.milliseconds()
         try:
-            status = await self._newest_status(peer)
+            status = await self.request_status(peer)
         except TransportError as error:
             # Keep the peer's previous status. A disconnect removes it.
             _log.debug("status_not_known", peer=peer, reason=str(error))

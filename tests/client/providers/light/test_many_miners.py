@@ -63,7 +63,7 @@ class Crowd(World):
 
         proposers = [duties(number) for number in range(MINERS)]
         for slot in range(1, parameters.epoch_slots):
-            await chain.clock.wait_for(slot)
+            await asyncio.sleep(chain.clock.seconds_until(slot))
             message = vrf_message(root, chain.head.state.randomness.eta, slot)
             for proposer, signer in zip(proposers, keys, strict=True):
                 if wins(parameters, signer.sign(message), 1, MINERS):
