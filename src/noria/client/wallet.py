@@ -11,10 +11,10 @@ import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
-from noria.bindings.access import ChainAccess, TransactionResult
-from noria.client.providers.saved_network import load_network
+from noria.bindings.access import AccountAccess, ChainAccess, TransactionResult
+from noria.client.providers.saved_network import PublicNetwork, load_network
 from noria.execution.accounts import SCRYPT_N, AccountError, Keystore, dev_accounts
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
@@ -45,11 +45,23 @@ class WalletError(Error):
 
 
 class NoFaucet(WalletError):
-    """Neither a group nor a development account can pay."""
+    """Neither a faucet, a group nor a development account can pay."""
 
 
 class GroupDeclines(NoFaucet):
     """A group pays nothing for this machine's invitation. The message gives the reasons."""
+
+
+class FaucetsDecline(NoFaucet):
+    """No faucet of a public network has paid. The message gives the reasons and the contact."""
+
+
+@dataclass(frozen=True, slots=True)
+class Payout:
+    """A payment that has arrived: the amount really paid, and its transaction."""
+
+    wei: Wei
+    result: TransactionResult
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,10 +176,25 @@ async def faucet(
     fund_key: bytes | None = None,
     sponsors: Sequence[Sponsor] = (),
 ) -> TransactionResult:
-    """Send `amount` wei to `receiver`.
+    """Do as `request_funds`, and return only the transaction. A public network may pay less than `amount`."""
+    return (await request_funds(access, receiver, amount, fund_key=fund_key, sponsors=sponsors)).result
 
-    The payer is the first that can pay of `fund_key`, which several machines may use at once, and `sponsors`.
-    Without either, it is one of the saved network's if this is its chain, or else a development account.
+
+async def request_funds(
+    access: ChainAccess,
+    receiver: Address,
+    amount: Wei = FAUCET_WEI,
+    *,
+    fund_key: bytes | None = None,
+    sponsors: Sequence[Sponsor] = (),
+    public: PublicNetwork | None = None,
+    is_bond: bool = False,
+) -> Payout:
+    """Have `amount` wei sent to `receiver`, or as much of it as a public network's faucet gives.
+
+    The payer is a faucet of `public`, or the first that can pay of `fund_key`, which several machines may use
+    at once, and `sponsors`. Without any, it is one of the saved network's if this is its chain, or else a
+    development account, or the faucet of the node in use. `is_bond` asks a faucet for one of its few bonds.
 
     Raises
     ------
@@ -176,16 +203,20 @@ async def faucet(
     ChainAccessError, SavedNetworkError
         If the transaction fails or is unconfirmed, or the saved network is unreadable.
     """
-    if not (fund_key or sponsors) and (saved := load_network()) and saved.genesis_root == access.genesis_root:
+    saved = None if fund_key or sponsors or public else load_network()
+    if saved is not None and saved.genesis_root == access.genesis_root:
         fund_key = saved.fund_key
         sponsors = saved.sponsors
+        public = saved.public
+    if public is not None:
+        return await _draw_public(access, public, receiver, amount, is_bond=is_bond)
     # One NOR is ample for the transfer's fee.
     needed = Wei(amount + NOR)
     reasons = []
     if fund_key:
         fund = PrivateKey(fund_key)
         if (balance := await access.balance(fund.address)) >= needed:
-            return await _pay_from_shared(access, fund, receiver, amount)
+            return Payout(amount, await _pay_from_shared(access, fund, receiver, amount))
         if balance > NOR:
             reasons.append(f"the group's fund has {format_amount(balance)}, too little")
         elif not sponsors:
@@ -194,7 +225,7 @@ async def faucet(
         from noria.client.sponsors import ask_sponsor
 
         if not isinstance(outcome := await ask_sponsor(access, sponsor, receiver, amount), Declined):
-            return outcome
+            return Payout(amount, outcome)
         reasons.append(outcome.reason)
     if reasons:
         raise GroupDeclines(
@@ -204,11 +235,50 @@ async def faucet(
         )
     for account in dev_accounts():
         if await access.balance(account.address) >= needed:
-            return await _pay_from_shared(access, PrivateKey(account.private_key), receiver, amount)
+            key = PrivateKey(account.private_key)
+            return Payout(amount, await _pay_from_shared(access, key, receiver, amount))
+    if (payout := await _draw_from_node(access, receiver, amount)) is not None:
+        return payout
     raise NoFaucet(
         f"no development account has {format_amount(amount)} on chain {access.chain_id}: only local "
-        "networks and groups have a faucet; run `noria network use` with an invitation, or send "
+        "networks have those; run `noria network use` with an invitation or a public network's file, or send "
         f"money to {checksum_address(receiver)} from another account"
+    )
+
+
+async def _draw_public(
+    access: ChainAccess, network: PublicNetwork, receiver: Address, amount: Wei, *, is_bond: bool
+) -> Payout:
+    """Ask the faucets in random order, which spreads the newcomers over them, until one pays."""
+    from noria.client.public_faucets import ask_faucet
+
+    reasons = []
+    for url in secrets.SystemRandom().sample(network.rpc_urls, len(network.rpc_urls)):
+        outcome = await ask_faucet(cast(AccountAccess, access), url, receiver, amount, is_bond=is_bond)
+        if isinstance(outcome, Payout):
+            return outcome
+        reasons.append(f"{url}: {outcome}")
+    why = "; ".join(reasons) or "the network's file names none"
+    contact = f" at {network.contact}" if network.contact else ""
+    raise FaucetsDecline(
+        f"no faucet has paid ({why}). Ask the founders{contact} to send money to {checksum_address(receiver)}"
+    )
+
+
+async def _draw_from_node(access: ChainAccess, receiver: Address, amount: Wei) -> Payout | None:
+    """Ask the faucet of the node that the user has named. Return None if there is none."""
+    from noria.client.providers.rpc_access import RpcAccess
+    from noria.client.public_faucets import NO_FAUCET, ask_faucet
+
+    if not isinstance(access, RpcAccess):
+        return None
+    outcome = await ask_faucet(access, access.url, receiver, amount, is_bond=False)
+    if isinstance(outcome, Payout):
+        return outcome
+    if outcome == NO_FAUCET:
+        return None
+    raise FaucetsDecline(
+        f"no faucet has paid ({access.url}: {outcome}). Have money sent to {checksum_address(receiver)}"
     )
 
 

@@ -81,6 +81,7 @@ from noria.work.workers import WorkerPool
 if TYPE_CHECKING:
     from noria.hosting.host.service import Host
     from noria.hosting.links import Links
+    from noria.node.faucet import Faucet
     from noria.node.services.enclave import NodeEnclave
     from noria.node.services.fleet import FleetService
     from noria.oracle.panel.reporter import Reporter
@@ -120,6 +121,8 @@ class FullNode:
         it is a reporter.
     host
         Hosts web applications, if the miner does or did.
+    faucet
+        Gives coins to strangers, if the setting `faucet` is on.
     own_machine
         What native services share with the miner's native calls, if it has a jail.
     fleet
@@ -156,6 +159,7 @@ class FullNode:
     enclave: NodeEnclave | None
     oracle: Reporter | None
     host: Host | None = None
+    faucet: Faucet | None = None
     own_machine: OwnMachine | None = None
     gateway_url: str | None = None
 
@@ -439,6 +443,10 @@ class FullNode:
             from noria.node.services.hosting import start_host
 
             self.host = start_host(self, account, sender)
+        if self.config.faucet:
+            from noria.node.faucet import start_faucet
+
+            self.faucet = await start_faucet(self, sender)
         return sender
 
     def _log_start(self) -> None:

@@ -28,6 +28,7 @@ from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
 
 if TYPE_CHECKING:
+    from noria.node.faucet import Faucet
     from noria.oracle.panel.view import PanelView
 
 BEHIND_MAX: Final = 4
@@ -126,6 +127,11 @@ class NodeView:
     def oracle(self) -> dict[str, Any] | None:
         """Return the state of the node's reporter, or `None` if it has none."""
         return None if self._node.oracle is None else self._node.oracle.status()
+
+    @property
+    def faucet(self) -> Faucet | None:
+        """The node's faucet, if it runs one."""
+        return self._node.faucet
 
     @cached_property
     def panel(self) -> PanelView:

@@ -17,6 +17,7 @@ from noria.rpc.methods import (
     eth_simulate,
     eth_state,
     explorer,
+    faucet,
     identity,
     net_web3,
     noria,
@@ -73,4 +74,5 @@ def registry_for(*, development: bool, consensus: bool = False) -> Registry:
     registry.include(noria.registry if consensus else identity.registry)
     if consensus:
         registry.include(explorer.registry)
+        registry.include(faucet.registry)
     return registry
