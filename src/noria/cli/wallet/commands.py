@@ -98,10 +98,11 @@ async def faucet(
     ] = None,
     node: NodeOption = None,
 ) -> Output:
-    """Get NOR on a group's network or a local one.
+    """Get NOR from the network's faucet.
 
     In a group, the issuer of your invitation pays, up to its allowance; a member pays from its own account.
-    On a local network, the development accounts pay. Other networks have no faucet.
+    On a local network, the development accounts pay. On a public network, a founder pays at most 10 NOR,
+    five times a day.
     """
     from noria.cli.wallet.funds import draw_faucet
 

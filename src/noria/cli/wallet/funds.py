@@ -13,7 +13,7 @@ from noria.cli.shared.node_access import requester_access
 from noria.cli.shared.output import note, warn
 from noria.client.stored_jobs.chain import warn_of_unread
 from noria.client.stored_jobs.store import detached_words_of, linger_words
-from noria.client.wallet import faucet
+from noria.client.wallet import request_funds
 from noria.client.wallet_jobs import find_jobs
 from noria.market.requester.lifecycle.unlocking import lingered_jobs
 from noria.market.requester.status import rough_duration
@@ -94,13 +94,14 @@ def _locked(
 async def draw_faucet(node: str | None, receiver: Address, amount: Wei) -> dict[str, Any]:
     """Get money from the network's faucet, and return the outcome as JSON values."""
     async with requester_access(node, pays=True) as access:
-        result = await faucet(access, receiver, amount)
+        payout = await request_funds(access, receiver, amount)
         left = await access.balance(receiver)
     return {
         "address": checksum_address(receiver),
-        "amount": format_amount(amount),
-        "transaction": "0x" + result.transaction.hex(),
-        "block": result.block_number,
+        "amount": format_amount(payout.wei),
+        "paid_wei": str(payout.wei),
+        "transaction": "0x" + payout.result.transaction.hex(),
+        "block": payout.result.block_number,
         "balance": format_amount(left),
         "wei": str(left),
     }

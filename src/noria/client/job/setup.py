@@ -17,7 +17,15 @@ from noria.bindings.typed_data import Domain
 from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.providers.rpc_access import ChainFacts
-from noria.client.wallet import FAUCET_WEI, GroupDeclines, NoFaucet, Wallet, WalletError, faucet
+from noria.client.wallet import (
+    FAUCET_WEI,
+    FaucetsDecline,
+    GroupDeclines,
+    NoFaucet,
+    Wallet,
+    WalletError,
+    faucet,
+)
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import CONFIDENTIAL_DETAILS
@@ -189,7 +197,7 @@ async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
     """Fill a wallet that cannot pay the budget from the group or the faucet, if the chain has one.
 
-    Raise `NotFunded` with the group's reasons if it declines and the wallet lacks the budget itself.
+    Raise `NotFunded` with their reasons if they decline and the wallet lacks the budget itself.
     """
     balance = await balance_for(connected.access, wallet.key, budget + GAS_WEI)
     if (missing := budget + GAS_WEI - balance) <= 0:
@@ -198,14 +206,17 @@ async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
         try:
             await faucet(connected.access, wallet.address, Wei(amount))
         except NoFaucet as error:
+            # A public faucet pays what it can, so a smaller request would fare no better.
+            is_last = amount == missing or isinstance(error, FaucetsDecline)
             # Otherwise, opening the job will report any shortfall.
-            if isinstance(error, GroupDeclines) and amount == missing and balance <= budget:
+            if is_last and isinstance(error, GroupDeclines | FaucetsDecline) and balance <= budget:
                 raise NotFunded(
                     f"the wallet has {exact_amount(balance)}, too little for a budget of "
                     f"{exact_amount(budget)} and gas, and {error}"
                 ) from None
-        else:
-            return
+            if not is_last:
+                continue
+        return
 
 
 def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramId:

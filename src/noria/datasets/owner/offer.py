@@ -6,11 +6,11 @@ The parameter `node` is the node or network that the user has named, if any.
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import closing
 
 from noria.bindings.access import CallReverted, ChainAccess
 from noria.bindings.sending import TransactionReverted, TransactionSender
-from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
+from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.datasets.hub.calls import close_call, publish_call, set_price_call
 from noria.datasets.hub.views import Published, read_set
 from noria.datasets.listing import Listing
@@ -73,10 +73,15 @@ async def covers_costs(access: ChainAccess, folder: PrivateFolder, price: int) -
 
 async def _fund_new_account(access: ChainAccess, key: PrivateKey, report: Callable[[str], None]) -> None:
     """Draw on the network's faucet. Without one, the transaction's own error names the amounts."""
-    if not await access.balance(key.address):
-        with suppress(NoFaucet):
-            await faucet(access, key.address)
-            report(f"the faucet sent {exact_amount(FAUCET_WEI)} to {checksum_address(key.address)}")
+    if await access.balance(key.address):
+        return
+    try:
+        payout = await request_funds(access, key.address)
+    except NoFaucet as error:
+        if isinstance(error, FaucetsDecline):
+            report(str(error))
+    else:
+        report(f"the faucet sent {exact_amount(payout.wei)} to {checksum_address(key.address)}")
 
 
 async def _bring_about(

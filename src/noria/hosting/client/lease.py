@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccess, TransactionRefused
 from noria.bindings.sending import TransactionReverted, TransactionSender, balance_for
-from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
+from noria.client.wallet import FAUCET_WEI, FaucetsDecline, NoFaucet, faucet
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS
 from noria.hosting.hub import calls, money
@@ -100,13 +100,16 @@ class Lease:
                 f"a budget of {exact_amount(budget)} is too low: eight days' rent and one day's use cost "
                 f"{exact_amount(least)}"
             )
+        remedy = "send it money, or run `noria wallet faucet`"
         if await balance_for(self.access, self.key, budget) <= budget < FAUCET_WEI:
-            with suppress(NoFaucet):
+            try:
                 await faucet(self.access, self.key.address)
+            except NoFaucet as error:
+                remedy = str(error) if isinstance(error, FaucetsDecline) else "send it money"
         if (balance := await self.access.balance(self.key.address)) <= budget and not await self.find_open():
             raise LeaseError(
                 f"{checksum_address(self.key.address)} has {exact_amount(balance)}, but needs the budget and "
-                "some gas: send it money, or on a local network run `noria wallet faucet`"
+                f"some gas: {remedy}"
             )
 
     async def open(self, budget: int, price: int, use: int, allowed: Sequence[Address]) -> bool:

@@ -13,10 +13,12 @@ from noria.bindings.market.values import MinerTerms
 from noria.bindings.market.views import has_wages, read_floor_price, read_miner_terms
 from noria.bindings.miner_list import read_inactive
 from noria.bindings.sending import TransactionOverdue, TransactionReverted, balance_for, send_transaction
-from noria.client.wallet import GroupDeclines, NoFaucet, faucet
+from noria.client.sponsors import PaymentUnconfirmed
+from noria.client.wallet import FaucetsDecline, GroupDeclines, NoFaucet, request_funds
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.forks import ENCLAVES
 from noria.execution.system_contracts import MINER_REGISTRY
+from noria.market.faucet_answers import WALLET_WEI_MAX
 from noria.market.miner.capacity import default_capacity
 from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
 from noria.node.full import FullNode
@@ -336,30 +338,50 @@ class Onboarding:
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)
-        if await self.use_faucet(missing):
+        # Bonds are scarce, so a miner that lacks little asks like a wallet.
+        if await self.use_faucet(missing, is_bond=missing > WALLET_WEI_MAX):
             return
+        # A part of the amount may have come.
+        if (balance := await self._access.balance(address)) >= needed:
+            return
+        missing = Wei(bond + GAS_RESERVE - balance)
         shown = checksum_address(address)
+        contact = "" if self._target.public is None else self._target.public.contact
+        ask = f"; ask the founders at {contact}" if contact else ""
         and_bond = f" and a bond of {exact_amount(bond)}" if bond else ""
         self._reporter.report(
             "unfunded",
             f"waiting for funds: send {exact_amount(missing)} to {shown} on chain {self._access.chain_id} "
-            f"({self._target.chain.name}) to cover gas{and_bond}",
+            f"({self._target.chain.name}) to cover gas{and_bond}{ask}",
             address=shown,
             missing_wei=str(missing),
+            **({"contact": contact} if contact else {}),
         )
         while await self._access.balance(address) < needed:
             await asyncio.sleep(POLL_SECONDS)
         self._reporter.report("funded", "funds received")
 
-    async def use_faucet(self, wei: Wei) -> bool:
-        """Get money from the faucet. Return whether it has paid."""
+    async def use_faucet(self, wei: Wei, *, is_bond: bool = False) -> bool:
+        """Get money from the faucet. Return whether it is known to have paid the whole amount."""
         address = self.address
         fund = self._target.fund
         sponsors = self._target.sponsors
         try:
-            await faucet(
-                self._access, address, wei, fund_key=fund.secret if fund else None, sponsors=sponsors
+            payout = await request_funds(
+                self._access,
+                address,
+                wei,
+                fund_key=fund.secret if fund else None,
+                sponsors=sponsors,
+                public=self._target.public,
+                is_bond=is_bond,
             )
+        except (FaucetsDecline, PaymentUnconfirmed) as error:
+            # A group's machine must fail, as below. A stranger can wait for this payment or any other.
+            if isinstance(error, PaymentUnconfirmed) and not self._target.chain.is_public:
+                raise
+            self._reporter.warn(str(error))
+            return False
         except GroupDeclines as error:
             # A machine that joins a group runs in the background, where nobody would see it wait.
             if (fund or sponsors) and await self._access.contact(address) is None:
@@ -368,8 +390,9 @@ class Onboarding:
             return False
         except NoFaucet:
             return False
-        self._reporter.report("faucet", f"received {exact_amount(wei)} from the faucet", wei=str(wei))
-        return True
+        paid = payout.wei
+        self._reporter.report("faucet", f"received {exact_amount(paid)} from the faucet", wei=str(paid))
+        return paid == wei
 
     def _announce(self, what: str) -> None:
         self._reporter.report("sending", f"the miner is sending a transaction to {what}", what=what)

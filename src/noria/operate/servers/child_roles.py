@@ -38,7 +38,7 @@ from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import NoFaucet, faucet
+from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.execution.chain import TRANSACTION_GAS_CAP
 from noria.operate.servers.child_relayer import dismiss
 from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, folder_of, lines_to, state_of
@@ -281,10 +281,14 @@ async def _provide(access: RpcAccess, key: PrivateKey, amount: int, purpose: str
         return
     missing = Wei(amount + max(gas, FAUCET_SPARE_WEI) - balance)
     report(Step(f"asking the network's faucet for {exact_amount(missing)}: the account cannot pay {purpose}"))
+    remedy = "send money to it"
     try:
-        await faucet(access, account, missing)
-    except NoFaucet:
+        balance = Wei(balance + (await request_funds(access, account, missing)).wei)
+    except NoFaucet as error:
+        if isinstance(error, FaucetsDecline):
+            remedy = str(error)
+    if balance < amount + gas:
         raise OperationError(
             f"{checksum_address(account)} has {exact_amount(balance)}, but needs {exact_amount(amount)} "
-            f"for {purpose} and {exact_amount(gas)} for gas, and no faucet has that much: send money to it"
-        ) from None
+            f"for {purpose} and {exact_amount(gas)} for gas, and no faucet has that much: {remedy}"
+        )

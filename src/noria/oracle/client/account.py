@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -12,7 +11,7 @@ from noria.bindings.access import CallReverted, TransactionResult
 from noria.bindings.sending import SEND_SECONDS, balance_for
 from noria.bindings.unblocking_sender import parent_sender
 from noria.client.providers.rpc_access import RpcAccess
-from noria.client.wallet import FAUCET_WEI, NoFaucet, faucet
+from noria.client.wallet import FAUCET_WEI, FaucetsDecline, NoFaucet, request_funds
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.client.errors import NotTheSigner, OracleError
 from noria.oracle.hub.calls import open_call, publish_call, report_call
@@ -55,9 +54,14 @@ class OracleAccount:
         balance = await balance_for(self.access, self._key, value + GAS_RESERVE_WEI)
         if balance < value + GAS_RESERVE_WEI and value <= FAUCET_WEI:
             missing = Wei(((value - balance) // NOR + 2) * NOR)
-            with suppress(NoFaucet):  # The transaction's own error then names the amounts.
-                await faucet(self.access, self.address, missing)
-                self.report(f"the faucet sent {format_amount(missing)} to {checksum_address(self.address)}")
+            try:
+                paid = (await request_funds(self.access, self.address, missing)).wei
+            except NoFaucet as error:
+                # The transaction's own error then names the amounts.
+                if isinstance(error, FaucetsDecline):
+                    self.report(str(error))
+            else:
+                self.report(f"the faucet sent {format_amount(paid)} to {checksum_address(self.address)}")
 
     async def publish(self, source: SourceDocument) -> Hash32:
         """Store a source on the chain, unless it is there, and return its name."""

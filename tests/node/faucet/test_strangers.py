@@ -1,0 +1,173 @@
+"""Wallets and new miners that ask a public network's faucets."""
+
+import asyncio
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from noria.bindings.sending import send_transaction
+from noria.cli.job.run import BUDGET
+from noria.cli.wallet.funds import draw_faucet
+from noria.client import public_faucets
+from noria.client.job.setup import GAS_WEI, Connected, fund
+from noria.client.providers.node_errors import NodeUnreachable
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.saved_network import GroupNetwork, PublicNetwork, save_network
+from noria.client.sponsors import PaymentUnconfirmed
+from noria.client.wallet import FaucetsDecline, Wallet, request_funds
+from noria.execution.spec.parameters import mainnet_parameters
+from noria.market.faucet_answers import FaucetBusy, FaucetPaid
+from noria.market.requester.errors import NotFunded
+from noria.node import faucet
+from noria.node.faucet import bond_payment
+from noria.operate.miner import onboarding
+from noria.operate.miner.events import EventReporter
+from noria.operate.miner.onboarding import GAS_RESERVE, Onboarding
+from noria.operate.miner.registration import with_reserve
+from noria.primitives.amounts import parse_amount
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import NOR
+from tests.node.faucet.conftest import BOND_WEI, RECEIVER
+
+CONTACT = "mailto:founders@example.org"
+STRANGER = PrivateKey(b"s" * 32)
+
+
+def public(*urls):
+    return PublicNetwork("network.json", urls, CONTACT)
+
+
+def use(founder):
+    network = public(founder.url)
+    save_network(GroupNetwork("open", founder.access.genesis_root, (), "", b"", public=network))
+
+
+def answering(answer):
+    async def respond(*_, **__):
+        return answer
+
+    return SimpleNamespace(answer=respond)
+
+
+@pytest.fixture(autouse=True)
+def own_folders(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+
+
+async def test_one_payment_covers_a_first_job_and_a_refusal_names_the_contact(founder):
+    use(founder)
+    connected = Connected(founder.access)
+    await fund(connected, Wallet(STRANGER), parse_amount(BUDGET))
+    assert await founder.access.balance(STRANGER.address) == 10 * NOR > parse_amount(BUDGET) + GAS_WEI
+    founder.is_current = False
+    with pytest.raises(NotFunded, match=f"has 10 NOR.*no recent block.*{CONTACT}"):
+        await fund(connected, Wallet(STRANGER), 50 * NOR)
+
+
+async def test_the_command_reports_the_amount_really_paid(founder):
+    use(founder)
+    answer = await draw_faucet(founder.url, RECEIVER, 100 * NOR)
+    assert (answer["amount"], answer["wei"]) == ("10 NOR", str(10 * NOR))
+
+
+async def test_without_a_saved_network_the_named_nodes_faucet_pays(founder):
+    async with RpcAccess(founder.url) as access:
+        assert (await request_funds(access, RECEIVER, 10**9 * NOR)).wei == 10 * NOR
+
+
+async def test_a_wallet_passes_over_the_faucets_that_certainly_pay_nothing(founders):
+    off, busy, refusing, paying = [await founders() for _ in range(4)]
+    off.view.faucet = None
+    busy.view.faucet = answering(FaucetBusy())
+    refusing.is_current = False
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        urls = (f"http://127.0.0.1:{unused.getsockname()[1]}", off.url, busy.url, refusing.url)
+        with pytest.raises(FaucetsDecline) as declined:
+            await request_funds(paying.access, RECEIVER, public=public(*urls))
+        payout = await request_funds(paying.access, RECEIVER, public=public(*urls, paying.url))
+    for words in ("cannot reach", "has no faucet", "busy", "no recent block", CONTACT):
+        assert words in str(declined.value)
+    assert payout.wei == await paying.access.balance(RECEIVER) == 10 * NOR
+    assert payout.result == await paying.access.result(payout.result.transaction)
+
+
+async def test_a_time_out_is_unknown_and_no_other_faucet_is_asked(founders, monkeypatch):
+    first, second = await founders(), await founders()
+    monkeypatch.setattr(faucet, "PAYMENT_SECONDS", 1.0)
+    monkeypatch.setattr(faucet, "ANSWER_SECONDS", 0.2)
+    first.chain.set_mining(automine=False)
+    with pytest.raises(PaymentUnconfirmed, match="unknown whether"):
+        await request_funds(first.access, RECEIVER, public=public(first.url, second.url))
+    await first.chain.mine()
+    assert await first.access.balance(RECEIVER) == 10 * NOR
+
+
+async def test_a_lost_answer_is_asked_for_again_and_paid_once(founder, monkeypatch):
+    ask = RpcAccess.ask
+
+    async def lose_the_answer(self, *arguments, kind):
+        await ask(self, *arguments, kind=kind)
+        monkeypatch.setattr(RpcAccess, "ask", ask)
+        raise NodeUnreachable("the connection is lost")
+
+    monkeypatch.setattr(RpcAccess, "ask", lose_the_answer)
+    payout = await request_funds(founder.access, RECEIVER, public=public(founder.url))
+    assert payout.wei == await founder.access.balance(RECEIVER) == 10 * NOR
+
+
+@pytest.mark.parametrize("wei", [str(NOR), str(10**30), "0", "-1", "1e3"])
+async def test_a_payment_that_the_chain_does_not_show_is_not_reported(founder, monkeypatch, wei):
+    monkeypatch.setattr(public_faucets, "CONFIRM_SECONDS", 0.05)
+    founder.view.faucet = answering(FaucetPaid(wei, "0x" + "00" * 32, 0, "0x" + "00" * 32, "1"))
+    with pytest.raises(PaymentUnconfirmed):
+        await request_funds(founder.access, RECEIVER, public=public(founder.url))
+
+
+# ---------------------------------------------------------------- miners
+
+
+def new_miner(founder, events):
+    chain = SimpleNamespace(name="open", is_public=True, parameters=None)
+    return Onboarding(
+        SimpleNamespace(access=founder.access, spec=chain),
+        SimpleNamespace(account=STRANGER, key=None),
+        None,
+        SimpleNamespace(chain=chain, fund=None, sponsors=(), public=public(founder.url)),
+        EventReporter(events.put_nowait),
+    )
+
+
+def test_a_bond_payment_is_what_a_new_miner_waits_for():
+    minimum = mainnet_parameters().bond_min_wei
+    assert bond_payment(minimum) == with_reserve(minimum) + GAS_RESERVE == 51_002 * NOR
+
+
+async def test_a_new_miner_gets_a_bond_and_one_that_lacks_only_gas_takes_none(founders):
+    founder = await founders(bonds=1)
+    events = asyncio.Queue()
+    miner = new_miner(founder, events)
+    await miner._fund(0)
+    await miner._fund(BOND_WEI)
+    assert [events.get_nowait().values["wei"] for _ in range(2)] == [str(2 * NOR), str(BOND_WEI)]
+    assert events.empty()
+
+
+@pytest.mark.parametrize("cause", ["refusal", "part", "unknown"])
+async def test_a_miner_without_its_bond_prints_the_contact_and_waits(founders, monkeypatch, cause):
+    monkeypatch.setattr(onboarding, "POLL_SECONDS", 0.01)
+    founder = await founders(bonds=0 if cause == "refusal" else 1)
+    if cause == "unknown":
+        founder.view.faucet = answering("nonsense")
+    events = asyncio.Queue()
+    missing = 2_002 * NOR - (BOND_WEI if cause == "part" else 0)
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        tasks.create_task(new_miner(founder, events)._fund(2_000 * NOR))
+        words = {"refusal": "no bond left", "part": "received 1", "unknown": "unknown whether"}
+        assert words[cause] in (await events.get()).text
+        waiting = await events.get()
+        assert CONTACT in waiting.text
+        assert waiting.values["missing_wei"] == str(missing)
+        await send_transaction(founder.access, founder.key, STRANGER.address, b"", value=missing)
+        assert (await events.get()).name == "funded"
