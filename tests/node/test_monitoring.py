@@ -19,6 +19,7 @@ import pytest
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
 
+from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validator_duties import MinerStatus
 from noria.network.config import TransportConfig
 from noria.network.messages import PeerStatus, encode_status
@@ -27,6 +28,7 @@ from noria.network.transport import Request
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.view import BEHIND_MAX, FINALITY_LAG_MAX
+from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 from tests.chain.harness import PARAMETERS, Network
 from tests.network.settings import eventually, transport
@@ -299,3 +301,36 @@ async def test_a_miners_metrics_count_what_it_does(tmp_path: Path) -> None:
             assert 0 < least <= value <= most
     async with served(follower(config)) as (_, url):
         assert not [name for name in await metrics(url) if "miner" in name]
+
+
+async def test_a_miner_that_has_signed_for_the_future_is_not_well(tmp_path: Path) -> None:
+    genesis = int(time.time())
+    config = specified(tmp_path / "one", genesis)
+    async with served(config) as (node, url):
+        assert (await metrics(url))["noria_miner_signing_held"] == 0
+        record = node.folder.journal, node.chain.rules.genesis_root, node.miner_address
+    SlashingProtection(*record).propose(600)
+    async with served(config) as (_, url):
+        code, (problem,) = await health(url)
+        assert code == 503
+        assert f"no block before {format_time(genesis + 601)}" in problem
+        status = await call(url, "noria_status")
+        assert problem == status["miner"]["held"]
+        assert problem in status["problems"]
+        assert (await metrics(url))["noria_miner_signing_held"] == 1
+
+
+@pytest.mark.parametrize("trust_clock", [False, True])
+async def test_an_old_chain_gets_no_record_while_the_witnesses_may_still_answer(
+    tmp_path: Path, trust_clock: bool
+) -> None:
+    with socket.socket() as first, socket.socket() as second:
+        for closed in (first, second):
+            closed.bind(("127.0.0.1", 0))
+        bootstrap = tuple(f"/ip4/127.0.0.1/tcp/{closed.getsockname()[1]}" for closed in (first, second))
+        config = specified(tmp_path / "one", int(time.time()) - 100)
+        async with FullNode(
+            dataclasses.replace(config, bootstrap=bootstrap, trust_clock=trust_clock), "noria/0"
+        ) as node:
+            assert node.miner.holds.allow(node.chain.slot) == node.folder.journal.exists() == trust_clock
+            assert node.miner.status.held == ""

@@ -99,6 +99,8 @@ class NodeConfig:
         transactions. Without it, the miner accepts no jobs.
     fee_recipient
         The account that receives tips and rewards. Defaults to the miner.
+    trust_clock
+        Whether the miner signs even if its witnesses say that its clock is more than an epoch ahead.
     mine_jobs
         Whether the miner accepts jobs. Requires ``miner_account_keystore`` to take effect.
     jury
@@ -249,6 +251,7 @@ class NodeConfig:
     faucet_bonds: int = 3
     rpc_proxy: tuple[str, ...] = ()
     rpc_public: bool = False
+    trust_clock: bool = False
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.

@@ -20,7 +20,7 @@ from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain, open_engine
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.unit_runner import CHECK_WORKERS, PoolRunner
-from noria.chain.validator_duties import ValidatorDuties, first_unsigned
+from noria.chain.validator_duties import ValidatorDuties
 from noria.chain.work_archive import WorkArchive
 from noria.consensus.rules import chain_rules
 from noria.consensus.signatures import BLS
@@ -42,6 +42,7 @@ from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Transport
 from noria.node.bans import BanLogger
+from noria.node.clock_guard import ClockGuard
 from noria.node.config import PORT_MAX, NodeConfig
 from noria.node.discovery.eviction import limits_with_room
 from noria.node.discovery.key_guard import MinerKey
@@ -511,10 +512,15 @@ class FullNode:
         config = self.config
         chain = self.chain
         address = self.miner_address
-        # Without a signing record, earlier signatures are unknown, so skip the current slot and epoch.
-        new_from = first_unsigned(chain)
-        protection = SlashingProtection(
-            self.folder.journal, chain.rules.genesis_root, address, new_from=new_from
+        protection = SlashingProtection(self.folder.journal, chain.rules.genesis_root, address, new_from=None)
+        self._clock_guard = ClockGuard(
+            chain,
+            self.transport,
+            address,
+            protection,
+            addresses=config.first_peers,
+            expects_peers=bool(config.first_peers or config.mdns or self.discovery.known.addresses),
+            trusts_clock=config.trust_clock,
         )
         recipient = None if config.fee_recipient is None else parse_address(config.fee_recipient)
         return ValidatorDuties(
@@ -536,6 +542,8 @@ class FullNode:
         )
 
     async def _start_miner(self, miner: ValidatorDuties, sender: TransactionSender | None) -> None:
+        self._clock_guard.protect(miner.holds)
+        self._tasks.spawn(self._clock_guard.run(self.sync.request_status))
         self.miner = miner
         task = self.chain.spawn(self._mine(miner))
 

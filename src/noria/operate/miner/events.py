@@ -14,6 +14,7 @@ from noria.primitives.text import one_line
 from noria.primitives.types import Wei
 
 if TYPE_CHECKING:
+    from noria.chain.validator_duties import ValidatorDuties
     from noria.market.miner.assignment import Assignment
     from noria.market.miner.payment.earnings import AssignmentEarnings, Totals
     from noria.oracle.panel.reporter import Reporter
@@ -217,3 +218,13 @@ def report_reachability(reporter: EventReporter, status: dict[str, Any], last: s
         return last
     reporter.report("reachability", status["summary"], state=status["state"], relays=status["relays"])
     return str(status["summary"])
+
+
+def report_signing(reporter: EventReporter, miner: ValidatorDuties | None, last: str) -> str:
+    """Report a new reason why a miner holds its votes or blocks, or its end. Return the current reason."""
+    held = "" if miner is None else miner.status.held
+    if held and held != last:
+        reporter.warn(held)
+    elif last and not held:
+        reporter.report("signing", "this miner no longer holds its votes and blocks")
+    return held

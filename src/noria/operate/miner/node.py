@@ -28,7 +28,7 @@ from noria.operate.miner.network import NetworkTarget
 from noria.operate.miner.onboarding import Onboarding
 from noria.operate.miner.options import MiningOptions
 from noria.operate.miner.run import MiningRun
-from noria.operate.miner.settings import with_environment
+from noria.operate.miner.settings import trusts_clock, with_environment
 from noria.operate.version import client_version
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -204,6 +204,7 @@ def node_config(
             miner_address=checksum_address(identity.account.address),
             password_file=home.password_file,
             miner_account_keystore=home.accounts,
+            trust_clock=trusts_clock(),
             job_workers=options.cores,
             enclave=options.enclave,
             pccs=options.pccs,

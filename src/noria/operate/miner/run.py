@@ -16,6 +16,7 @@ from noria.operate.miner.events import (
     OracleEvents,
     changes,
     report_reachability,
+    report_signing,
 )
 from noria.operate.miner.onboarding import POLL_SECONDS, Onboarding
 from noria.primitives.formatting import count_of, short_amount
@@ -57,7 +58,7 @@ class MiningRun:
         before = await self._snapshot()
         self._first = before.totals
         last_summary = loop.time()
-        problem = route = ""
+        problem = route = held = ""
         court = CourtEvents(self._reporter)
         jury = self._full.jury
         pause = self._market.pause
@@ -73,6 +74,7 @@ class MiningRun:
                 self._reporter.report(event, text, **values)
             before = after
             court.report(jury.status() if jury else None, pause.notice or pause.rest if pause else None)
+            held = report_signing(self._reporter, self._full.miner, held)
             await self._onboarding.change_terms()
             route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._onboarding.report_enclave()

@@ -9,13 +9,14 @@ from typing import Any, Final
 
 from noria.attestation.quotes import SIMULATED_NOTICE
 from noria.node.config import RELAY_MODES, NodeConfig, check_pccs
-from noria.node.config_sources import ENVIRONMENT_PREFIX
+from noria.node.config_sources import ENVIRONMENT_PREFIX, load_config
 from noria.node.errors import InvalidConfiguration, InvalidSetting
 from noria.node.services.oracle_settings import fetch_settings
 from noria.primitives.errors import BadArgument, bad_argument
 
 SIMULATED_NETWORK: Final = f"this network's enclaves are {SIMULATED_NOTICE}"
-_READ_ELSEWHERE: Final = ("NORIA_MODELS", "NORIA_ORACLE_", "NORIA_PASSWORD_FILE", "NORIA_PCCS")
+_TRUST_CLOCK: Final = "NORIA_TRUST_CLOCK"
+_READ_ELSEWHERE: Final = ("NORIA_MODELS", "NORIA_ORACLE_", "NORIA_PASSWORD_FILE", "NORIA_PCCS", _TRUST_CLOCK)
 """Variables for a node's settings that a miner or another command reads too."""
 
 
@@ -65,6 +66,13 @@ def with_environment(settings: Mapping[str, Any]) -> dict[str, Any]:
     with bad_argument(InvalidConfiguration):
         fetch_settings(settings.get("oracle_hosts", ()), settings.get("oracle_roots"), deny, proxy)
     return {**settings, "oracle_deny": deny, "oracle_proxy": proxy}
+
+
+def trusts_clock() -> bool:
+    """Return the value of ``NORIA_TRUST_CLOCK``, or raise `BadArgument`. No folder saves it."""
+    with bad_argument(InvalidConfiguration):
+        config, _ = load_config(None, {_TRUST_CLOCK: os.environ.get(_TRUST_CLOCK, "")}, {})
+    return config.trust_clock
 
 
 def unread_variables(*read: str) -> str:
