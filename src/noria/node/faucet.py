@@ -39,7 +39,10 @@ LEDGER_FILE: Final = "faucet.sqlite"
 RESERVE_WEI: Final = 100 * NOR
 """Stays in the account for the miner's gas. It also absorbs the gas of the payments in flight."""
 PENDING_MAX: Final = 16
-"""Payments in flight. The mempool holds 64 transactions of an account, and the miner needs the rest."""
+"""Limits both the watched payments and the account's waiting transactions before a payment.
+
+The faucet thus takes fewer than twice as many of the 64 places that the mempool has for the miner's account.
+"""
 ANSWER_SECONDS: Final = 10.0
 """Time after which an unfinished payment is reported as pending; well below the RPC's time limits."""
 SAVE_SECONDS: Final = 300.0
@@ -119,14 +122,14 @@ class Faucet:
 
     async def _pay(self, request: bytes, receiver: Address, entry: LedgerEntry) -> FaucetAnswer:
         try:
-            reason = await self._blocking_reason()
+            refusal = await self._refusal()
         except ChainAccessError:
-            reason = "its node cannot read the chain"
-        if reason is None and not await self._save(request):
-            reason = "it cannot record the payment on its disk"
-        if reason is not None:
+            refusal = FaucetRefused("its node cannot read the chain")
+        if refusal is None and not await self._save(request):
+            refusal = FaucetRefused("it cannot record the payment on its disk")
+        if refusal is not None:
             self._ledger.refund(request)
-            return FaucetRefused(reason)
+            return refusal
         shown = checksum_address(receiver)
         _log.info("faucet_pays", receiver=shown, wei=str(entry.wei), bond=entry.is_bond, client=entry.client)
         try:
@@ -155,22 +158,22 @@ class Faucet:
         await self._save(request)
         return entry.outcome
 
-    async def _blocking_reason(self) -> str | None:
-        """Return why a payment that has just been charged would harm the miner, if it would."""
+    async def _refusal(self) -> FaucetRefused | FaucetBusy | None:
+        """Return the answer for a payment that has just been charged, if sending it would harm the miner."""
         access = self._access
         account = self._sender.address
         if not self._is_current():
-            return "its node has no recent block"
+            return FaucetRefused("its node has no recent block")
         # Payments that are no longer watched still take places in the mempool.
         if await access.nonce(account) - await access.mined_nonce(account) >= PENDING_MAX:
-            return "too many of its account's transactions wait for a block"
+            return FaucetBusy()
         # A cap on the fee instead would let a payment hold up the miner's later transactions.
         if TRANSFER_GAS * (2 * (await access.head()).base_fee + await access.tip()) > MAX_FEE_WEI:
-            return "gas is too expensive now"
+            return FaucetRefused("gas is too expensive now")
         # In this order, a payment that enters a block in between counts twice, and not never.
         undecided = self._ledger.undecided_wei()
         if await access.balance(account) < undecided + RESERVE_WEI:
-            return "its account has too little to spare"
+            return FaucetRefused("its account has too little to spare")
         return None
 
     async def _save(self, request: bytes = b"") -> bool:

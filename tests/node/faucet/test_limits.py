@@ -83,12 +83,11 @@ async def test_a_crowd_shrinks_the_payments_and_gets_less_than_the_bucket(founde
 
 async def test_requests_for_dust_from_any_number_of_clients_leave_a_bounded_ledger(founder, monkeypatch):
     monkeypatch.setattr(faucet_ledger, "COST_WEI_MIN", 8 * NOR)
-    most = 2 * BUCKET_WEI // (8 * NOR)
     for number in range(300):
         founder.seconds = number * 60
         await founder.ask(stranger(number), 1)
     # The share falls below the cost after 200 NOR, and five hours add 208 NOR.
-    assert 45 < rows(founder) == len(founder.ledger._counts) == await founder.sent() < 55 < most
+    assert 45 < rows(founder) == len(founder.ledger._counts) == await founder.sent() < 55
 
 
 async def test_bonds_are_one_for_a_client_and_few_in_total_for_ever(founder):
@@ -217,7 +216,7 @@ async def test_a_flood_leaves_the_miner_its_nonces_while_no_block_comes(founder,
             await asyncio.sleep(0.01)
     monkeypatch.setattr(faucet, "ANSWER_SECONDS", 30)
     await founder.start()
-    assert "wait for a block" in (await founder.ask(CLIENT))["reason"]
+    assert await founder.ask(CLIENT) == {"status": "busy"}
 
     founder.chain.set_mining(automine=True)
     own = [founder.sender.send_call(Address(b"s" * 20), b"", 1) for _ in range(10)]
