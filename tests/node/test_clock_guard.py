@@ -246,7 +246,7 @@ def test_released_seeds_are_dialled_and_each_has_one_voice(tmp_path: Path, seeds
     play(tmp_path, story, miners=1)
 
 
-def test_a_clock_that_is_ahead_by_less_than_an_epoch_costs_at_most_one_vote(tmp_path: Path) -> None:
+def test_a_clock_that_is_ahead_by_less_than_an_epoch_is_not_held_and_skips_no_epoch(tmp_path: Path) -> None:
     async def story(network: Networked) -> None:
         *_, node = await started(network, 0, 1, 2, 3)
         await network.run_to(24)
