@@ -39,8 +39,6 @@ class ClientLimits:
 
     def open_websocket(self, context: Context) -> str | None:
         """Count a limited client's WebSocket until `close_websocket`, or return the reason to refuse it."""
-        if (busy := self.count_call(context)) is not None:
-            return busy.message
         most = self._config.max_client_websockets
         if self._websockets[context.client] >= most:
             return f"server busy: {context.client} may have {most} WebSocket connections, close one"

@@ -14,6 +14,7 @@ from noria.node.config import NodeConfig
 from noria.node.errors import InvalidSetting
 from noria.rpc import client_limits
 from noria.rpc.config import node_rpc_config
+from noria.rpc.http.origins import is_local_client
 from noria.rpc.methods import public_methods, registry_for
 from tests.rpc.conftest import RpcFailure, Ws
 
@@ -74,8 +75,12 @@ async def test_the_users_of_a_proxy_that_names_nobody_are_limited_together(serve
     assert [each["event"] for each in logs] == ["rpc_proxy_names_no_client"]
 
 
+def test_a_proxy_without_any_settings_is_not_local():
+    assert not is_local_client({"client": ("127.0.0.1", 5), "headers": [], "http_version": "1.0"})
+
+
 async def test_every_path_draws_on_one_allowance(serve, http):
-    async with serve(**PUBLIC, **NO_REFILL, client_burst=10) as server, socket_of(server, ONE) as socket:
+    async with serve(**PUBLIC, **NO_REFILL, client_burst=9) as server, socket_of(server, ONE) as socket:
 
         async def single(headers):
             return (await http.post(server.http_url, json=request(), headers=headers)).json()

@@ -7,6 +7,7 @@ import time
 from http.client import HTTPException
 from typing import Any
 
+from noria.client.providers.node_errors import busy_pauses, is_server_busy
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, WAIT_SECONDS, InvalidUrl, parse_url
 from noria.primitives.errors import OperationError, bad_argument
 from noria.primitives.hexes import read_quantity
@@ -23,11 +24,14 @@ class RpcRefused(OperationError):
         The JSON-RPC error code.
     data
         Revert data or ``None``.
+    is_busy
+        Whether the node has only put the call off.
     """
 
     def __init__(self, method: str, code: int, message: str, data: Any) -> None:
         super().__init__(f"the node refused {method}: {message} (code {code})")
         self.code = code
+        self.is_busy = is_server_busy(code, message)
         self.data = data
 
 
@@ -52,7 +56,17 @@ class Endpoint:
         self._next_id = 1
 
     def call(self, method: str, *params: object) -> Any:
-        """Send one request and return its result; raise `RpcRefused` or `OperationError`."""
+        """Return a call's result, and wait for a busy node. Raise `RpcRefused` or `OperationError`."""
+        for pause in busy_pauses():
+            try:
+                return self._call_once(method, params)
+            except RpcRefused as refused:
+                if not refused.is_busy:
+                    raise
+            time.sleep(pause)
+        return self._call_once(method, params)
+
+    def _call_once(self, method: str, params: tuple[object, ...]) -> Any:
         request = {"jsonrpc": "2.0", "id": self._next_id, "method": method, "params": params}
         self._next_id += 1
         answer = self._post(json.dumps(request).encode())

@@ -6,9 +6,11 @@ Nodes use the same codes for many errors, so only the words tell them apart. Onl
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
+from noria.primitives.backoff import Backoff
 from noria.primitives.hexes import parse_data
 
 REVERTED: Final = 3
@@ -23,6 +25,9 @@ BUSY_WORDS: Final = re.compile(
 )
 FINAL_WORDS: Final = re.compile(r"funds|balance|nonce|underpriced|gas (?:limit )?too low|revert|invalid")
 """Refusals that some nodes send with the code of an internal error."""
+LIMIT_EXCEEDED: Final = -32005
+BUSY_SECONDS: Final = 20.0
+"""How long a client waits for a busy node. It is below the limit of a call, so the user sees the reason."""
 
 
 class NodeUnreachable(ChainAccessError):
@@ -65,6 +70,23 @@ def _is_final(code: int, message: str) -> bool:
     if code != NO_METHOD and BUSY_WORDS.search(words):
         return False
     return code not in BUSY_CODES or FINAL_WORDS.search(words) is not None
+
+
+def is_server_busy(code: int, message: str) -> bool:
+    """Return whether a Noria node has put a call off, because the client or all clients make too many."""
+    return code == LIMIT_EXCEEDED and message.startswith("server busy")
+
+
+def busy_pauses() -> Iterator[float]:
+    """Yield the seconds to wait before each repetition of such a call, about `BUSY_SECONDS` in total.
+
+    The pauses stay short, so that a connection's 24 concurrent calls can use a public node's 50 a second.
+    """
+    backoff = Backoff(0.05, 0.5)
+    waited = 0.0
+    while waited < BUSY_SECONDS:
+        waited += backoff.next_pause()
+        yield backoff.pause
 
 
 def revert_data(error: CallFailed) -> bytes | None:

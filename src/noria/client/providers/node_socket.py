@@ -9,6 +9,7 @@ import os
 import secrets
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any, Final, Self
 
 import msgspec
@@ -18,12 +19,21 @@ from websockets.typing import DataLike
 from websockets.uri import parse_uri
 
 from noria.bindings.access import CallReverted, ChainAccessError, NotANode
-from noria.client.providers.node_errors import CallFailed, NodeUnreachable, is_revert, revert_data
+from noria.client.providers.node_errors import (
+    CallFailed,
+    NodeUnreachable,
+    busy_pauses,
+    is_revert,
+    is_server_busy,
+    revert_data,
+)
 from noria.client.providers.node_url import MAX_ANSWER_BYTES, socket_url
 from noria.market.requester.errors import closed_port, plain_text
 from noria.primitives.system.certificates import tls_context
 
 _NO_CONNECTION: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT)
+_HEADS_ID: Final = 0
+_RESUBSCRIBE_SECONDS: Final = 0.5
 
 
 class _Error(msgspec.Struct):
@@ -43,6 +53,10 @@ class _Message(msgspec.Struct):
     error: _Error | None = None
     method: str | None = None
     params: _Notice | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        return self.error is not None and is_server_busy(self.error.code, self.error.message)
 
 
 _MESSAGES: Final = msgspec.json.Decoder(_Message)
@@ -64,6 +78,7 @@ class NodeSocket:
         self._ids = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[_Message | ChainAccessError]] = {}
         self._on_notice: Callable[[msgspec.Raw | None], Awaitable[None]] | None = None
+        self._resubscribing: asyncio.Task[None] | None = None
         self.is_open = True
         self._listener = asyncio.create_task(self._listen())
 
@@ -97,7 +112,7 @@ class NodeSocket:
         """Pass each new header to `on_head`, and None when the connection ends."""
         self._on_notice = on_head
         # This is the only subscription, so its id in the answer is not needed.
-        await self._send(0, "eth_subscribe", ("newHeads",))
+        await self._send(_HEADS_ID, "eth_subscribe", ("newHeads",))
 
     async def subscribe(self, kind: str, on_notice: Callable[[msgspec.Raw | None], Awaitable[None]]) -> None:
         """Like `follow_heads` and in its place, for any kind. Wait until the node has accepted."""
@@ -105,18 +120,15 @@ class NodeSocket:
         await self.ask("eth_subscribe", kind, kind=str)
 
     async def ask(self, method: str, *params: object, kind: Any) -> Any:
-        """Call a method as `RpcAccess.ask` does. The caller limits the time."""
-        number = next(self._ids)
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
-        try:
-            await self._send(number, method, params)
-            message = await answer
-        finally:
-            del self._waiting[number]
-        if isinstance(message, ChainAccessError):
-            raise message
+        """Call a method as `RpcAccess.ask` does, again while the node is busy. The caller limits the time."""
+        pauses = busy_pauses()
+        while (message := await self._exchange(method, params)).is_busy and (pause := next(pauses, None)):
+            await asyncio.sleep(pause)
         if (error := message.error) is not None:
             failed = CallFailed(method, error.code, plain_text(error.message, 500), error.data)
+            if message.is_busy:
+                # Callers take a `CallFailed` for an answer, such as that a block is pruned.
+                raise NodeUnreachable(f"the node at {self.url} kept putting {method} off: {failed.reason}")
             raise CallReverted(failed.reason, revert_data(failed)) if is_revert(method, failed) else failed
         try:
             return msgspec.json.decode(message.result, type=kind)
@@ -126,6 +138,8 @@ class NodeSocket:
     def abort(self) -> None:
         """Drop the connection without waiting for the node."""
         self.is_open = False
+        if self._resubscribing is not None:
+            self._resubscribing.cancel()
         self._connection.transport.abort()
 
     async def close(self) -> None:
@@ -133,6 +147,23 @@ class NodeSocket:
         with suppress(OSError, WebSocketException):
             await self._connection.close()
         await asyncio.wait([self._listener])
+
+    async def _exchange(self, method: str, params: tuple[object, ...]) -> _Message:
+        number = next(self._ids)
+        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
+        try:
+            await self._send(number, method, params)
+            message: _Message | ChainAccessError = await answer
+        finally:
+            del self._waiting[number]
+        if isinstance(message, ChainAccessError):
+            raise message
+        return message
+
+    async def _resubscribe(self) -> None:
+        await asyncio.sleep(_RESUBSCRIBE_SECONDS)
+        with suppress(NodeUnreachable):
+            await self._send(_HEADS_ID, "eth_subscribe", ("newHeads",))
 
     async def _send(self, number: int, method: str, params: tuple[object, ...]) -> None:
         if not self.is_open:
@@ -164,6 +195,9 @@ class NodeSocket:
         if message.method == "eth_subscription":
             if message.params is not None and self._on_notice is not None:
                 await self._on_notice(message.params.result)
+        elif message.id == _HEADS_ID and message.is_busy:
+            if self._resubscribing is None or self._resubscribing.done():
+                self._resubscribing = asyncio.create_task(self._resubscribe())
         elif (waiting := self._waiting.get(message.id or 0)) is not None and not waiting.done():
             waiting.set_result(message)
 
@@ -175,9 +209,18 @@ def _lost(url: str) -> NodeUnreachable:
 def _unreachable(url: str, error: Exception) -> NodeUnreachable:
     if isinstance(error, InvalidStatus):
         text = plain_text(bytes(error.response.body[:200]).decode(errors="replace"))
-        reason = f"it refused the connection with HTTP {error.response.status_code} {text}".strip()
+        status = error.response.status_code
+        reason = f"it refused the connection with HTTP {status} {text}".strip()
         if "host header" in text.lower():
             reason += f"; add {parse_uri(socket_url(url)).host} to allowed_hosts in the node's settings"
+        elif status in (HTTPStatus.OK, HTTPStatus.UPGRADE_REQUIRED):
+            # A node answers 200 to the plain GET that remains when a proxy drops these headers.
+            reason = (
+                f"it answered HTTP {status} instead of opening a WebSocket; a reverse proxy in front of"
+                " the node must use HTTP/1.1 and pass on the headers Upgrade and Connection"
+            )
+        elif status in (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT):
+            reason = f"its reverse proxy answered HTTP {status}, so the node behind it is down or overloaded"
     elif isinstance(error, OSError) and error.errno is not None and error.errno in _NO_CONNECTION:
         address = parse_uri(socket_url(url))
         reason = closed_port(address.host, address.port, os.strerror(error.errno))

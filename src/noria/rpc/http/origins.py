@@ -100,16 +100,17 @@ def is_from_this_machine(scope: Scope) -> bool:
 
 
 def is_local_client(scope: Scope) -> bool:
-    """Return whether a request comes from this machine, and not through a proxy that declares itself."""
-    return is_from_this_machine(scope) and not any(name in _PROXY_HEADERS for name, _ in scope["headers"])
+    """Return whether a request comes from this machine, and not through a proxy that shows itself.
+
+    nginx adds no header by default, but it then speaks HTTP/1.0, which clients have given up.
+    """
+    if not is_from_this_machine(scope) or scope.get("http_version") == "1.0":
+        return False
+    return not any(name in _PROXY_HEADERS for name, _ in scope["headers"])
 
 
 def is_addressed_directly(scope: Scope) -> bool:
-    """Return whether a request lacks the traces of a proxy that does not declare itself.
-
-    Such a proxy passes on the public ``Host``, or speaks HTTP/1.0, as nginx does by default.
-    """
+    """Return whether ``Host`` names the server's own address. Most proxies pass on a public name instead."""
     host = (header(scope, b"host") or b"").decode("latin-1").lower()
     name = host if host.endswith("]") else host.rsplit(":", 1)[0]
-    is_own_name = name in LOCAL_HOSTS or name.strip("[]") in (scope["server"][0], "0.0.0.0", "::")
-    return is_own_name and scope.get("http_version") != "1.0"
+    return name in LOCAL_HOSTS or name.strip("[]") in (scope["server"][0], "0.0.0.0", "::")

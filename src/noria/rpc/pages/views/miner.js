@@ -31,7 +31,11 @@ export function miner() {
 async function ownMiner() {
   const [status, host] = await Promise.all([read("noria_status"), optional("noria_machine")]);
   if (!status.miner) throw new NotFound("This node does not mine. “noria mine” starts a miner.");
-  if (!host) throw new NotFound("The node shows this page only on its own machine, unless “rpc_own = true” is set.");
+  if (!host) {
+    throw new NotFound(
+      "The node shows this page only on its own machine, unless “rpc_own = true” is set. A public node never shows it.",
+    );
+  }
   return { status, host };
 }
 
