@@ -30,6 +30,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees no new final block"
           description: "Start or reconnect the miners that are away."
+      - alert: NoriaFewVotes
+        # Finality needs more than two thirds, so this warns while one more absent miner can stop it.
+        expr: noria_voting_share < 0.8 and noria_syncing == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees votes from less than 80 % of the weight"
+          description: "The page Network shows who misses votes. Start or reconnect these miners."
+      - alert: NoriaDiskLow
+        expr: noria_disk_free_bytes < 5e9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has less than 5 GB of free disk"
+          description: "Free or add space. A node with a full disk stores no blocks."
       - alert: NoriaClockDiffers
         expr: abs(noria_clock_ahead_seconds) > 1
         for: 10m

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -28,6 +30,14 @@ class DiskWatch:
     def __init__(self, folders: Sequence[Path]) -> None:
         self._folders = folders
         self.problem: str | None = None
+
+    def free_bytes(self) -> int | None:
+        """Return the free space on the fullest of the folders' disks, or `None` if none tells it."""
+        found = []
+        for folder in self._folders:
+            with suppress(OSError):
+                found.append(shutil.disk_usage(folder).free)
+        return min(found, default=None)
 
     async def run(self) -> None:
         """Keep `problem` current until cancelled."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
@@ -10,10 +11,13 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
+from noria.consensus.finality import enter_epoch
+from noria.consensus.slots import epoch_of
 from noria.node.services.market_metrics import market_metrics
 from noria.node.sync.progress import sync_progress
 
 if TYPE_CHECKING:
+    from noria.chain.consensus_chain import ConsensusChain
     from noria.node.full import FullNode
 
 PREFIX: Final = "noria_"
@@ -22,16 +26,16 @@ PREFIX: Final = "noria_"
 class NodeCollector(Collector):
     """Reads metrics from the node's services on each scrape. It keeps no counters of its own."""
 
-    def __init__(self, node: FullNode, market: Iterable[Metric] = ()) -> None:
+    def __init__(self, node: FullNode, awaited: Iterable[Metric] = ()) -> None:
         self._node = node
-        self._market = market
+        self._awaited = awaited
 
     def collect(self) -> Iterable[Metric]:
         """Yield the current value of every metric."""
         yield from self._chain()
         yield from self._peers()
         yield from self._miner()
-        yield from self._market
+        yield from self._awaited
 
     def _chain(self) -> Iterator[Metric]:
         chain = self._node.chain
@@ -95,11 +99,37 @@ async def render(node: FullNode) -> tuple[str, bytes]:
     """Return the content type and the text of all node and process metrics."""
     fleet = None if node.fleet is None else node.fleet.fleet.snapshot()
     market = [] if node.market is None else await market_metrics(node.market, fleet)
+    free_bytes = await asyncio.to_thread(node.disk.free_bytes)
+    disk = _gauge("disk_free_bytes", "Free space on the fullest disk of the node's data.", free_bytes)
+    votes = _gauge(
+        "voting_share", "Share of the weight that voted in the last epoch.", await voting_share(node.chain)
+    )
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(NodeCollector(node, market))
+    registry.register(NodeCollector(node, [disk, votes, *market]))
     ProcessCollector(registry=registry)
     return CONTENT_TYPE_LATEST, generate_latest(registry)
 
 
-def _gauge(name: str, text: str, value: float) -> GaugeMetricFamily:
+async def voting_share(chain: ConsensusChain) -> float | None:
+    """Return the share of the voting weight whose votes for the last epoch are on the head's chain.
+
+    Return `None` if that epoch has no vote, or if the node lacks its voting set.
+    """
+    parameters = chain.rules.parameters
+    head = chain.head
+    head_epoch = epoch_of(parameters, head.node.slot)
+    epoch = max(chain.status.epoch, head_epoch)
+    # Epochs without a block get empty tallies, so a halted chain does not keep its last good share.
+    state = enter_epoch(parameters, head.state.finality, head.root, head_epoch, epoch)
+    tally = next((each for each in state.tallies if each.target.epoch == epoch - 1), None)
+    if tally is None:
+        return None
+    voters = await asyncio.to_thread(chain.tree.snapshot, head.root, tally.voting_epoch)
+    if voters is None or not voters.total_weight:
+        return None
+    return voters.weight_of(tally.bits) / voters.total_weight
+
+
+def _gauge(name: str, text: str, value: float | None) -> GaugeMetricFamily:
+    """Return a gauge, which has no sample if its value is unknown."""
     return GaugeMetricFamily(PREFIX + name, text, value=value)
