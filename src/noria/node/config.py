@@ -57,6 +57,8 @@ class NodeConfig:
         The folder for all of the node's data, created if missing.
     spec
         The chain specification's file. Defaults to the one stored in ``data_dir``.
+    network
+        A public network's file, as ``URL#ROOT`` or a path. It supplies the specification and the seeds.
     listen
         Addresses to accept peers on, such as ``/ip4/0.0.0.0/tcp/30400``. Port 0 selects a free port.
     external
@@ -246,6 +248,7 @@ class NodeConfig:
     when_idle: bool = False
     cores_per_member: int = 0
     seeds: tuple[str, ...] = ()
+    network: str | None = None
     max_peers: int = 64
     faucet: bool = False
     faucet_bonds: int = 3

@@ -54,6 +54,7 @@ from noria.node.gossip import Gossip
 from noria.node.programs.files import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
 from noria.node.programs.precompile import compile_python
 from noria.node.programs.science import pins_science, prepare_science, require_science_memory
+from noria.node.public_network import FileFollower, file_protocol
 from noria.node.resolving import resolved
 from noria.node.services.jury import JuryService, start_jury
 from noria.node.services.market import account_key, start_market
@@ -126,6 +127,8 @@ class FullNode:
         Gives coins to strangers, if the setting `faucet` is on.
     own_machine
         What native services share with the miner's native calls, if it has a jail.
+    follower
+        Follows a public network's file. It does nothing on other chains.
     fleet
         The miner's agents, if it takes any.
     native_problem
@@ -179,6 +182,7 @@ class FullNode:
         self.disk = DiskWatch([folder.path, folder.engine, folder.jobs, folder.work, folder.oracle])
         self.miner = self.market = self.jury = self.enclave = self.oracle = None
         self.registry_duty = None
+        self.follower = FileFollower(self)
         self._capacity = capacity
         self.native_problem = ""
         self.fleet: FleetService | None = None
@@ -273,6 +277,7 @@ class FullNode:
         # Listeners must be registered before the chain starts.
         work = None if key is None else WorkArchive(self.folder.work)
         miner = None if key is None else self._miner(key, work)
+        self.follower.start(miner)
         await self._start_chain(key, stack)
         self._start_sync(stack)
 
@@ -284,9 +289,10 @@ class FullNode:
         self._log_start()
 
     async def _open_folder(self, stack: AsyncExitStack) -> None:
+        await self.follower.adopt()
         self.folder.lock()
         stack.callback(self.folder.release)
-        self.spec = await asyncio.to_thread(self.folder.specification, self.config.spec)
+        self.spec = await asyncio.to_thread(self.folder.specification, self.follower.given_spec)
         if pins_science(self.spec):
             require_science_memory()
 
@@ -326,6 +332,7 @@ class FullNode:
                     oracle_protocol(genesis_root),
                     app_protocol(genesis_root),
                     service_protocol(genesis_root),
+                    file_protocol(genesis_root),
                 ),
                 listen=config.listen,
                 external=config.external,

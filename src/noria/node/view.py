@@ -63,6 +63,8 @@ class NodeView:
             problems.append(f"enclave: {node.enclave.problem}")
         paused = node.market.pause.notice if node.market and node.market.pause else None
         problems += [paused, node.native_problem]
+        if node.follower.problem not in problems:
+            problems.append(node.follower.problem)
         if oracle := self.oracle():
             problems += [f"oracle: {problem}" for problem in oracle["problems"]]
         return {
@@ -398,11 +400,18 @@ class NodeView:
             problems.append("no peers")
         if node.sync.missing_history:
             problems.append(node.sync.missing_history)
+        if node.follower.problem and node.follower.problem not in problems:
+            problems.append(node.follower.problem)
         return not problems, {
             "healthy": not problems,
             "problems": problems,
             "uptimeSeconds": round(time.time() - node.started_seconds, 1),
         }
+
+    def network_file(self) -> bytes | None:
+        """Return the public network's file that the node follows, for its mirror."""
+        file = self._node.follower.file
+        return None if file is None else file.data
 
     async def metrics(self) -> tuple[str, bytes]:
         """Return the metrics: their content type and text."""

@@ -47,6 +47,10 @@ class WrongInputSent(InvalidBlock):
     remember = False
 
 
+class ImportHeld(NotYet):
+    """The node lacks the rules of the block's slot, so it can neither accept the block nor blame anybody."""
+
+
 class BlockImporter:
     """Validates, executes and stores blocks. Slow steps run in threads.
 
@@ -60,6 +64,11 @@ class BlockImporter:
         Executes and stores the payloads.
     threads
         Runs signature checks and contract reads.
+
+    Attributes
+    ----------
+    hold
+        Returns why blocks of a slot must not be imported, or `None`. Any thread may call it.
     """
 
     def __init__(
@@ -75,12 +84,14 @@ class BlockImporter:
         self._store = store
         self._execution = execution
         self._threads = threads
+        self.hold: Callable[[int], str | None] = lambda slot: None
 
     async def check(self, received: ReceivedBlock, time_milliseconds: int) -> Accepted | Rejected | Postponed:
         """Run the checks that a block must pass before the node forwards it."""
         view = self._tree.view(received.block.header.parent_root)
 
         def checks() -> None:
+            self._check_hold(received.block)
             check_before_forwarding(self._rules, received.block, view, time_milliseconds)
             check_copy(self._rules, received)
 
@@ -99,6 +110,7 @@ class BlockImporter:
             If a write fails.
         """
         block = received.block
+        self._check_hold(block)
         view = self._tree.view(block.header.parent_root)
         if view is None:
             raise ParentMissing(f"parent 0x{block.header.parent_root.hex()} is no longer known")
@@ -156,6 +168,7 @@ class BlockImporter:
         if view is None or received.root in self._tree or received.chunk_ids:
             return None
         try:
+            self._check_hold(block)
             check_before_forwarding(self._rules, block, view, time_milliseconds)
             check_copy(self._rules, received)
             state, start = self._contents(block, view)
@@ -177,6 +190,10 @@ class BlockImporter:
     async def thread(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function off the event loop."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, function, *arguments)
+
+    def _check_hold(self, block: Block) -> None:
+        if reason := self.hold(block.header.slot):
+            raise ImportHeld(reason)
 
     def _contents(self, block: Block, view: BlockView) -> tuple[BlockState, SlotStart]:
         state, guilty = check_contents(self._rules, block, view)

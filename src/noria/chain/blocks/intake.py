@@ -18,7 +18,7 @@ from typing import Any, Final, Protocol
 import structlog
 
 from noria.chain.blocks.import_queue import ImportQueue, InFlightBlocks, Missing, ReceivedBlock
-from noria.chain.blocks.importer import BlockImporter
+from noria.chain.blocks.importer import BlockImporter, ImportHeld
 from noria.chain.blocks.store import BlockStore
 from noria.chain.blocks.tree import BlockTree, KnownBlock
 from noria.chain.slot_clock import SlotClock
@@ -256,6 +256,8 @@ class BlockIntake:
         return Accepted()
 
     def _postpone(self, received: ReceivedBlock, outcome: Postponed) -> ValidationOutcome | None:
+        if outcome.kind == ImportHeld.__name__:
+            return Ignored(outcome.message)
         missing = {
             "ParentMissing": Missing.PARENT,
             "InputMissing": Missing.INPUT,

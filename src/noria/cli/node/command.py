@@ -48,6 +48,10 @@ def node(
         Path | None,
         typer.Option(help="Chain specification; needed on the first run."),
     ] = None,
+    network: Annotated[
+        str | None,
+        typer.Option(metavar="URL#ROOT", help="A public network's file, in place of --spec and --bootstrap."),
+    ] = None,
     bootstrap: Annotated[
         list[str] | None,
         typer.Option(

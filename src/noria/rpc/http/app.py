@@ -126,13 +126,16 @@ class RpcApp:
             await _respond(send, 200, answer)
 
     async def _serve_monitoring(self, scope: Scope, send: Send) -> bool:
-        """Serve ``/health`` and ``/metrics``; return whether the request was for one of them."""
+        """Serve ``/health``, ``/metrics`` and ``/network.json``; return whether the request was for one."""
         view = self._view
         if view is None or scope["method"] not in ("GET", "HEAD"):
             return False
         if scope["path"] == "/health":
             healthy, report = view.health()
             await _respond(send, 200 if healthy else 503, msgspec.json.encode(report))
+            return True
+        if scope["path"] == "/network.json" and (data := view.network_file()) is not None:
+            await _respond(send, 200, data)
             return True
         if scope["path"] == "/metrics":
             kind, text = await view.metrics()

@@ -19,7 +19,7 @@ from noria.cli.shared.output import Output
 from noria.node.devnet.layout import has_network
 from noria.operate.network.upgrade.choosing import ScheduleChange
 from noria.operate.network.upgrade.local import upgrade_local
-from noria.operate.network.upgrade.single import upgrade_folder
+from noria.operate.network.upgrade.single import follows_file, upgrade_folder, upgrade_to_file
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.times import DAY_SECONDS, format_iso_time
@@ -90,12 +90,15 @@ def upgrade_chain(
 ) -> Output:
     """Schedule the hard forks that this version of Noria knows and a stopped node's chain lacks.
 
-    All nodes of the chain need the same time. Members of a group use `noria network upgrade` instead.
+    All nodes of the chain need the same time. Members of a group use `noria network upgrade` instead. On a
+    public network, the command takes the times from the network file.
     """
     seconds = _seconds(at, cancel)
-    if seconds is None and not cancel:
-        raise BadArgument(f"--at is missing: pass the time that all nodes of the chain use, such as {_TIME}")
     confirm = partial(confirm_resync, is_sure=yes)
+    if seconds is None and not cancel:
+        if follows_file(data_dir):
+            return _output(upgrade_to_file(data_dir, printer(json_output), confirm))
+        raise BadArgument(f"--at is missing: pass the time that all nodes of the chain use, such as {_TIME}")
     return _output(upgrade_folder(data_dir, seconds, printer(json_output), confirm))
 
 
@@ -125,8 +128,8 @@ def _seconds(at: str | None, cancel: bool) -> int | None:
     return None if at is None else parse_time(at, time.time())
 
 
-def parse_time(text: str, now_seconds: float) -> int:
-    """Return the Unix seconds of ``--at``, or raise `BadArgument`."""
+def parse_time(text: str, now_seconds: float, flag: str = "--at") -> int:
+    """Return the Unix seconds of a flag's value, or raise `BadArgument`."""
     text = text.strip()
     example = format_iso_time(now_seconds + DAY_SECONDS)
     if re.fullmatch("[0-9]{9,20}", text):
@@ -135,10 +138,12 @@ def parse_time(text: str, now_seconds: float) -> int:
         try:
             moment = datetime.fromisoformat(re.sub(" ?UTC$", "Z", text))
         except ValueError:
-            raise BadArgument(f"--at {text!r:.80} is not a time: pass one like {example}") from None
+            raise BadArgument(f"{flag} {text!r:.80} is not a time: pass one like {example}") from None
         if moment.tzinfo is None:
-            raise BadArgument(f"--at {text!r:.80} has no time zone: pass a time like {example}")
+            raise BadArgument(f"{flag} {text!r:.80} has no time zone: pass a time like {example}")
         seconds = int(moment.timestamp())
     if not 0 < seconds <= now_seconds + AHEAD_DAYS_MAX * DAY_SECONDS:
-        raise BadArgument(f"--at {text!r:.80} is not between 1970 and a year ahead: pass one like {example}")
+        raise BadArgument(
+            f"{flag} {text!r:.80} is not between 1970 and a year ahead: pass one like {example}"
+        )
     return seconds
