@@ -15,7 +15,7 @@ from noria.client.providers.node_errors import NodeUnreachable
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, PublicNetwork, save_network
 from noria.client.sponsors import PaymentUnconfirmed
-from noria.client.wallet import FaucetsDecline, Wallet, request_funds
+from noria.client.wallet import FaucetsDecline, NoFaucet, Wallet, request_funds
 from noria.execution.spec.parameters import mainnet_parameters
 from noria.market.faucet_answers import FaucetBusy, FaucetPaid
 from noria.market.requester.errors import NotFunded
@@ -74,6 +74,9 @@ async def test_the_command_reports_the_amount_really_paid(founder):
 async def test_without_a_saved_network_the_named_nodes_faucet_pays(founder):
     async with RpcAccess(founder.url) as access:
         assert (await request_funds(access, RECEIVER, 10**9 * NOR)).wei == 10 * NOR
+        founder.view.faucet = None
+        with pytest.raises(NoFaucet, match="no development account"):
+            await request_funds(access, RECEIVER, 10**9 * NOR)
 
 
 async def test_a_wallet_passes_over_the_faucets_that_certainly_pay_nothing(founders):
