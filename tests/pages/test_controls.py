@@ -120,6 +120,32 @@ def test_a_revert_reason_needs_no_click_and_stays_text(tab, dev):
     assert tab.text(".notice.bad:not(:empty)") == f"It failed: {DEFUSED}"
 
 
+def test_a_public_node_shows_how_to_join_and_its_files_strings_stay_text(tab, dev):
+    tab.open(dev)
+    assert "Join this network" not in tab.text()
+    totals = dict.fromkeys(("miners", "activeMiners", "jobs", "jobsCounted", "openJobs", "finalHeight"), 0)
+    totals |= {"workWeight": "1", "grantWeight": "1", "floorPriceWei": "1", "problems": [], "refuted": []}
+    root = "#0x" + "ab" * 32
+
+    def show(url):
+        result = json.dumps(totals | {"join": {"network": url + root, "contact": HOSTILE}})
+        tab.send(
+            "Page.addScriptToEvaluateOnNewDocument",
+            source=f"tap.edits.noria_overview = (_, it) => {{ delete it.error; it.result = {result} }}",
+        )
+        tab.open(f"{dev}?{len(url)}")
+        tab.sees("Weight by work")
+        return tab.facts()
+
+    shown = show("https://example.org/network.json")
+    assert shown["Send jobs"] == f"noria network use https://example.org/network.json{root}"
+    assert shown["Mine"] == f"noria mine --network https://example.org/network.json{root}"
+    assert shown["Ask for coins"] == DEFUSED
+    assert tab.run("document.querySelectorAll('main img, main a[href*=example]').length") == 0
+    assert show("https://example.org/?a")["Mine"] == f"noria mine --network 'https://example.org/?a{root}'"
+    assert "Mine" not in show("https://example.org/$(date)")
+
+
 def test_an_address_pages_through_its_transactions(tab, dev):
     other = "0x" + "cd" * 20
     sent = [send(dev, to=other, value=hex(n * 10**18)) for n in range(1, 28)]

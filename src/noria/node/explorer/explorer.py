@@ -9,6 +9,8 @@ from noria.bindings.market.events import address_topic
 from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.execution.contract import JobMarket
 from noria.execution.system_contracts import JOB_MARKET
+from noria.network.file_sources import Locator, places_of
+from noria.network.network_file import NetworkFile
 from noria.node.explorer import events
 from noria.node.explorer.jobs import OpenJobs
 from noria.node.explorer.machine import Machine
@@ -54,6 +56,7 @@ class Explorer:
             "historySeconds": kept_days * DAY_SECONDS or None,
             "unreachable": await self.unreachable_miners(),
             "refuted": list(reversed(self.refutations.blocks.values())),
+            "join": _join(node.follower.file),
         }
 
     async def unreachable_miners(self) -> list[str]:
@@ -110,3 +113,10 @@ class Explorer:
             for day, sums in days.items()
         ]
         return {"days": rows, "unpaidWei": str(unpaid)}
+
+
+def _join(file: NetworkFile | None) -> dict[str, str] | None:
+    """Return what a stranger needs to join. The node's own setting is not shown: it may be a path."""
+    if file is None or not (places := places_of(file)):
+        return None
+    return {"network": str(Locator(places[0], file.genesis_root)), "contact": file.contact}

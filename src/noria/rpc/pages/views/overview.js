@@ -7,6 +7,8 @@ import {
   addressLink,
   age,
   blockLink,
+  copyable,
+  facts,
   figures,
   fuel,
   hourlyPrice,
@@ -21,6 +23,8 @@ import {
 import { isSettled, programNames, verdict } from "../work.js";
 
 const BLOCKS = 20;
+/** Visitors paste the address into a shell, so it may hold no space, quote or operator. */
+const NETWORK_FILE = /^https?:\/\/[\w.~%/:@+=,?[\]-]{1,300}#0x[0-9a-f]{64}$/;
 
 export function overview() {
   const known = new Map();
@@ -28,7 +32,7 @@ export function overview() {
     title: "Overview",
     followsHead: true,
     subject: latestBlock,
-    parts: [health, (head) => blocks(head, known), refuted],
+    parts: [health, joining, (head) => blocks(head, known), refuted],
   };
 }
 
@@ -85,6 +89,22 @@ async function health(head) {
       ],
     ),
   ];
+}
+
+/** The two commands with which a stranger joins a public network. The file's strings are never links. */
+async function joining() {
+  const join = (await optional("noria_overview"))?.join;
+  if (!join || !NETWORK_FILE.test(join.network)) return null;
+  const file = /[?[]/.test(join.network) ? `'${join.network}'` : join.network;
+  return section(
+    "Join this network",
+    facts(
+      ["Send jobs", copyable(`noria network use ${file}`)],
+      ["Mine", copyable(`noria mine --network ${file}`)],
+      Boolean(join.contact) && ["Ask for coins", untrusted(join.contact)],
+    ),
+    note("Install Noria first. The part after # identifies the chain: compare it with the one that the founders publish."),
+  );
 }
 
 function state(position, problems, remarks = [], isCalm = true) {
