@@ -31,7 +31,7 @@ from noria.node.devnet.layout import has_network
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
 from noria.operate.miner.machine import check_enclave_machine
-from noria.operate.miner.network import NetworkTarget, chain_files, find_target
+from noria.operate.miner.network import NetworkTarget, chain_files, file_locator, find_target, public_target
 from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.operate.miner.settings import check_enclave_options, relay_settings, unread_variables
 from noria.primitives.addresses import checksum_address
@@ -135,6 +135,7 @@ class TermOptions:
         "noria mine --enclave --no-bond",
         "noria mine --oracle",
         "noria mine --native-for 0x70997970C51812dc3A010C7d01b50e0d17dc79C8",
+        "noria mine --network https://example.org/network.json#ROOT",
         "noria mine --network ./network-folder",
         "noria mine --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
     ],
@@ -151,7 +152,8 @@ def mine(
             "--network",
             "--chain",
             metavar="NETWORK",
-            help="The folder of a local or remote network, or the name that `noria network use` has saved.",
+            help="A public network's file as URL#ROOT or a path, the folder of a local or remote network, or "
+            "the name that `noria network use` has saved.",
             show_default="the running network",
         ),
     ] = None,
@@ -205,17 +207,23 @@ def mine(
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
     local = Path(network) if network is not None and has_network(Path(network)) else None
+    reporter = EventReporter(partial(print_event, as_json=json_output))
+    locator = None
     if network is not None and local is None:
         if spec is not None:
             raise BadArgument("--network selects the network: remove --spec")
-        spec, peers = chain_files(network)
-        bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
+        locator = file_locator(network, reporter.warn)
+        if locator is None:
+            spec, peers = chain_files(network)
+            bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
     relays = relay_settings(relay)
-    reporter = EventReporter(partial(print_event, as_json=json_output))
     if unread := unread_variables():
         reporter.warn(unread)
     with MineFolder(folder) as home:
-        target = find_target(home, local, spec, bootstrap)
+        if locator is None:
+            target = find_target(home, local, spec, bootstrap)
+        else:
+            target = public_target(home, locator, bootstrap or (), reporter.warn)
         notify_if_simulated(target.chain.simulated_enclaves)
         if options.enclave and not target.chain.simulated_enclaves:
             check_enclave_machine(options.cores, is_local=target.local is not None)
@@ -242,7 +250,7 @@ def _print_banner(
         new=identity.is_new,
     )
     reporter.report(
-        "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.bootstrap)
+        "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.peers)
     )
     if target.skipped is not None:
         reporter.warn(

@@ -175,6 +175,11 @@ def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
         operating.print_status(member_status(folder, member), as_json=json_output)
         return
     if (used := _used_group(given)) is not None:
+        if used.source:
+            from noria.cli.network.public_use import print_status
+
+            print_status(used, as_json=json_output)
+            return
         from noria.cli.network.group import operating
         from noria.operate.network.group.status import user_status
 

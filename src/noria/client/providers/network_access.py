@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import re
+import shlex
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -52,16 +53,31 @@ async def open_requester_access(node: str | None, warn: Callable[[str], None]) -
     # This import loads the consensus rules, which other clients do not need.
     from noria.client.providers.light.access import LightAccess
 
-    if network.group is not None:
-        await _warn_of_local_network(network.group, warn)
+    group = network.group
+    if group is not None:
+        await _warn_of_local_network(group, warn)
     try:
+        if group is not None and group.source:
+            from noria.client.providers.public_network import open_public
+
+            return await open_public(group, warn)
         return await LightAccess.open(network.folder, warn)
     except NodeUnreachable as error:
-        name = f"in {network.folder}" if network.group is None else network.group.name
+        name = f"in {network.folder}" if group is None else group.name
         raise NoNode(
-            f"no node answers for the network {name}: {error}. Check the connection, run "
-            "`noria network use` with a new invitation, or name a node that you trust with --node"
+            f"no node answers for the network {name}: {error}. Check the connection, "
+            f"{_renewal(group)}, or name a node that you trust with --node"
         ) from None
+
+
+def _renewal(network: GroupNetwork | None) -> str:
+    """Say how to get a network's current nodes."""
+    if network is None or network.public is None:
+        return "run `noria network use` with a new invitation"
+    if not network.source:
+        return "run `noria network up`"
+    locator = f"{network.source}#0x{network.genesis_root.hex()}"
+    return f"run `noria network use {shlex.quote(locator)}`"
 
 
 async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAccess:
@@ -91,6 +107,10 @@ async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAcces
                 # On a public network, the nodes that one reports are strangers'.
                 if group.public is None:
                     await _refresh_nodes(access, group)
+                elif group.source:
+                    from noria.client.providers.public_network import refresh_if_due
+
+                    refresh_if_due(group)
                 await _warn_of_local_network(group, warn)
         except BaseException as error:
             await access.close()
@@ -106,7 +126,7 @@ def _no_node(network: Candidate, reason: Exception) -> NoNode:
     if network.group is not None:
         return NoNode(
             f"no node answers for the network {network.group.name}: {reason}. Check this machine's "
-            "connection, run `noria network use` with a new invitation, or leave with `noria network forget`"
+            f"connection, {_renewal(network.group)}, or leave with `noria network forget`"
         )
     if _is_local(network.urls[0]):
         return NoNode(

@@ -36,7 +36,8 @@ class PublicNetwork:
     Attributes
     ----------
     source
-        The URL or the absolute path from which the user took the file, without a root.
+        The URL or the absolute path from which the user took the file, without a root. It is empty for a
+        founder, whose jobs go to its own node.
     rpc_urls
         The founders' RPC servers, which may run a faucet. There may be none.
     contact
@@ -80,6 +81,11 @@ class GroupNetwork:
     sponsor: Sponsor | None = None
     own_sponsor: Sponsor | None = None
     public: PublicNetwork | None = None
+
+    @property
+    def source(self) -> str:
+        """The place of the public network's file; empty if the network was not saved from a file."""
+        return "" if self.public is None else self.public.source
 
     @property
     def rpc_urls(self) -> tuple[str, ...]:
@@ -139,6 +145,15 @@ def save_nodes(genesis_root: bytes, nodes: Sequence[str]) -> None:
         saved = load_network()
         if saved is not None and saved.genesis_root == genesis_root:
             _write(path, replace(saved, nodes=tuple(nodes)))
+
+
+def update_public(genesis_root: bytes, rpc_urls: Sequence[str], contact: str) -> None:
+    """Save the values of a public network's newer file, unless the user has chosen another network."""
+    with _locked() as path:
+        saved = load_network()
+        if saved is not None and saved.public is not None and saved.genesis_root == genesis_root:
+            public = replace(saved.public, rpc_urls=tuple(rpc_urls), contact=contact)
+            _write(path, replace(saved, public=public))
 
 
 def forget_network() -> None:

@@ -55,10 +55,13 @@ class SavedNetwork(msgspec.Struct, frozen=True):
         Name of the chain.
     bootstrap
         Multiaddresses of the bootstrap peers.
+    source
+        The URL or absolute path of a public network's file; otherwise empty.
     """
 
     chain: str = ""
     bootstrap: list[str] = []
+    source: str = ""
 
 
 class _Address(msgspec.Struct):

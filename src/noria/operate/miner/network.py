@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from noria.client.providers import saved_network
 from noria.client.providers.light.folder import read_peers
 from noria.client.providers.local_network import HERE, PEERS_FILE, SPEC_FILE, pointed_folder
+from noria.client.providers.public_network import as_locator, fetch_file, locator_of, public_values
 from noria.client.providers.saved_network import PublicNetwork
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import LOCAL_KINDS
 from noria.market.sponsorship import Sponsor
+from noria.network.file_sources import FILE_NAME, InvalidLocator, Locator, read_stored, store_newest
+from noria.network.network_file import NetworkFile
 from noria.node.devnet.layout import has_network, load_network
 from noria.operate.miner.folder import MineFolder
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.keys import PrivateKey
 
 
@@ -39,6 +43,8 @@ class NetworkTarget:
         The folder of a local network that was passed over, because the miner belongs to another local one.
     public
         On a public network, the faucets and the contact that its file names.
+    locator, seeds
+        On a public network, the place of its file with the pinned root, and the seeds in that file.
     """
 
     spec: Path | None
@@ -49,12 +55,70 @@ class NetworkTarget:
     sponsors: tuple[Sponsor, ...] = ()
     skipped: Path | None = None
     public: PublicNetwork | None = None
+    locator: Locator | None = None
+    seeds: tuple[str, ...] = ()
+
+    @property
+    def peers(self) -> tuple[str, ...]:
+        """The addresses that the node dials first."""
+        return (*self.bootstrap, *self.seeds)
 
 
 def host_and_port(multiaddress: str) -> str:
     """Describe a peer's address for users, such as ``192.0.2.1 port 30400``."""
     parts = multiaddress.split("/")
     return f"{parts[2]} port {parts[4]}" if len(parts) > 4 else multiaddress
+
+
+def file_locator(network: str, warn: Callable[[str], None]) -> Locator | None:
+    """Return the network file that ``--network`` names, or None if it names a folder or a saved group.
+
+    Raises
+    ------
+    BadArgument, SavedNetworkError
+        If the URL or the root is malformed, or the saved network is unreadable.
+    """
+    saved = saved_network.load_network()
+    path = os.path.expanduser(network)  # noqa: PTH111 - it never raises
+    if saved is not None and saved.name == network:
+        if os.path.isfile(path):  # noqa: PTH113 - it never raises
+            warn(f"using the saved network {network}: to use the file of that name, write ./{network}")
+        return locator_of(saved) if saved.source else None
+    if os.path.isdir(path):  # noqa: PTH112 - it never raises
+        return None
+    with bad_argument(InvalidLocator, prefix="--network: "):
+        return as_locator(network)
+
+
+def public_target(
+    folder: MineFolder, locator: Locator, bootstrap: Sequence[str], warn: Callable[[str], None]
+) -> NetworkTarget:
+    """Return a public network, and copy its file to the node's folder, where the node refreshes it.
+
+    A restart thus needs no server. A place without a root keeps the root that it had at the first start.
+
+    Raises
+    ------
+    NetworkFileError, BadArgument
+        If the file is unusable, or the folder belongs to another chain.
+    """
+    copy = folder.node / FILE_NAME
+    file = read_stored(copy)
+    is_pinned = locator.root is None and locator.place == folder.settings().source
+    if file is None or not (is_pinned or locator.root == file.genesis_root):
+        fetched = fetch_file(locator, warn)
+        _require_same(
+            folder, _known_chain(folder) if file is None else file.spec, fetched.spec, locator.place
+        )
+        file = store_newest(copy, fetched)
+    return file_target(file, locator.place, tuple(bootstrap or folder.settings().bootstrap))
+
+
+def file_target(file: NetworkFile, source: str, bootstrap: tuple[str, ...]) -> NetworkTarget:
+    """Return the network of a verified file that came from `source`."""
+    locator = Locator(source, file.genesis_root)
+    public = public_values(file, source)
+    return NetworkTarget(None, file.spec, bootstrap, None, public=public, locator=locator, seeds=file.seeds)
 
 
 def chain_files(chain: str) -> tuple[Path, tuple[str, ...]]:
@@ -74,8 +138,8 @@ def chain_files(chain: str) -> tuple[Path, tuple[str, ...]]:
     if not all((folder / name).is_file() for name in (SPEC_FILE, PEERS_FILE)):
         other = "" if saved is None else f" or the saved name {saved.name!r}"
         raise BadArgument(
-            f"--network: {folder} holds no network: pass a folder with `{SPEC_FILE}` and `{PEERS_FILE}`"
-            f"{other}, or make a local one with `noria network up`"
+            f"--network: {folder} holds no network: pass a network file's URL or path, a folder with "
+            f"`{SPEC_FILE}` and `{PEERS_FILE}`{other}, or make a local one with `noria network up`"
         )
     return folder / SPEC_FILE, read_peers(folder / PEERS_FILE)
 
@@ -96,8 +160,9 @@ def find_target(
     """
     if network is not None and (spec is not None or bootstrap):
         raise BadArgument("--network selects a local network: remove --spec and --bootstrap")
-    saved = folder.node / SPEC_FILE
-    known = ChainSpec.load(saved, is_stored=True) if saved.exists() else None
+    copy = folder.node / FILE_NAME
+    file = read_stored(copy)
+    known = _known_chain(folder) if file is None else file.spec
     if spec is not None:
         chain = ChainSpec.load(spec, is_stored=known is not None)
         _require_same(folder, known, chain, spec)
@@ -113,16 +178,24 @@ def find_target(
             skipped = found.local
     if known is not None:
         peers = tuple(bootstrap or folder.settings().bootstrap)
+        if file is not None:
+            # The copy lists the file's URLs, so it serves if the first place was not recorded.
+            return file_target(file, folder.settings().source or str(copy), peers)
         return NetworkTarget(None, known, peers, None, skipped=skipped)
     if bootstrap:
         raise BadArgument("--spec is missing: a new miner needs the chain specification")
     raise OperationError(
-        "no local network found: start one with `noria network up`, or join a remote one with --spec "
-        "FILE and --bootstrap ADDRESS"
+        "no local network found: start one with `noria network up`, or join a remote one with --network "
+        "URL#ROOT or a saved name, or with --spec FILE and --bootstrap ADDRESS"
     )
 
 
-def _require_same(folder: MineFolder, known: ChainSpec | None, chain: ChainSpec, source: Path) -> None:
+def _known_chain(folder: MineFolder) -> ChainSpec | None:
+    saved = folder.node / SPEC_FILE
+    return ChainSpec.load(saved, is_stored=True) if saved.exists() else None
+
+
+def _require_same(folder: MineFolder, known: ChainSpec | None, chain: ChainSpec, source: Path | str) -> None:
     if known is not None and not known.is_same_chain(chain):
         raise BadArgument(
             f"{folder.path} belongs to chain {known.name}, not {chain.name} from {source}: "

@@ -24,7 +24,7 @@ from noria.node.logs import configure_logging
 from noria.node.view import NodeView
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import MineFolder, MinerIdentity, MustStayStopped, SavedNetwork, write_private
-from noria.operate.miner.network import NetworkTarget
+from noria.operate.miner.network import NetworkTarget, file_target
 from noria.operate.miner.onboarding import Onboarding
 from noria.operate.miner.options import MiningOptions
 from noria.operate.miner.run import MiningRun
@@ -146,7 +146,11 @@ class MinerNode:
     async def _serve(self) -> None:
         config = self.config
         async with FullNode(config, client_version(), self._on_progress, self.options.capacity) as full:
-            self.home.remember(SavedNetwork(self.target.chain.name, list(config.bootstrap)))
+            source = "" if self.target.locator is None else self.target.locator.place
+            self.home.remember(SavedNetwork(self.target.chain.name, list(config.bootstrap), source))
+            if source and full.follower.file is not None:
+                # The node has just refreshed the file, which may name other faucets and seeds.
+                self.target = file_target(full.follower.file, source, self.target.bootstrap)
             backend = Backend(full.execution, full.version, consensus=NodeView(full))
             rpc = node_rpc_config(config)
             async with self.methods(full) as methods, RpcServer(backend, rpc, methods) as server:
@@ -182,7 +186,7 @@ def node_config(
     # Loopback bootstrap peers also imply a local network, even if its folder was not found. Other machines
     # have no reason to connect to such a node.
     is_local = target.local is not None or (
-        bool(target.bootstrap) and all(peer.startswith("/ip4/127.") for peer in target.bootstrap)
+        bool(target.peers) and all(peer.startswith("/ip4/127.") for peer in target.peers)
     )
     defaults = (LOCAL_LISTEN,) if is_local else NodeConfig().listen
     extras: dict[str, Any] = {
@@ -196,6 +200,7 @@ def node_config(
         return NodeConfig(
             data_dir=home.node,
             spec=target.spec,
+            network=None if target.locator is None else str(target.locator),
             listen=tuple(listen or defaults),
             external=tuple(external or ()),
             bootstrap=target.bootstrap,

@@ -106,7 +106,7 @@ class Onboarding:
                 reporter.wait(
                     "genesis", f"the chain starts in {begins - now:.0f} s", seconds=round(begins - now)
                 )
-            elif not full.sync.peers and (self._target.bootstrap or full.config.mdns):
+            elif not full.sync.peers and (self._target.peers or full.config.mdns):
                 await self._report_no_peers(alone_seconds)
                 alone_seconds += POLL_SECONDS
             elif missing := full.sync.missing_history:
@@ -127,7 +127,7 @@ class Onboarding:
             await asyncio.sleep(POLL_SECONDS)
 
     async def _report_no_peers(self, waited_seconds: float) -> None:
-        asked = list(self._target.bootstrap)
+        asked = list(self._target.peers)
         where = ", ".join(map(host_and_port, asked[:4])) or "the local network (mDNS)"
         registered = await self._access.contact(self.address) is not None
         if not registered and waited_seconds >= PEERS_SECONDS:

@@ -141,17 +141,33 @@ def join(
     return operating.up(folder, member, foreground=options.foreground, as_json=json_output)
 
 
-@command(app, examples=[f"noria network use {_LINE}"])
-async def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS) -> Output:
-    """Send this user's jobs to a group, without running a node.
+@command(
+    app, examples=["noria network use https://example.org/network.json#ROOT", f"noria network use {_LINE}"]
+)
+async def use(
+    invitation: Annotated[
+        str,
+        typer.Argument(
+            help="A public network's file as URL#ROOT or a path, or the line HOST[:PORT]/CODE from a group's "
+            "member; - reads either from standard input."
+        ),
+    ],
+    wait_seconds: WaitOption = WAIT_SECONDS,
+) -> Output:
+    """Send this user's jobs to a public network or a group, without running a node.
 
-    Saves several of the group's nodes and has the invitation's issuer fill your wallet, now and when it runs
+    Saves the network, and has its faucet or the invitation's issuer fill your wallet, now and when it runs
     low. `noria job run` and `Executor()` then need no address. `noria network forget` undoes this.
+
+    ROOT is the network's genesis root. HTTPS and paths may omit it, and the first use then pins it.
     """
     with interruptible():
+        from noria.cli.network import public_use
         from noria.operate.network.group.using import use_network
 
-        invited = _parse(invitation)
+        invited = public_use.parse_network(_read_secret(invitation))
+    if not isinstance(invited, Invitation):
+        return await public_use.use(invited)
     used = await use_network(invited, wait_seconds, printer())
     lines = [
         f"{used.name}: {count_of(used.miners, 'miner')} answer{'s' * (used.miners == 1)}, "
@@ -173,7 +189,7 @@ async def use(invitation: LineArgument, wait_seconds: WaitOption = WAIT_SECONDS)
 
 @command(app, examples=["noria network forget"])
 def forget() -> Output:
-    """Stop sending this user's jobs to a group. The wallet and any node stay as they are."""
+    """Stop sending this user's jobs to the saved network. The wallet and any node stay as they are."""
     forget_network()
     return Output("Jobs now go to a network on this machine, unless you pass --node.", {"forgotten": True})
 

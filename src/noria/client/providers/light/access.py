@@ -6,11 +6,11 @@ import asyncio
 import secrets
 import statistics
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import asdict
 from pathlib import Path
-from typing import Final, Self
+from typing import Any, Final, Self
 
 from noria._core import Header
 from noria.bindings.access import EventLog, Head, MinerContact, TransactionResult
@@ -34,6 +34,7 @@ from noria.network.peers import PeerId
 from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, TransportProtocol
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import ZERO_ADDRESS, Address, Hash32, Wei
 from noria.work.runtimes import NAMES, pinned
@@ -89,6 +90,7 @@ class LightAccess:
         self._tracker = ChainTracker(network, memory, self.nodes, wall)
         self._reads = ProvenReads(self.nodes, network.verifier)
         self._transactions = Transactions(self.nodes, self._tracker, self._reads, self.chain_id)
+        self._tasks = BackgroundTasks("light-access")
 
     @classmethod
     async def open(cls, folder: Path, warn: Callable[[str], None] = LOGGER.warning) -> Self:
@@ -120,8 +122,13 @@ class LightAccess:
             raise
         return self
 
+    def run_until_closed(self, work: Coroutine[Any, Any, None]) -> None:
+        """Start a task that `close` cancels."""
+        self._tasks.spawn(work)
+
     async def close(self) -> None:
         """Close the connections."""
+        await self._tasks.stop()
         await self._tracker.close()
         await self.nodes.close()
         await self.nodes.transport.close()
