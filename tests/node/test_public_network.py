@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from noria.chain.blocks.store import BlockStore
 from noria.execution.spec.upgrades import Upgrade, upgrades_of
 from noria.network.file_sources import FILE_NAME, Locator, load_file, read_stored, store_newest
+from noria.network.messages import ForkId
 from noria.network.network_file import parse_network_file
 from noria.network.transport import peer_id
 from noria.node.config import NodeConfig
@@ -53,6 +55,16 @@ def test_each_start_adopts_the_newest_schedule_and_survives_a_failure(tmp_path):
     assert adopt_file(config).serial == adopt_file(replace(config, network=None)).serial == 4
 
 
+def test_a_folder_whose_engine_must_be_rebuilt_starts_with_its_old_schedule(tmp_path):
+    source = tmp_path / "source.json"
+    source.write_bytes(signed_file(SPEC, KEYS))
+    config = NodeConfig(data_dir=tmp_path / "node", network=str(source))
+    folder = NodeFolder(config.data_dir)
+    BlockStore(folder.blocks, adopt_file(config).genesis_root).close()
+    source.write_bytes(signed_file(with_fork(SPEC, int(time.time()) + 1000), KEYS, serial=2))
+    assert (adopt_file(config).serial, folder.specification(None)) == (2, SPEC)
+
+
 def test_a_folder_keeps_its_chain(tmp_path):
     source = tmp_path / "source.json"
     source.write_bytes(signed_file(SPEC, KEYS))
@@ -74,7 +86,7 @@ def test_a_new_node_does_not_start_after_an_upgrade_that_it_lacks(tmp_path):
         adopt_file(NodeConfig(data_dir=tmp_path / "node", network=str(source)))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_path):
     spec = as_public(Network(tmp_path, 1, genesis_seconds=int(time.time())).spec)
     (tmp_path / "chain.json").write_bytes(spec.to_json())
@@ -98,6 +110,8 @@ async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_
         async with served(config) as (node, _):
             # The file is all that the stranger has.
             await until(lambda: node.chain.head.node.height >= 1)
+            node.sync.forks.record("stranger", ForkId(b"\1" * 32))
+            assert (node.sync.forks.has_split("stranger"), node.sync.forks.problems()) == (True, [])
             last_slot = node.chain.slot + 2
             halt_seconds = spec.timestamp + (last_slot + 1) * PARAMETERS.slot_seconds
             source.write_bytes(published(2, unknown(halt_seconds)))

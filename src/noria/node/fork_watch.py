@@ -92,12 +92,15 @@ class ForkWatch:
     ----------
     locate
         Returns the address of a peer's machine, for messages.
+    warns
+        Whether differences are logged and listed. On a public network, the signed file gives the warnings.
     """
 
     def __init__(self, upgrades: Sequence[Upgrade], wall: Callable[[], float]) -> None:
         self.upgrades = upgrades
         self._wall = wall
         self.locate: Callable[[PeerId], str] = str
+        self.warns = True
         self._peers: dict[PeerId, _Peer] = {}
         self._lines = LineBudget()
 
@@ -120,7 +123,8 @@ class ForkWatch:
         self._peers[peer] = _Peer(difference, self.locate(peer), now)
         if len(self._peers) > PEERS_MAX:
             del self._peers[next(iter(self._peers))]
-        if (before is None or before.difference != difference) and self._lines.take("", now) is not None:
+        is_new = before is None or before.difference != difference
+        if self.warns and is_new and self._lines.take("", now) is not None:
             _log.warning("forks_differ", peer=peer, reason=difference.text.format(self._peers[peer].address))
 
     def has_split(self, peer: PeerId) -> bool:
@@ -133,6 +137,8 @@ class ForkWatch:
 
     def problems(self) -> list[str]:
         """Return a line for each of the commonest differences, with the peers' addresses and the remedy."""
+        if not self.warns:
+            return []
         named: dict[str, list[str]] = {}
         for known in filter(self._is_recent, self._peers.values()):
             named.setdefault(known.difference.text, []).append(known.address)

@@ -410,6 +410,7 @@ class FullNode:
         self.access = NodeAccess(self.chain, self.transport)
         self.gossip = Gossip(self.transport, self._topics, self.chain, self.operations)
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
+        self.sync.forks.warns = not self.spec.is_public
         self.gossip.has_split = self.sync.forks.has_split
         self.discovery.evictor.rankings += [
             lambda: self.market.requesters() if self.market else (),

@@ -119,7 +119,12 @@ def _adopt_schedule(chain: StoredChain, file: NetworkFile) -> None:
             f" `noria chain upgrade --data-dir {chain.node.path}`"
         )
 
-    chain.store(wanted, refuse)
+    try:
+        chain.store(wanted, refuse)
+    except ChainMismatch as error:
+        # This start rebuilds the engine's store, and `FileFollower` asks for another one.
+        _log.warning("schedule_not_adopted", reason=str(error))
+        return
     _log.info("schedule_adopted", upgrades=[str(upgrade) for upgrade in upgrades_of(wanted)])
 
 
