@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, zip_longest
@@ -21,10 +21,17 @@ from noria.network.errors import TransportError
 from noria.network.outbound import PER_GROUP_MAX, group_of, remote_ip
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, PeerInfo, follow_peers
 from noria.network.transport import TransportProtocol
+from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import loop_time
 
 GRACE_SECONDS: Final = 10.0
 """Time in which a newcomer can get addresses, or open its assignment."""
+PAUSE_SECONDS: Final = (5.0, 600.0)
+"""First and longest time for which a dropped peer goes first again.
+
+Nodes redial a bootstrap address within a second. Without this pause, each would drop the next one.
+"""
+REMEMBERED_MAX: Final = 4_096
 CLOSING_SECONDS: Final = 2.0
 """Time for which a dropped peer no longer counts, although the transport may still list it."""
 CONNECTIONS_PER_PEER: Final = 4
@@ -53,7 +60,9 @@ def inbound_limit(max_peers: int, outbound: int) -> int:
     return min(max(max_peers - outbound, max_peers // 4), max_peers * 3 // 4)
 
 
-def choose_victim(inbound: Sequence[PeerInfo], useful: Sequence[Sequence[str]]) -> PeerInfo:
+def choose_victim(
+    inbound: Sequence[PeerInfo], useful: Sequence[Sequence[str]], waits: Mapping[PeerId, float]
+) -> PeerInfo:
     """Return the inbound peer to drop.
 
     Parameters
@@ -62,6 +71,8 @@ def choose_victim(inbound: Sequence[PeerInfo], useful: Sequence[Sequence[str]]) 
         The inbound peers, at least one.
     useful
         For each way of being useful, the IDs of such peers, the most useful first.
+    waits
+        For each peer that has had its turn before, the seconds until its next one, or 0.
     """
     spared = _spared(inbound, useful)
     rest = [info for info in inbound if info.peer not in spared]
@@ -74,8 +85,10 @@ def choose_victim(inbound: Sequence[PeerInfo], useful: Sequence[Sequence[str]]) 
         key=lambda info: (
             groups[group_of(info)],
             addresses[remote_ip(info)],
+            info.peer not in in_use and waits.get(info.peer, 0.0) > 0,
             info.connected_seconds >= GRACE_SECONDS,
             info.peer not in in_use,
+            info.peer in waits,
             -info.connected_seconds,
         ),
     )
@@ -112,6 +125,7 @@ class Evictor:
         self._transport = transport
         self._max_peers = max_peers
         self._closing: dict[PeerId, float] = {}
+        self._pauses: dict[PeerId, Backoff] = {}
         self._has_newcomer = asyncio.Event()
         self.rankings: list[Ranking] = []
         self.dropped = 0
@@ -141,10 +155,21 @@ class Evictor:
         if excess <= 0:
             return
         useful = [list(dict.fromkeys(ranking())) for ranking in self.rankings]
+        waits = {
+            info.peer: max(pause.due - now, 0.0) for info in inbound if (pause := self._pauses.get(info.peer))
+        }
         for _ in range(excess):
-            victim = choose_victim(inbound, useful)
+            victim = choose_victim(inbound, useful, waits)
+            if victim.connected_seconds >= GRACE_SECONDS:
+                self._pause(victim.peer, now)
             inbound.remove(victim)
             self._transport.disconnect(victim.peer)
             self._closing[victim.peer] = now + CLOSING_SECONDS
             self.dropped += 1
             _log.debug("peer_dropped", peer=victim.peer, address=victim.address)
+
+    def _pause(self, peer: PeerId, now: float) -> None:
+        self._pauses[peer] = self._pauses.pop(peer, None) or Backoff(*PAUSE_SECONDS)
+        self._pauses[peer].delay(now)
+        if len(self._pauses) > REMEMBERED_MAX:
+            del self._pauses[next(iter(self._pauses))]
