@@ -16,6 +16,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has lost all its peers"
           description: "Check the network and the firewall, and run `noria doctor`."
+      # In a group without seeds, the first node rightly has only inbound peers.
+      - alert: NoriaFewOutboundPeers
+        expr: noria_peers_outbound < 2 and noria_peers > 0 and noria_seeds >= 2
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} depends on peers that it has not chosen"
+          description: "Inbound peers could hide blocks from it. Check that it can reach the seeds, or name peers in `bootstrap`."
       - alert: NoriaBehind
         expr: noria_syncing == 1
         for: 30m

@@ -67,7 +67,14 @@ class NodeCollector(Collector):
 
     def _peers(self) -> Iterator[Metric]:
         node = self._node
-        yield _gauge("peers", "Connected peers.", len(node.transport.peers()))
+        peers = node.transport.peers()
+        policy = node.discovery.outbound
+        outbound = policy.count(peers) + sum(info.peer in policy.seeds for info in peers)
+        yield _gauge("peers", "Connected peers.", len(peers))
+        yield _gauge("peers_outbound", "Seeds, and dialled peers up to two per address group.", outbound)
+        yield _gauge("seeds", "Seeds other than this node.", len(policy.seeds - {node.transport.peer_id}))
+        dropped = node.discovery.evictor.dropped
+        yield CounterMetricFamily(PREFIX + "peers_dropped", "Peers dropped to make room.", value=dropped)
         yield _gauge("peers_banned", "Banned peers.", len(node.transport.bans()))
         transport = GaugeMetricFamily(PREFIX + "transport", "Transport statistics.", labels=["name"])
         for name, value in node.transport.statistics().items():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -17,6 +18,7 @@ from noria.consensus.validity import Accepted, Postponed
 from noria.consensus.votes import Checkpoint
 from noria.network.errors import PeerNotConnected
 from noria.network.messages import PeerStatus, decode_range, encode_blocks, encode_status
+from noria.network.outbound import OutboundPolicy
 from noria.network.peers import PeerEventKind, PeerId
 from noria.network.topics import protocol_specs, topic_specs
 from noria.network.transport import Request
@@ -531,6 +533,27 @@ def test_silent_peers_hold_a_node_up_once_each_however_many(count: int) -> None:
         # With this many peers, the first backoff ends before the last peer has failed.
         assert await world.run(1_000, until=151) < 12 * (count + 1)
         assert not world.score(honest)
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("is_public", [False, True])
+def test_silent_inbound_peers_do_not_delay_a_chosen_one(is_public: bool) -> None:
+    async def story() -> None:
+        world = World(Chain(TRUNK[:150]))
+        for _ in range(48):
+            world.peer(TRUNK, claim=10**6).delay = 1_000.0
+        honest, everybody = world.peer(TRUNK), world.transport.peers
+        world.transport.peers = lambda: [
+            replace(each, outbound=each.peer == honest.name) for each in everybody()
+        ]
+        policy = OutboundPolicy(16)
+        policy.seeds = frozenset([honest.name] if is_public else [])
+        world.sync.use_policy(policy)
+        await world.start()
+        assert await world.run(100, until=1_000 if is_public else 151) < 10
+        assert world.sync.is_behind is not is_public
         await world.sync.stop()
 
     run_virtually(story())

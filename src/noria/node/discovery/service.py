@@ -157,6 +157,7 @@ class Discovery:
         )
         self._chain = chain
         self._sync = sync
+        sync.use_policy(self.outbound)
         sync.clocks.locate = sync.forks.locate = self._locate
         self._exchange = CardExchange(transport, self._topics, table, self.nodes, lambda: sync.is_far_behind)
         self.directory = access.directory = MinerDirectory(transport, self._exchange)

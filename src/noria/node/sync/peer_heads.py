@@ -38,6 +38,11 @@ class _Peer:
     is_chosen: bool = False
     """Whether this node has chosen the peer, so that it is less likely to be an attacker's."""
 
+    @property
+    def is_preferred(self) -> bool:
+        """Whether to ask the peer before others. Repeated failures end that, or it could starve them."""
+        return self.is_chosen and self.failures < FAILURES_MAX
+
 
 class PeerHeads:
     """The heads that peers report. Belongs to the event loop.
@@ -52,7 +57,7 @@ class PeerHeads:
     has_split
         Returns whether a peer follows other forks.
     believes_inbound
-        Whether an inbound peer's claim makes the node count as behind, even if it has chosen peers.
+        Whether other peers' heights count beside those of the chosen peers.
     """
 
     def __init__(self, chain: ConsensusChain) -> None:
@@ -69,10 +74,8 @@ class PeerHeads:
         return {peer: known.status for peer, known in self._in_order()}
 
     def _in_order(self) -> list[tuple[PeerId, _Peer]]:
-        """Put chosen peers first until they fail repeatedly. Each inbound peer could waste a time limit."""
-        return sorted(
-            self._peers.items(), key=lambda item: not item[1].is_chosen or item[1].failures >= FAILURES_MAX
-        )
+        """Put chosen peers first, because each inbound peer could waste a request's time limit."""
+        return sorted(self._peers.items(), key=lambda item: not item[1].is_preferred)
 
     # ------------------------------------------------------------ updates
 
@@ -145,11 +148,13 @@ class PeerHeads:
     def heights(self) -> dict[PeerId, int]:
         """Return the heights of peers that have an unknown head and are not in backoff, in request order."""
         now = loop_time()
-        return {
+        found = {
             peer: known.status.head_height
             for peer, known in self._in_order()
             if known.backoff_until <= now and self._has_unknown_head(known.status)
         }
+        preferred = {peer: height for peer, height in found.items() if self._peers[peer].is_preferred}
+        return found if self.believes_inbound else preferred or found
 
     def best_height(self) -> int:
         """Return the greatest of `heights`, or 0."""

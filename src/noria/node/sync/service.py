@@ -25,6 +25,7 @@ from noria.network.messages import (
     decode_status,
     encode_status,
 )
+from noria.network.outbound import OutboundPolicy
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, follow_peers
 from noria.network.topics import Topics
 from noria.network.transport import Request, TransportProtocol
@@ -106,8 +107,14 @@ class Sync:
         self.forks = ForkWatch(upgrades, lambda: chain.clock.milliseconds() / 1000)
         self._heads.has_split = self.forks.has_split
         self._parting: set[PeerId] = set()
+        self._policy = OutboundPolicy(0)
         self.has_peer_status = False
         self.first_height = chain.head.node.height
+
+    def use_policy(self, policy: OutboundPolicy) -> None:
+        """Ask the peers that the node has chosen first. On a public network, believe only their heights."""
+        self._policy = policy
+        self._heads.believes_inbound = not policy.seeds
 
     def start(self) -> None:
         """Start serving requests, polling the peers' status and catching up."""
@@ -267,14 +274,15 @@ class Sync:
 
     def _record_status(self, peer: PeerId, status: PeerStatus) -> None:
         self.forks.record(peer, status.forks)
-        if any(info.relayed for info in self._transport.peers() if info.peer == peer):
+        links = [info for info in self._transport.peers() if info.peer == peer]
+        if any(info.relayed for info in links):
             return  # Blocks would use up the circuit's bytes.
         if self.forks.has_split(peer):
             self._part_from(peer)
             return
         was_behind = self.is_behind
         self.has_peer_status = True
-        if self._heads.record(peer, status):
+        if self._heads.record(peer, status, is_chosen=any(map(self._policy.is_chosen, links))):
             if not was_behind:
                 self.first_height = self._chain.head.node.height
             self._ranges.wake()
