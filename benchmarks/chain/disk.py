@@ -1,9 +1,11 @@
 """Disk use of a pruned node beside an archive, under load and on an idle chain.
 
     python -m benchmarks.chain.disk [--blocks 20000] [--idle-blocks 2000] [--quick] [--record]
+    python -m benchmarks.chain.disk --steady [--seconds 3600] [--job-seconds 6] [--quick] [--record]
 
 The loaded chain has 100 signed transfers per block among 1,000 accounts, and measures the engine's store. The
 idle chain has one miner and an archive that follows it in virtual time, and measures both stores of each.
+With --steady, real nodes run jobs instead: do their memory and descriptors level off, and how do files grow?
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from benchmarks.chain.steady_jobs import measure_steady
 from benchmarks.report import Table, publish
 from noria._core import Engine, Transaction, blake3, decode_transactions, private_key_address
 from noria.chain.pruning import STEP_RECORDS, Retention
@@ -137,8 +140,17 @@ def main() -> None:
     parser.add_argument("--idle-blocks", type=int, default=2_000)
     parser.add_argument("--quick", action="store_true", help="1,000 blocks of each kind, shorter retention")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--steady", action="store_true", help="real nodes under jobs; --quick: two minutes")
+    parser.add_argument("--seconds", type=float, default=3_600.0, help="the duration of --steady")
+    parser.add_argument("--job-seconds", type=float, default=6.0, help="the time between its jobs")
     options = parser.parse_args()
     configure_logging("error")
+    if options.steady:
+        seconds = 120.0 if options.quick else options.seconds
+        with tempfile.TemporaryDirectory() as temporary:
+            tables, notes = measure_steady(Path(temporary), seconds, options.job_seconds)
+        publish("disk-steady", tables, notes, record=options.record)
+        return
     blocks, idle_blocks = (1_000, 1_000) if options.quick else (options.blocks, options.idle_blocks)
     states, kept, state_seconds = (40, 300, 0) if options.quick else (400, 1_000, 600)
     if blocks <= kept:
