@@ -1,4 +1,4 @@
-"""A map over 10 GiB of inputs, on a real node with the default quotas (`make soak`)."""
+"""Maps over many quotas of inputs, on a real node (`make soak`)."""
 
 import json
 import os
@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from noria.node.config import JOB_STORAGE_MB_MIN
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import running
 from tests.cli.command import noria
@@ -60,11 +61,12 @@ print(json.dumps([results == expected, len(results), resource.getrusage(resource
 
 
 @pytest.fixture
-def user(tmp_path):
+def user(tmp_path, quota_mib):
     require_jail()
     python_runtime()
     folder = tmp_path / "network"
     environment = User(Network(folder, ()), tmp_path).environment
+    environment["NORIA_JOB_STORAGE_MB"] = str(quota_mib)
     try:
         up = noria("network", "up", "--native", "--nodes", "1", "--dir", folder, environment=environment)
         assert up.returncode == 0, up
@@ -74,10 +76,15 @@ def user(tmp_path):
         shutil.rmtree(tmp_path)
 
 
-@pytest.mark.parametrize("source", ITEM_MIB)
-@pytest.mark.parametrize("tier", ["Executor", "NativeExecutor"])
-def test_a_map_over_many_quotas_finishes_in_bounded_memory(user, tier, source):
-    count = TOTAL_MIB // ITEM_MIB[source]
+@pytest.mark.parametrize(
+    ("tier", "source", "quota_mib", "total_mib"),
+    [
+        *((tier, source, 4_096, TOTAL_MIB) for tier in ("Executor", "NativeExecutor") for source in ITEM_MIB),
+        ("Executor", "generator", JOB_STORAGE_MB_MIN, 1_024),
+    ],
+)
+def test_a_map_over_many_quotas_finishes_in_bounded_memory(user, tier, source, quota_mib, total_mib):
+    count = total_mib // ITEM_MIB[source]
     (user.home / "program.py").write_text(PROGRAM)
     command = [sys.executable, "program.py", tier, source, str(count), str(ITEM_MIB[source] << 20)]
     began = time.monotonic()
@@ -96,4 +103,10 @@ def test_a_map_over_many_quotas_finishes_in_bounded_memory(user, tier, source):
     print(f"\n{time.monotonic() - began:.0f} s; at most {client_kib >> 10} MiB in the client", end="")
     print(f" and {node_kib >> 10} MiB in the node\n{done.stderr}")
     assert (is_right, results) == (True, count)
+    blobs = user.network.node_folder(user.network.nodes[0]) / "jobs" / "blobs"
+    stored = (
+        path for path in blobs.rglob("*") if not path.name.startswith("index.sqlite") and path.is_file()
+    )
+    assert blobs.is_dir()
+    assert sum(path.stat().st_size for path in stored) <= quota_mib << 20
     assert max(client_kib, node_kib) >> 10 < MEMORY_MIB_MAX

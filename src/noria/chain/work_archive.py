@@ -6,12 +6,13 @@ writes it last, so a batch is either complete or absent.
 
 A large part has its own file in the folder ``….parts``. It is a hard link to the file of the same name in
 ``shared``, so all batches of a data set use one copy.
+
+A quota only refuses new batches. It never deletes one, because the miner would lose the slots that draw it.
 """
 
 from __future__ import annotations
 
 import os
-import shutil
 import threading
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
@@ -20,6 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from noria.chain.work_quota import WorkQuota, WorkReservation
 from noria.consensus.certificate import Certificate
 from noria.consensus.wire import FieldOutOfRange, InvalidMessage, Reader, TooManyItems, integer_to_bytes
 from noria.primitives import rlp
@@ -90,15 +92,36 @@ class WorkArchive:
         The archive's folder, created if missing.
     durable
         Whether stored batches survive a power cut.
+    quota_bytes
+        Limit for all batches; see `WorkQuota`. With it, opening reads the whole folder and deletes the
+        remains of interrupted writes, so no other process may use the folder.
     """
 
-    def __init__(self, folder: Path, *, durable: bool = True) -> None:
+    def __init__(self, folder: Path, *, durable: bool = True, quota_bytes: int | None = None) -> None:
         self._folder = folder / "batches"
         self._folder.mkdir(parents=True, exist_ok=True)
         self._shared = folder / "shared"
         self._durable = durable
         self._held: OrderedDict[Hash32, ArchivedBatch] = OrderedDict()
         self._lock = threading.Lock()
+        self._quota = WorkQuota(quota_bytes)
+        if quota_bytes is not None:
+            self._quota.count(folder)
+            self._delete_remains()
+
+    def _delete_remains(self) -> None:
+        """Free the room that belongs to no complete batch, which nothing would ever `forget`."""
+        for path in [*self._folder.glob("*.partial"), *self._folder.glob("*.parts/*.partial")]:
+            self._quota.delete(path)
+        for path in [*self._folder.glob("*.inputs"), *self._folder.glob("*.parts")]:
+            if not path.with_suffix(".batch").exists():
+                self._delete_inputs(path)
+        self._delete_unused_parts(path.name for path in self._shared.glob("*"))
+
+    @property
+    def used_bytes(self) -> int:
+        """The bytes that count against the quota. Without a quota, the number has no meaning."""
+        return self._quota.used_bytes
 
     def keep(self, batch: Batch, units: Sequence[ArchivedUnit], inputs: Iterable[Sequence[bytes]]) -> None:
         """Store a batch and its inputs until `forget` deletes them.
@@ -116,37 +139,46 @@ class WorkArchive:
         ------
         ReceiptError
             If a unit with weight does not match its receipt.
-        OSError
-            If a write fails. The batch is then not stored.
+        WorkQuotaExceeded, OSError
+            If the batch does not fit, or a write fails. Nothing of it then stays.
         """
         root = batch.commitment.root
         for receipt, unit in zip(batch.receipts, units, strict=True):
             if receipt.weight:
                 check_unit(receipt, unit.program, unit.input_id, unit.fuel_limit)
-        pieces = self._write_inputs(root, inputs)
-        fields: list[rlp.RlpItem] = [
-            [
-                unit.program,
-                unit.input_id,
-                integer_to_bytes(unit.fuel_limit),
-                [field for piece in entry for field in _fields(piece)],
-            ]
-            for unit, entry in zip(units, pieces, strict=True)
-        ]
-        self._write(self._path(root), [rlp.encode([batch.encode(), fields])])
+        reservation = WorkReservation(batch.commitment.weight)
+        try:
+            pieces = self._write_inputs(root, inputs, reservation)
+            self._write(self._path(root), [_encode(batch, units, pieces)], reservation)
+        except BaseException:
+            with suppress(OSError):
+                if not self.has(root):
+                    self.forget(root)
+            raise
 
     def forget(self, root: Hash32) -> None:
         """Delete a batch that has left the credit window."""
         with self._lock:
             self._held.pop(root, None)
-        self._path(root).unlink(missing_ok=True)
-        self._inputs_path(root).unlink(missing_ok=True)
-        names = [path.name for path in self._parts_path(root).glob("*")]
-        shutil.rmtree(self._parts_path(root), ignore_errors=True)
+        self._quota.delete(self._path(root))
+        self._delete_inputs(self._path(root))
+
+    def _delete_inputs(self, sibling: Path) -> None:
+        """Delete the inputs of a batch, given the path of any of its files."""
+        self._quota.delete(sibling.with_suffix(".inputs"))
+        folder = sibling.with_suffix(".parts")
+        names = [path.name for path in folder.glob("*")]
+        with suppress(OSError):
+            for name in names:
+                self._quota.delete(folder / name)
+            folder.rmdir()
+        self._delete_unused_parts(names)
+
+    def _delete_unused_parts(self, names: Iterable[str]) -> None:
         for name in names:
             with suppress(FileNotFoundError):
                 if (self._shared / name).stat().st_nlink == 1:
-                    (self._shared / name).unlink()
+                    self._quota.delete(self._shared / name)
 
     def has(self, root: Hash32) -> bool:
         """Return whether the archive contains a batch."""
@@ -228,7 +260,9 @@ class WorkArchive:
             raise ArchivedInputMissing(f"{path} does not hold input {unit.input_id.hex()}: it is damaged")
         return parts
 
-    def _write_inputs(self, root: Hash32, inputs: Iterable[Sequence[bytes]]) -> list[tuple[Piece, ...]]:
+    def _write_inputs(
+        self, root: Hash32, inputs: Iterable[Sequence[bytes]], reservation: WorkReservation
+    ) -> list[tuple[Piece, ...]]:
         """Write the deduplicated input parts and return the pieces of each input."""
         ranges: OrderedDict[Hash32, Piece] = OrderedDict()
         found: list[tuple[Piece, ...]] = []
@@ -243,7 +277,7 @@ class WorkArchive:
                         ranges.move_to_end(name)
                     elif len(part) > _PACKED_BYTES_MAX:
                         ranges[name] = name
-                        self._write_large_part(self._parts_path(root) / name.hex(), part)
+                        self._write_large_part(self._parts_path(root) / name.hex(), part, reservation)
                     else:
                         ranges[name] = (end, end + len(part))
                         end += len(part)
@@ -253,28 +287,33 @@ class WorkArchive:
                     pieces.append(ranges[name])
                 found.append(tuple(pieces))
 
-        self._write(self._inputs_path(root), parts())
+        self._write(self._inputs_path(root), parts(), reservation)
         return found
 
-    def _write_large_part(self, path: Path, part: bytes) -> None:
+    def _write_large_part(self, path: Path, part: bytes, reservation: WorkReservation) -> None:
         """Link a part to its shared copy. If that fails, write a new copy for later batches to share."""
         shared = self._shared / path.name
         for folder in (path.parent, self._shared):
             folder.mkdir(exist_ok=True)
         with suppress(OSError):
             if shared.read_bytes() == part:
-                path.hardlink_to(shared)
+                self._quota.link(path, shared)
                 if self._durable:
                     sync_folder(path.parent)
                 return
-        self._write(path, [part])
+        self._write(path, [part], reservation)
         with suppress(OSError):
-            shared.unlink(missing_ok=True)
-            shared.hardlink_to(path)
+            self._quota.delete(shared)
+            self._quota.link(shared, path)
 
-    def _write(self, path: Path, pieces: Iterable[bytes]) -> None:
-        with atomic_file(path, sync="folder" if self._durable else "nothing") as file:
-            file.writelines(pieces)
+    def _write(self, path: Path, pieces: Iterable[bytes], reservation: WorkReservation) -> None:
+        with (
+            self._quota.writing(path, reservation) as reserve,
+            atomic_file(path, sync="folder" if self._durable else "nothing") as file,
+        ):
+            for piece in pieces:
+                reserve(len(piece))
+                file.write(piece)
 
     def _path(self, root: Hash32) -> Path:
         return self._folder / f"{root.hex()}.batch"
@@ -284,6 +323,19 @@ class WorkArchive:
 
     def _parts_path(self, root: Hash32) -> Path:
         return self._folder / f"{root.hex()}.parts"
+
+
+def _encode(batch: Batch, units: Sequence[ArchivedUnit], pieces: Sequence[Sequence[Piece]]) -> bytes:
+    fields: list[rlp.RlpItem] = [
+        [
+            unit.program,
+            unit.input_id,
+            integer_to_bytes(unit.fuel_limit),
+            [field for piece in entry for field in _fields(piece)],
+        ]
+        for unit, entry in zip(units, pieces, strict=True)
+    ]
+    return rlp.encode([batch.encode(), fields])
 
 
 def _fields(piece: Piece) -> list[bytes]:

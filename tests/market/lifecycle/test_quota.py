@@ -7,10 +7,15 @@ import weakref
 
 import pytest
 
+from noria.bindings.market.views import read_batch
+from noria.market.requester.assignment import orders
 from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import PROGRAM, Call, pack_header
+from tests.contracts.market import market_spec
+from tests.contracts.network import with_wages
 from tests.inference.streaming.conftest import patience  # noqa: F401
+from tests.inference.streaming.world import PRICE
 from tests.market.lifecycle.world import FUEL_LIMIT, GIB, INPUT, WAIT_SECONDS, Native, Verified, a_world
 from tests.market.miner.conftest import modules, pool  # noqa: F401
 
@@ -23,11 +28,15 @@ SIZE = 64 << 10
 async def world(request, tmp_path, pool, modules, patience):  # noqa: F811
     async with a_world(tmp_path, pool, modules[1], request.param()) as world:
         await world.open()
-        [active] = world.miners[0].service._assignments
-        uploads = world.miners[0].service._context.uploads_of(active.assignment)
-        uploads.share_bytes = active.assignment.inputs._share_bytes = 3 * SIZE
-        uploads._store.quota_bytes = 12 * SIZE
+        limit_uploads(world, 3 * SIZE)
         yield world
+
+
+def limit_uploads(world, share_bytes):
+    [active] = world.miners[0].service._assignments
+    uploads = world.miners[0].service._context.uploads_of(active.assignment)
+    uploads.share_bytes = active.assignment.inputs._share_bytes = share_bytes
+    uploads._store.quota_bytes = 4 * share_bytes
 
 
 async def run(world, *blobs):
@@ -51,6 +60,34 @@ async def test_all_units_run_once_and_a_dropped_input_is_sent_again(world):
     costs = await asyncio.gather(*(run(world, data) for data in blobs))
     costs.append(await run(world, blobs[0], blobs[1]))
     await world.settle(sum(costs))
+
+
+@pytest.mark.long
+async def test_a_public_map_of_sixteen_quotas_is_paid_and_keeps_what_blocks_may_show(
+    tmp_path,
+    pool,  # noqa: F811
+    modules,  # noqa: F811
+    monkeypatch,
+):
+    monkeypatch.setattr(orders, "REORDER_SECONDS", 0.02)
+    monkeypatch.setattr(orders, "ORDER_UPLOAD_BYTES", SIZE)  # It shrinks with the quota.
+    spec = with_wages(market_spec(ask_price=PRICE))
+    async with a_world(tmp_path, pool, modules[1], Verified(), spec=spec) as world:
+        await world.open(public=True)
+        limit_uploads(world, 2 * SIZE)
+        blobs = [bytes([number]) * SIZE for number in range(16 * 8)]
+        costs = await asyncio.gather(*(run(world, data) for data in blobs))
+        [miner] = world.miners
+        work = miner.service._context.archive._work
+        await world.settle(sum(costs))
+        batches = [await read_batch(world.chain, miner.address, root) for root in work.roots()]
+        shown = [
+            work.certificate(batch.root, offset)[1]
+            for batch in batches
+            for offset in range(0, batch.weight, costs[0] // PRICE)
+        ]
+        assert shown
+        assert set(shown) <= {INPUT + data for data in blobs}
 
 
 @pytest.mark.long

@@ -119,10 +119,10 @@ class World:
         """Each voucher's total, and the cap on chain when it reached its miner."""
         self.before_opening = self.head()
 
-    async def open(self, *, miners=1, share=SHARE):
+    async def open(self, *, miners=1, share=SHARE, public=False):
         for number in range(miners):
             await self._start_miner(number)
-        await self.kind.open(self, self._config(share))
+        await self.kind.open(self, self._config(share, public))
         self._stack.push_async_callback(self.kind.close)
         await self.until(lambda: self.states() == ["ready"] * miners)
 
@@ -142,7 +142,7 @@ class World:
                 rows = await read_assignments(self.chain, request.job)
                 self.vouchers.append((int(request.allow.total), rows[request.k].cap))
 
-    def _config(self, share):
+    def _config(self, share, public):
         is_native = isinstance(self.kind, Native)
         self.session_key = PrivateKey.generate()
         plan = JobPlan(
@@ -153,7 +153,7 @@ class World:
             max_price=PRICE,
             miners=len(self.miners),
             replicas=1,
-            public=False,
+            public=public,
             named=tuple(miner.address for miner in self.miners),
         )
         return JobConfig(
@@ -161,7 +161,7 @@ class World:
             sample=0.0,
             session_key=self.session_key,
             domain=self.market.domain,
-            rules=ClaimRules(WEIGHT, pinned=False, public=False, output_bytes_max=GIB, is_native=is_native),
+            rules=ClaimRules(WEIGHT, pinned=public, public=public, output_bytes_max=GIB, is_native=is_native),
             protocol=work_protocol(self.chain.genesis_root).name,
         )
 
@@ -258,9 +258,9 @@ class World:
 
 
 @asynccontextmanager
-async def a_world(folder, pool, program, kind):
+async def a_world(folder, pool, program, kind, *, spec=None):
     async with AsyncExitStack() as stack:
-        market = Market.start(folder / "chain", market_spec(ask_price=PRICE))
+        market = Market.start(folder / "chain", spec or market_spec(ask_price=PRICE))
         stack.callback(market.network.engine.close)
         chain = Chain(market)
         transport = await stack.enter_async_context(await requester_transport(chain))

@@ -85,6 +85,7 @@ class Miner:
     programs: dict[ProgramId, Path]
     network: MemoryNetwork
     quota_bytes: int = 64 << 20
+    work_bytes: int | None = None
     workers: int = 1
     roots_in_window: Callable[[], Set[Hash32] | None] | None = None
     enclave: Enclave | None = None
@@ -114,7 +115,7 @@ class Miner:
             program_bytes_max=4 << 20,
             durable=False,
         )
-        self.work = WorkArchive(self.folder / "work", durable=False)
+        self.work = WorkArchive(self.folder / "work", durable=False, quota_bytes=self.work_bytes)
         signer = ReceiptSigner(root, self.key, b"secret", lambda _: WEIGHT)
         self.transport = self.network.connect("miner")
         self._stack = AsyncExitStack()

@@ -224,13 +224,19 @@ async def test_one_transaction_pays_and_credits_any_job(hire, terms, approves, i
     assert outcome.gas_used < GAS_MARGIN * COMMIT_GAS
 
 
-async def test_a_batch_that_cannot_be_archived_is_paid_without_its_approval(hire, monkeypatch) -> None:
+@pytest.mark.parametrize("cause", ["disk", "quota"])
+async def test_a_batch_that_cannot_be_archived_is_paid_without_its_approval(hire, monkeypatch, cause) -> None:
     hired = await hire()
 
     def fail(*_: object) -> None:
         raise OSError("no space left on device")
 
-    monkeypatch.setattr(hired.miner.work, "keep", fail)
+    if cause == "disk":
+        monkeypatch.setattr(hired.miner.work, "keep", fail)
+    else:
+        hired.miner.work_bytes = 1
+        await hired.miner.restart()
+        await hired.requester.hello()
     await hired.offer(approves=True)
     hired.close()
 

@@ -10,6 +10,7 @@ import msgspec
 import structlog
 
 from noria.chain.work_archive import ArchivedUnit, WorkArchive
+from noria.chain.work_quota import WorkQuotaExceeded
 from noria.market.messages import BlobPart, BytesPart
 from noria.market.miner.storage.inputs import blob_sizes
 from noria.market.miner.storage.journal import MinerJournal
@@ -97,13 +98,13 @@ class BatchArchive:
         Raises
         ------
         NotArchived
-            If reading an input or writing the archive fails.
+            If the archive has no room for the batch, or reading an input or writing fails.
         """
         program = ProgramId(Hash32(assignment.program))
         units = [ArchivedUnit(program, BlobId(Hash32(record.input)), record.fuel_limit) for record in records]
         try:
             await asyncio.to_thread(self._work.keep, batch, units, self._inputs(records))
-        except (OSError, BlobStoreError, ValueError) as error:
+        except (OSError, BlobStoreError, ValueError, WorkQuotaExceeded) as error:
             raise NotArchived(f"cannot archive batch {batch.commitment.root.hex()}: {error}") from error
 
     def _inputs(self, records: Iterable[ReceiptRecord]) -> Iterator[tuple[bytes, ...]]:
