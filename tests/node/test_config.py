@@ -37,6 +37,15 @@ def test_a_flag_beats_the_environment_which_beats_the_file(tmp_path: Path) -> No
     assert origins["spec"] == "default"
 
 
+@pytest.mark.parametrize(
+    ("setting", "public", "other"), [(None, 8 << 30, None), (0, None, None), (64, 64 << 20, 64 << 20)]
+)
+def test_by_default_only_a_public_network_limits_the_work_archive(setting, public, other) -> None:
+    config = load_config(None, {}, {"work_storage_mb": setting})[0]
+    assert config.work_storage_bytes(is_public=True) == public
+    assert config.work_storage_bytes(is_public=False) == other
+
+
 def test_lists_come_from_flags_files_and_the_environment(tmp_path: Path) -> None:
     file = written(tmp_path, 'bootstrap = ["/ip4/192.0.2.1/tcp/1"]')
     assert load_config(file, {}, {})[0].bootstrap == ("/ip4/192.0.2.1/tcp/1",)
@@ -71,6 +80,7 @@ def test_lists_come_from_flags_files_and_the_environment(tmp_path: Path) -> None
         ("", {}, {"miner_address": "0x12"}, ["miner_address"]),
         ("", {}, {"miner_keystore": Path("k")}, ["miner_address", "missing"]),
         ("job_workers = 1025", {}, {}, ["node.toml", "job_workers", "1025", "0 to 1024"]),
+        ("work_storage_mb = -1", {}, {}, ["node.toml", "work_storage_mb", "64 to"]),
         ("job_storage_mb = 1", {}, {}, ["node.toml", "job_storage_mb", "64 to"]),
         ("", {"NORIA_MINE_JOBS": "2"}, {}, ["NORIA_MINE_JOBS", "mine_jobs", "neither true nor false"]),
         ("", {}, {"miner_account_keystore": Path("accounts")}, ["miner_keystore", "missing"]),

@@ -30,6 +30,7 @@ LIST_MAX: Final = 256
 FAUCET_BONDS_MAX: Final = 1_000
 JOB_STORAGE_MB_MIN: Final = 64
 JOB_STORAGE_MB_MAX: Final = 1 << 24
+PUBLIC_WORK_STORAGE_MB: Final = 8_192
 KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500
@@ -117,6 +118,9 @@ class NodeConfig:
         Most cores that the jobs of one account use at once. 0 means no limit.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
+    work_storage_mb
+        Disk quota for the archive of the miner's credited work, in MiB; at least 64, or 0 for no limit. By
+        default, only a public network has a limit.
     models
         The folder of the models that the miner offers. Defaults to the user's installed models.
     install_models
@@ -255,6 +259,7 @@ class NodeConfig:
     rpc_proxy: tuple[str, ...] = ()
     rpc_public: bool = False
     trust_clock: bool = False
+    work_storage_mb: int | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -273,6 +278,8 @@ class NodeConfig:
         _within("max_peers", self.max_peers, MAX_PEERS_LEAST, MAX_PEERS_MOST)
         _within("job_workers", self.job_workers, 0, WORKERS_MAX)
         _within("job_storage_mb", self.job_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
+        if self.work_storage_mb:
+            _within("work_storage_mb", self.work_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.keep_blocks_days:
             _within("keep_blocks_days", self.keep_blocks_days, KEEP_DAYS_MIN, KEEP_DAYS_MAX)
         _within("state_bytes_max", self.state_bytes_max, 1 << 20, 1 << 50)
@@ -372,6 +379,12 @@ class NodeConfig:
     def share(self) -> Share:
         """Return the part of this machine that jobs get, or raise `BadArgument`."""
         return check_share(self.job_memory_mb << 20 or None, self.hours, self.when_idle)
+
+    def work_storage_bytes(self, *, is_public: bool) -> int | None:
+        """Return the quota of the work archive on a chain of this kind, or `None` for no limit."""
+        default = PUBLIC_WORK_STORAGE_MB if is_public else 0
+        mebibytes = default if self.work_storage_mb is None else self.work_storage_mb
+        return mebibytes << 20 if mebibytes else None
 
     def gateway_settings(self) -> GatewaySettings:
         """Return how the gateway treats its visitors, or raise `InvalidSetting`."""

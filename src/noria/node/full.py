@@ -275,7 +275,7 @@ class FullNode:
         await self._start_execution(engine, missing, stack)
         await self._open_chain(stack)
         # Listeners must be registered before the chain starts.
-        work = None if key is None else WorkArchive(self.folder.work)
+        work = None if key is None else await self._open_work()
         miner = None if key is None else self._miner(key, work)
         self.follower.start(miner)
         await self._start_chain(key, stack)
@@ -434,6 +434,10 @@ class FullNode:
         self.sync.start()
         stack.push_async_callback(self.sync.stop)
         self.backfill = share_history(self.transport, self._topics, self.chain, self.sync)
+
+    async def _open_work(self) -> WorkArchive:
+        quota_bytes = self.config.work_storage_bytes(is_public=self.spec.is_public)
+        return await asyncio.to_thread(WorkArchive, self.folder.work, quota_bytes=quota_bytes)
 
     async def _start_jobs(self, account: PrivateKey, work: WorkArchive) -> TransactionSender:
         """Start the services that use the miner's account, and return the sender that they share."""

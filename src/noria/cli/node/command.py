@@ -109,6 +109,12 @@ def node(
     job_storage_mb: Annotated[
         int | None, typer.Option(help="Storage for requesters' uploads, in MiB.", show_default="4096")
     ] = None,
+    work_storage_mb: Annotated[
+        int | None,
+        typer.Option(
+            help="Storage for credited work, in MiB; 0 is no limit.", show_default="8192 on a public network"
+        ),
+    ] = None,
     models: Annotated[
         Path | None, typer.Option(help="Folder of the models to offer.", show_default="your installed models")
     ] = None,
