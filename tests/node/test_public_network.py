@@ -153,3 +153,27 @@ async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_
     assert StoredChain(late.data_dir).newest_seconds >= halt_seconds
     assert noria("chain", "upgrade", "--data-dir", late.data_dir, "--yes").returncode == 0
     assert StoredChain(late.data_dir).spec == forked
+
+
+@pytest.mark.slow
+async def test_a_founder_without_a_file_gets_it_from_a_founder_but_not_from_a_stranger(tmp_path):
+    spec = as_public(Network(tmp_path, 1, genesis_seconds=int(time.time())).spec)
+    founder_id = peer_id(NodeFolder(tmp_path / "signer").seed())
+    spec = replace(spec, miners=(replace(spec.miners[0], peer_id=founder_id.encode()),))
+    (tmp_path / "chain.json").write_bytes(spec.to_json())
+    miner = solo_miner(tmp_path, tmp_path)
+
+    def settings(name):
+        fields = {"spec": tmp_path / "chain.json", "programs": miner.programs, "listen": miner.listen}
+        return NodeConfig(data_dir=tmp_path / name, **fields)
+
+    async with served(settings("signer")) as (signer, _), served(settings("other")) as (other, _):
+        await other.transport.dial(signer.transport.addresses[0])
+        seeds = [signer.transport.addresses[0].partition("/p2p/")[0] + f"/p2p/{founder_id}"]
+        for serial, holder, asker in [(1, signer, other), (2, other, signer)]:
+            file = parse_network_file(signed_file(spec, [key_of(0)], serial=serial, seeds=seeds), None)
+            store_newest(holder.folder.path / FILE_NAME, file)
+            await holder.follower.poll()
+            await asker.follower.poll()
+            assert (holder.follower.file.serial, asker.follower.file.serial) == (serial, 1)
+        assert other.config.seeds == tuple(seeds)
