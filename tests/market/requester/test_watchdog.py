@@ -28,7 +28,9 @@ def test_a_job_without_a_reachable_miner_warns_and_then_fails() -> None:
             await asyncio.sleep(8)
             assert len(missing) == 2
             await job.results([unit])
-        with pytest.raises(MinersUnreachable, match=r"from this machine on port 30400.*and 1 more.*firewall"):
+        with pytest.raises(
+            MinersUnreachable, match=r"from this machine on port 30400.*and 1 more.*these ports"
+        ):
             unit.future.result()
         assert len(missing) == 2
 

@@ -668,7 +668,7 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
     async def story() -> None:
         chain = Chain(TRUNK[:150])
         world = World(chain)
-        config = SimpleNamespace(bootstrap=bootstrap, mdns=False)
+        config = SimpleNamespace(first_peers=bootstrap, mdns=False)
         node: Any = SimpleNamespace(sync=world.sync, config=config)
         # A node without peers is in sync only if it expects none.
         assert FullNode._is_synced(node) is not bool(bootstrap)
@@ -684,9 +684,11 @@ def test_a_node_is_level_when_it_has_what_its_peers_have(bootstrap: tuple[str, .
         assert (FullNode._is_synced(node), world.sync.is_behind) == (False, False)
         await world.run(2 * STATUS_SECONDS + 5)
         assert FullNode._is_synced(node)
-        config.bootstrap, config.mdns = (), True
+        config.first_peers, config.mdns = (), True
         assert FullNode._is_synced(node)
         await world.sync.stop()
+
+    run_virtually(story())
 
 
 def test_a_node_with_a_recent_head_does_not_wait_for_claimed_blocks() -> None:

@@ -169,7 +169,8 @@ class Evictor:
             _log.debug("peer_dropped", peer=victim.peer, address=victim.address)
 
     def _pause(self, peer: PeerId, now: float) -> None:
-        self._pauses[peer] = self._pauses.pop(peer, None) or Backoff(*PAUSE_SECONDS)
-        self._pauses[peer].delay(now)
+        pause = self._pauses.pop(peer, Backoff(*PAUSE_SECONDS))
+        pause.delay(now)
+        self._pauses[peer] = pause
         if len(self._pauses) > REMEMBERED_MAX:
             del self._pauses[next(iter(self._pauses))]

@@ -69,7 +69,7 @@ async def use_public_network(locator: Locator, report: Report) -> PublicInUse:
     except ChainAccessError as error:
         raise OperationError(
             f"the file of {name} is valid, but its seeds prove no recent block: {error}. Nothing was "
-            "selected: check this machine's connection, firewall and clock, and try again"
+            "selected: check this machine's connection and clock, and try again"
         ) from error
     async with access:
         public = public_values(file, locator.place)
