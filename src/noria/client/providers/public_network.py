@@ -156,8 +156,9 @@ async def stored_file(network: GroupNetwork) -> NetworkFile:
     locator = locator_of(network)
     path = state_folder(network.genesis_root) / COPY
     try:
-        stored = await asyncio.to_thread(read_stored, path, locator.root)
-        return stored or await asyncio.to_thread(fetch_file, locator, _ignore)
+        if (stored := await asyncio.to_thread(read_stored, path, locator.root)) is not None:
+            return stored
+        return await asyncio.to_thread(fetch_file, locator, _ignore)
     except NetworkFileError as error:
         raise NoNode(f"the copy of the file of {network.name} in {path} is unusable, and {error}") from error
 
