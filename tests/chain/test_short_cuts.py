@@ -40,6 +40,8 @@ class RandomTree:
         self.final = genesis.finalised
         self.majorities = {genesis.root: 0}
         self.forking = dice.choice([0.1, 0.5])
+        # A shorter branch may have all the majorities, as against a minority's private chain.
+        self.rival = dice.choice([None, None, genesis])
         self.voting = dice.choice([0, 0.05, 0.3])
         self.finalising = dice.choice([0, 0, 0.3])
 
@@ -63,18 +65,25 @@ class RandomTree:
         """Return a new block for this slot or an earlier one, or None."""
         dice = self.dice
         parent = self.some_block() if dice.random() < self.forking else self.nodes[head]
+        is_rival = self.rival is not None and self.rival.root in self.nodes and dice.random() < 0.25
+        parent = self.rival if is_rival else parent
         if parent.slot >= slot:
             return None
         slot = slot if dice.random() < 0.8 else dice.randint(parent.slot + 1, slot)
         epoch = slot // SHORT.epoch_slots
         justified, finalised = parent.justified, parent.finalised
-        majority = epoch - dice.randrange(4) if dice.random() < 0.3 else self.majorities[parent.root]
+        has_majority = is_rival or (self.rival is None and dice.random() < 0.3)
+        majority = (
+            epoch - dice.randrange(2 if is_rival else 4) if has_majority else self.majorities[parent.root]
+        )
         if dice.random() < self.voting and epoch > justified.epoch:
             finalised = justified if dice.random() < self.finalising else finalised
             justified = max(justified, self.target(parent.root, epoch))
         root = dice.randbytes(32)
         self.majorities[root] = majority
-        return BlockNode(root, parent.root, slot, parent.height + 1, dice.randbytes(32), justified, finalised)
+        node = BlockNode(root, parent.root, slot, parent.height + 1, dice.randbytes(32), justified, finalised)
+        self.rival = node if is_rival else self.rival
+        return node
 
     def finalise(self, final):
         stay = {final.root} | {node.root for node in descendants(self.nodes, final.root)}
@@ -136,7 +145,7 @@ def test_short_cuts_agree_with_the_full_rules_on_random_trees(monkeypatch, short
 
 
 @pytest.mark.long
-def test_a_stalled_node_applies_the_full_rules_a_few_times_in_an_epoch(tmp_path, monkeypatch, short_cuts):
+def test_a_stalled_node_needs_no_full_rules(tmp_path, monkeypatch, short_cuts):
     """Three of five miners vote. Their majority lets branches be deserted, but makes nothing final."""
     parameters = replace(PARAMETERS, epoch_slots=32, window_epochs=12, leak_epochs=12)
     choose_head = head_selector.choose_head
@@ -156,7 +165,7 @@ def test_a_stalled_node_applies_the_full_rules_a_few_times_in_an_epoch(tmp_path,
         await network.stop()
         assert tree.final.epoch == 0
         # The comparison of each short cut also applies the rules once.
-        assert len(runs) - (len(short_cuts) - short_cuts_before) <= 3 * 2 * 4
+        assert len(runs) - (len(short_cuts) - short_cuts_before) == 0
         for block in list(tree)[1::7]:
             for epoch in range(2, 14):
                 source = tree.get(snapshot_block(parameters, tree.nodes, block.root, epoch))

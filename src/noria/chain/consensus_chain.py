@@ -399,10 +399,10 @@ class ConsensusChain:
 
     async def update_head(self) -> None:
         """Advance finality and run fork choice. The caller must hold `lock`."""
-        new = await self.selector.follow(epoch_of(self.rules.parameters, self.slot), self.flagged)
+        self._fork_choice_epoch = epoch_of(self.rules.parameters, self.slot)
+        new = await self.selector.follow(self._fork_choice_epoch, self.flagged)
         if new is None:
             await self.finalise()
-            self._fork_choice_epoch = epoch_of(self.rules.parameters, self.slot)
             new = await self.selector.choose(self._fork_choice_epoch, self.flagged)
         root = new.root
         old = self.head

@@ -7,13 +7,14 @@ The rules apply in this order:
 3. `noria.consensus.fork_choice.choose_head` chooses among the rest.
 
 Each step reads the whole tree, which grows without limit while finality stalls. Most blocks are *routine*:
-they cannot affect finality, desertions or pardons. `HeadSelector.follow` only compares those with the head.
+they cannot affect finality or pardons. `HeadSelector.follow` only compares those with the head.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
+from functools import partial
 from itertools import takewhile
 from typing import Protocol, TypeVar
 
@@ -58,6 +59,7 @@ class _Circumstances:
 
     final: Checkpoint
     epoch: int
+    has_defences: bool
     flagged: frozenset[Hash32]
     voted: frozenset[Checkpoint]
 
@@ -71,7 +73,7 @@ class _Choice:
     start_height
         The height of the highest justified checkpoint's block.
     majority
-        The last epoch with a majority that counts against other chains; None if none can be deserted yet.
+        The last epoch with a majority that counts against other chains.
     last_root, last_slot
         The latest block that the tree had received, and the highest slot in it.
     head_before
@@ -81,7 +83,7 @@ class _Choice:
     circumstances: _Circumstances
     head: BlockNode
     start_height: int
-    majority: int | None
+    majority: int
     last_root: Hash32
     last_slot: int
     head_before: BlockNode | None = None
@@ -118,6 +120,7 @@ class HeadSelector:
         self._majorities_since: Checkpoint | None = None
         self._choice: _Choice | None = None
         self._former_final: Checkpoint | None = None
+        self._justified_epoch = 0
 
     async def attended(self) -> Blocks:
         """Return the known blocks, except for those that the majority has deserted."""
@@ -165,23 +168,32 @@ class HeadSelector:
             return None
         blocks = self._tree.nodes
         added = list(takewhile(lambda node: node.root != choice.last_root, reversed(blocks.values())))
-        for node in reversed(added):
-            if not (await self._is_routine(choice, node) and self._advance(choice, node)):
-                return None
+        added.reverse()
+        if not all(self._is_routine(choice, node) for node in added):
+            return None
+        if not await self._follow_desertions(choice, added):
+            return None
+        if not all(self._advance(choice, node) for node in added):
+            return None
         self._choice = choice
         return self._tree.get(choice.head.root)
 
     def _circumstances(self, epoch: int, flagged: Collection[Hash32]) -> _Circumstances:
-        return _Circumstances(self._tree.final, epoch, frozenset(flagged), frozenset(self.voted))
+        has_defences = self._rules.has_defences(first_slot(self._parameters, epoch))
+        if not self.voted:
+            # The rules only ask whether justifications have come of age, so all later epochs are alike.
+            epoch = min(epoch, self._justified_epoch + KNOWN_EPOCHS)
+        return _Circumstances(
+            self._tree.final, epoch, has_defences, frozenset(flagged), frozenset(self.voted)
+        )
 
     def _current_choice(self, epoch: int, flagged: Collection[Hash32]) -> _Choice | None:
         choice = self._choice
         is_current = choice is not None and choice.circumstances == self._circumstances(epoch, flagged)
         return choice if is_current else None
 
-    async def _is_routine(self, choice: _Choice, node: BlockNode) -> bool:
-        """Return whether a new block leaves finality, justification, pardons and desertions as they are."""
-        parameters = self._parameters
+    def _is_routine(self, choice: _Choice, node: BlockNode) -> bool:
+        """Return whether finality, justification and pardons are the same with and without a block."""
         blocks = self._tree.nodes
         parent = blocks[node.parent_root]
         circumstances = choice.circumstances
@@ -189,32 +201,48 @@ class HeadSelector:
             return False
         if node.root in circumstances.flagged or any(each.root == node.root for each in circumstances.voted):
             return False
-        is_in_stall = was_made_in_stall(parameters, blocks, node)
-        if circumstances.flagged and is_in_stall and not was_made_in_stall(parameters, blocks, parent):
+        is_in_stall = partial(was_made_in_stall, self._parameters, blocks)
+        return not (circumstances.flagged and is_in_stall(node) and not is_in_stall(parent))
+
+    async def _follow_desertions(self, choice: _Choice, added: list[BlockNode]) -> bool:
+        """Bring the desertions up to date, and return whether they cannot have changed the head."""
+        last_slot = max([choice.last_slot, *(node.slot for node in added)])
+        epoch = epoch_of(self._parameters, last_slot)
+        if not added or not may_be_deserted(self._parameters, self._tree.final, epoch):
+            return True
+        # Desertion counts the epochs up to the newest block's.
+        is_same_epoch = epoch == epoch_of(self._parameters, choice.last_slot)
+        if is_same_epoch and await self._thread(
+            lambda: all(self._deserts_nothing(choice, each) for each in added)
+        ):
+            return True
+        before = self._deserted
+        await self.attended()
+        choice.majority = self._last_counted_majority(last_slot)
+        choice.head_before = None
+        if not before <= self._deserted or choice.head.root in self._deserted:
             return False
-        epoch = epoch_of(parameters, node.slot)
-        if epoch > epoch_of(parameters, choice.last_slot):
-            # Desertion counts the epochs up to the newest block's.
-            return not may_be_deserted(parameters, circumstances.final, epoch)
-        return choice.majority is None or await self._thread(lambda: self._deserts_nothing(choice, node))
+        return all(self._is_routine(choice, self._tree.nodes[root]) for root in self._deserted - before)
 
     def _deserts_nothing(self, choice: _Choice, node: BlockNode) -> bool:
         """Return whether a block's chain has missed no majority, and the block adds none that counts yet."""
         final = choice.circumstances.final
         trusted = self._tree.snapshot(final.root, final.epoch)
-        assert choice.majority is not None
         if trusted is None or (before := self._majorities.get(node.parent_root, -1)) < choice.majority:
             return False
         majority = self._majorities[node.root] = self._last_majority(node.root, node.parent_root, trusted)
-        return majority == before or majority > self._last_counted_epoch(choice.last_slot)
+        return majority == before or majority > epoch_of(self._parameters, choice.last_slot) - KNOWN_EPOCHS
 
-    def _last_counted_epoch(self, last_slot: int) -> int:
-        return epoch_of(self._parameters, last_slot) - KNOWN_EPOCHS
+    def _last_counted_majority(self, last_slot: int) -> int:
+        last = epoch_of(self._parameters, last_slot) - KNOWN_EPOCHS
+        return max((each for each in set(self._majorities.values()) if each <= last), default=0)
 
     def _advance(self, choice: _Choice, node: BlockNode) -> bool:
         """Take a routine block into a choice, or return False if it needs the full rules after all."""
         avoided = choice.circumstances.flagged - self.pardoned
-        head = head_after(self._tree.nodes, choice.head, node, choice.start_height, avoided)
+        head: BlockNode | None = choice.head
+        if node.root not in self._deserted:
+            head = head_after(self._tree.nodes, choice.head, node, choice.start_height, avoided)
         if head is None:
             return False
         if node.slot != choice.last_slot:
@@ -271,14 +299,13 @@ class HeadSelector:
         final = self._tree.final
         excluded = unviable(blocks, final, set(flagged) - self.pardoned)
         start = blocks[highest_justified(blocks, final, excluded, self.voted).root]
+        self._justified_epoch = max(node.justified.epoch for node in self._tree.nodes.values())
         last_slot = max(node.slot for node in self._tree.nodes.values())
-        last = self._last_counted_epoch(last_slot)
-        majority = max((each for each in set(self._majorities.values()) if each <= last), default=0)
         return _Choice(
             self._circumstances(epoch, flagged),
             head,
             start_height=start.height,
-            majority=None if self._deserted_for is None else majority,
+            majority=self._last_counted_majority(last_slot),
             last_root=next(reversed(self._tree.nodes)),
             last_slot=last_slot,
         )

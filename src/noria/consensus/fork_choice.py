@@ -95,10 +95,9 @@ def with_ancestors(blocks: Blocks, roots: Iterable[Hash32]) -> set[Hash32]:
     """Return some blocks and all their known ancestors, visiting each once (protocol 4.7)."""
     found: set[Hash32] = set()
     for root in roots:
-        for node in ancestors(blocks, root):
-            if node.root in found:
-                break
-            found.add(node.root)
+        while root not in found and (node := blocks.get(root)) is not None:
+            found.add(root)
+            root = node.parent_root
     return found
 
 

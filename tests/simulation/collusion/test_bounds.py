@@ -79,7 +79,7 @@ def test_under_the_lot_every_tactic_wins_exactly_the_same_share():
 
 @pytest.mark.parametrize(
     ("share", "contest", "jobs"),
-    [soak(0.3, Contest(replicas=1, units=8), 150), soak(0.3, Contest(units=8), 500)],
+    [soak(0.3, Contest(replicas=1, units=8), 600), soak(0.3, Contest(units=8), 800)],
 )
 def test_a_cartel_that_undercuts_gains_at_most_the_stated_factor(share, contest, jobs):
     bound = UNDERCUT_FACTORS[contest.replicas] * wrong_probability(contest.replicas, 0, share)
