@@ -27,7 +27,7 @@ from noria.market.miner.storage import folders as folder_store
 from noria.market.miner.storage import journal
 from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
-from noria.network import blobs, peer_exchange
+from noria.network import blobs, outbound, peer_exchange
 from noria.network.config import TransportLimits
 from noria.node import fork_watch, gossip
 from noria.node.sync import block_lookup, input_transfer, peer_heads, ranges
@@ -157,6 +157,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     # Gossip and sync.
     "Gossip._received": of(gossip, "RECEIVED_MAX"),
     "Gossip._tasks": of(gossip, "SENDING_MAX", more=1),
+    "Gossip.block_sources": of(gossip, "BLOCK_SOURCES_MAX"),
     "Gossip.counts": at_most(len(GOSSIP) * 40),
     "PeerHeads._gone": of(peer_heads, "GONE_MAX"),
     "ForkWatch._peers": of(fork_watch, "PEERS_MAX"),
@@ -175,6 +176,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     ),
     "LineBudget._kinds": of(line_budget, "KINDS_MAX"),
     # Peers and blobs.
+    "OutboundPolicy._chosen": of(outbound, "CHOSEN_MAX"),
     "PeerExchange._sources": of(peer_exchange, "TRACKED_MAX"),
     "PeerExchange._tried": of(peer_exchange, "TRACKED_MAX"),
     "PeerExchange._dials": of(peer_exchange, "DIALS_PER_MINUTE"),
