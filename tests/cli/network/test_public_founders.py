@@ -1,6 +1,8 @@
 """The founders of a public network: their commands, their settings, and what they refuse."""
 
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -11,6 +13,7 @@ from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.public_genesis import REHEARSAL
+from noria.node.services.native import start_native
 from noria.operate.network.group.creating import find_creator
 from noria.operate.network.group.folder import Member, load_member, save_member
 from noria.operate.network.group.public import SETTINGS_FILE, founder_config
@@ -79,6 +82,12 @@ def test_a_founder_runs_native_code_only_for_named_accounts() -> None:
     assert member.join_command("LINE") == "noria network join LINE"
 
 
+async def test_no_miner_of_a_public_network_runs_native_code_for_members() -> None:
+    node = SimpleNamespace(spec=SimpleNamespace(is_public=True), config=replace(MINER, native=True))
+    assert await start_native(node, None, 1) is None
+    assert "a public network has no members" in node.native_problem
+
+
 def test_a_founders_jobs_trust_only_its_own_node_and_no_sponsor(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     select_own_network(tmp_path, FOUNDER, bytes(32), print, ["http://192.0.2.9:8545"])
@@ -139,3 +148,4 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     last.output("join", line, *LOCAL, "--cores", "2")
     wait_for("a final epoch", lambda: last.status()["finalized_epoch"], 3 * LIMIT_SECONDS, pause=5)
     assert "Members" not in last.output("status")
+    assert "right to sign" in last.run("down", "--remove", "--dir", last.folder).stderr

@@ -75,7 +75,10 @@ def _at_stake(folder: Path, member: Member) -> str:
         accounts = [Address(account.address) for store in stores for account in Keystore(store).list()]
         found = asyncio.run(asyncio.wait_for(_read(member.url, accounts), READ_SECONDS))
         node = Endpoint(member.url)
-        if unpaid := int((node.call("noria_earningsByDay") or {}).get("unpaidWei", 0)):
+        if member.is_public:
+            # A public node does not tell its owner's earnings.
+            found += ["any unpaid earnings", "a founder's right to sign the network's file"]
+        elif unpaid := int((node.call("noria_earningsByDay") or {}).get("unpaidWei", 0)):
             found.append(f"unpaid earnings of {short_amount(unpaid)}")
         status = node.call("noria_status")
     except (AccountError, ChainAccessError, OperationError, TimeoutError) as error:

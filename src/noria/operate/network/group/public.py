@@ -28,7 +28,15 @@ DEFAULTS: Final[dict[str, Any]] = {
     "faucet_bonds": NodeConfig().faucet_bonds,
 }
 """A founder serves strangers, through a proxy on its own machine."""
-CHANGEABLE: Final = (*DEFAULTS, "peers", "external", "keep_blocks_days", "job_storage_mb", "log_level")
+CHANGEABLE: Final = (
+    *DEFAULTS,
+    "peers",
+    "external",
+    "trust_clock",
+    "keep_blocks_days",
+    "job_storage_mb",
+    "log_level",
+)
 """The settings that the file may hold. The options of `create` and `join` give the others."""
 NO_INVITATIONS: Final = (
     "its one invitation ends at genesis, and strangers join with the file of `noria network publish`"
