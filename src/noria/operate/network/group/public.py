@@ -35,6 +35,7 @@ CHANGEABLE: Final = (
     "trust_clock",
     "keep_blocks_days",
     "job_storage_mb",
+    "work_storage_mb",
     "log_level",
 )
 """The settings that the file may hold. The options of `create` and `join` give the others."""
