@@ -37,7 +37,7 @@ HaltedOption = Annotated[
     examples=[
         "noria network publish network.json --url https://example.org/network.json --seed a.example.org"
         " --seed b.example.org --seed c.example.org --seed d.example.org",
-        "noria network publish network.json --rpc https://a.example.org --contact mailto:coins@example.org",
+        "noria network publish network.json --rpc-url https://a.example.org",
     ],
 )
 def publish(
@@ -50,7 +50,7 @@ def publish(
             metavar="HOST[:PORT]", help="A founder's running node, or any multiaddress. Name at least four."
         ),
     ] = None,
-    rpc: Annotated[list[str] | None, typer.Option(help="A public JSON-RPC URL. May be repeated.")] = None,
+    rpc_url: Annotated[list[str] | None, typer.Option(help="A public JSON-RPC URL. May be repeated.")] = None,
     contact: Annotated[str | None, typer.Option(help="An https or mailto URL for asking for coins.")] = None,
     upgrade_at: Annotated[
         str | None, typer.Option(metavar="TIME", help="When this version's new forks begin, after a week.")
@@ -76,7 +76,7 @@ def publish(
     changes = FileChanges(
         urls=url or (),
         seeds=seed or (),
-        rpc_urls=rpc or (),
+        rpc_urls=rpc_url or (),
         contact=contact,
         upgrade_seconds=None if upgrade_at is None else parse_time(upgrade_at, time.time(), "--upgrade-at"),
         cancels_upgrade=cancel_upgrade,
