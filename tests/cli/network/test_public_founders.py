@@ -148,4 +148,5 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     last.output("join", line, *LOCAL, "--cores", "2")
     wait_for("a final epoch", lambda: last.status()["finalized_epoch"], 3 * LIMIT_SECONDS, pause=5)
     assert "Members" not in last.output("status")
+    assert noria("wallet", "faucet", environment=first.environment).returncode == 0
     assert "right to sign" in last.run("down", "--remove", "--dir", last.folder).stderr
