@@ -12,6 +12,7 @@ from noria.network.file_sources import FILE_NAME, Locator, load_file, read_store
 from noria.network.messages import ForkId
 from noria.network.network_file import parse_network_file
 from noria.network.transport import peer_id
+from noria.node import public_network
 from noria.node.config import NodeConfig
 from noria.node.errors import ChainMismatch, InvalidConfiguration
 from noria.node.public_network import UpgradeNeeded, adopt_file
@@ -155,18 +156,24 @@ async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_
     assert StoredChain(late.data_dir).spec == forked
 
 
+def founded(folder):
+    """A chain whose founder runs in the folder `signer`, its peer id, and a maker of nodes' settings."""
+    spec = as_public(Network(folder, 1, genesis_seconds=int(time.time())).spec)
+    founder_id = peer_id(NodeFolder(folder / "signer").seed())
+    spec = replace(spec, miners=(replace(spec.miners[0], peer_id=founder_id.encode()),))
+    (folder / "chain.json").write_bytes(spec.to_json())
+    miner = solo_miner(folder, folder)
+
+    def settings(name, **more):
+        fields = {"spec": folder / "chain.json", "programs": miner.programs, "listen": miner.listen}
+        return NodeConfig(data_dir=folder / name, **fields, **more)
+
+    return spec, founder_id, settings
+
+
 @pytest.mark.slow
 async def test_a_founder_without_a_file_gets_it_from_a_founder_but_not_from_a_stranger(tmp_path):
-    spec = as_public(Network(tmp_path, 1, genesis_seconds=int(time.time())).spec)
-    founder_id = peer_id(NodeFolder(tmp_path / "signer").seed())
-    spec = replace(spec, miners=(replace(spec.miners[0], peer_id=founder_id.encode()),))
-    (tmp_path / "chain.json").write_bytes(spec.to_json())
-    miner = solo_miner(tmp_path, tmp_path)
-
-    def settings(name):
-        fields = {"spec": tmp_path / "chain.json", "programs": miner.programs, "listen": miner.listen}
-        return NodeConfig(data_dir=tmp_path / name, **fields)
-
+    spec, founder_id, settings = founded(tmp_path)
     async with served(settings("signer")) as (signer, _), served(settings("other")) as (other, _):
         await other.transport.dial(signer.transport.addresses[0])
         seeds = [signer.transport.addresses[0].partition("/p2p/")[0] + f"/p2p/{founder_id}"]
@@ -177,3 +184,34 @@ async def test_a_founder_without_a_file_gets_it_from_a_founder_but_not_from_a_st
             await asker.follower.poll()
             assert (holder.follower.file.serial, asker.follower.file.serial) == (serial, 1)
         assert other.config.seeds == tuple(seeds)
+
+
+@pytest.mark.slow
+async def test_a_node_that_missed_an_upgrade_learns_of_it_before_the_seeds_part(tmp_path, monkeypatch):
+    monkeypatch.setattr(public_network, "POLL_SECONDS", 3_600)
+    spec, founder_id, settings = founded(tmp_path)
+    new, old = tmp_path / "new.json", tmp_path / "old.json"
+    new.write_bytes(signed_file(with_fork(spec, spec.timestamp + 1), [key_of(0)], serial=2))
+    async with served(settings("signer", network=str(new))) as (signer, _):
+        seeds = [signer.transport.addresses[0].partition("/p2p/")[0] + f"/p2p/{founder_id}"]
+        old.write_bytes(signed_file(spec, [key_of(0)], seeds=seeds))
+        async with served(settings("late", network=str(old))) as (late, _):
+            await until(lambda: late.sync.forks.has_split(founder_id))
+            await until(lambda: late.follower.file.serial == 2)
+            assert "restart it" in late.follower.hold(late.chain.slot + 1)
+
+
+@pytest.mark.slow
+async def test_a_running_node_notices_a_new_and_a_cancelled_upgrade_by_itself(tmp_path, monkeypatch):
+    monkeypatch.setattr(public_network, "POLL_SECONDS", 0.05)
+    monkeypatch.setattr(public_network, "REFRESH_SECONDS", 0.2)
+    spec, _, settings = founded(tmp_path)
+    source = tmp_path / "source.json"
+    source.write_bytes(signed_file(spec, [key_of(0)]))
+    async with served(settings("node", network=str(source))) as (node, _):
+        source.write_bytes(signed_file(spec, [key_of(0)], serial=2, upgrades=unknown(spec.timestamp + 1)))
+        await until(lambda: node.follower.hold(1))
+        source.unlink()
+        cancelling = parse_network_file(signed_file(spec, [key_of(0)], serial=3), None)
+        store_newest(node.folder.path / FILE_NAME, cancelling)
+        await until(lambda: not node.follower.hold(1))

@@ -35,7 +35,7 @@ from noria.network.file_sources import (
     store_newest,
 )
 from noria.network.network_file import FILE_BYTES_MAX, NetworkFile, NetworkFileError, parse_network_file
-from noria.network.peers import PeerId
+from noria.network.peers import PeerEvent, PeerEventKind, PeerId, follow_peers
 from noria.network.transport import Request
 from noria.node.config import NodeConfig
 from noria.node.errors import ChainMismatch, InvalidConfiguration
@@ -170,6 +170,8 @@ class FileFollower:
         self._path = node.folder.path / FILE_NAME
         self._halt_seconds: float = math.inf
         self._stored_at = 0
+        self._greeted: set[PeerId] = set()
+        """The new peers whose answers are outstanding, so that reconnecting cannot multiply the checks."""
         self.file: NetworkFile | None = None
         self.problem = ""
 
@@ -198,6 +200,7 @@ class FileFollower:
             self._compare_schedules(self.file)
         node.transport.serve(self._protocol, self._answer)
         node.chain.spawn(self._run())
+        node.chain.spawn(follow_peers(node.transport, self._greet_all, self._peer_changed))
 
     @property
     def _root(self) -> Hash32:
@@ -237,12 +240,27 @@ class FileFollower:
             if changed_at != self._stored_at:
                 self._accept(await asyncio.to_thread(read_stored, self._path, self._root))
                 self._stored_at = changed_at
-        # Strangers are not asked, because checking a forged file takes time.
-        named = {seed.rpartition("/")[2] for seed in self._node.config.seeds}
-        named |= {miner.peer_id.decode(errors="replace") for miner in self._node.spec.miners}
-        await asyncio.gather(
-            *(self._ask(info.peer) for info in self._node.transport.peers() if info.peer in named)
-        )
+        peers = [info.peer for info in self._node.transport.peers()]
+        await asyncio.gather(*map(self._ask, filter(self._is_source, peers)))
+
+    def _is_source(self, peer: PeerId) -> bool:
+        """Return whether a peer is a seed or a founder. Checking strangers' forged files would take time."""
+        is_seed = any(seed.rpartition("/")[2] == peer for seed in self._node.config.seeds)
+        return is_seed or any(miner.peer_id == peer.encode() for miner in self._node.spec.miners)
+
+    def _greet_all(self) -> None:
+        for info in self._node.transport.peers():
+            self._greet(info.peer)
+
+    def _peer_changed(self, event: PeerEvent) -> None:
+        if event.kind is PeerEventKind.IDENTIFIED:
+            self._greet(event.peer)
+
+    def _greet(self, peer: PeerId) -> None:
+        """Ask a new peer at once. After a missed upgrade, it disconnects long before the next `poll`."""
+        if peer not in self._greeted and self._is_source(peer):
+            self._greeted.add(peer)
+            self._node.chain.spawn(self._ask(peer)).add_done_callback(lambda _: self._greeted.discard(peer))
 
     @property
     def _serial(self) -> int:
