@@ -7,6 +7,9 @@ import time
 
 import pytest
 
+from noria.execution.spec.forks import FORKS_AT_GENESIS
+from noria.execution.spec.hub_parameters import LOCAL_HUB
+from noria.execution.spec.oracle_parameters import LOCAL_ORACLE
 from noria.execution.spec.upgrades import Upgrade, scheduled, upgrades_of
 from noria.light.genesis import genesis_root_of
 from noria.network.network_file import (
@@ -52,6 +55,22 @@ def test_a_stranger_cannot_make_itself_the_founder():
         parse_network_file(signed_file(own, keys, serial=2), genesis_root_of(SPEC))
     with pytest.raises(InvalidNetworkFile, match="is not a founder"):
         parse_network_file(signed_file(SPEC, [*KEYS[:2], PrivateKey.generate()]), None)
+
+
+def test_the_root_pins_the_founders_and_the_rules_of_genesis():
+    spec = dataclasses.replace(SPEC, forks=FORKS_AT_GENESIS)
+    changes = [
+        {"miners": spec.miners[:3], "genesis_work": ()},
+        {"miners": spec.miners[::-1]},
+        {"miners": (dataclasses.replace(spec.miners[0], peer_id=b"other"), *spec.miners[1:])},
+        {"simulated_enclaves": True},
+        {"hub": LOCAL_HUB},
+        {"oracle": LOCAL_ORACLE},
+        # The fork ``science`` installs no contract, so it shows in the root only through later forks.
+        *({"forks": spec.forks[:count]} for count in range(len(spec.forks)) if count != 3),
+    ]
+    roots = {genesis_root_of(dataclasses.replace(spec, **change)) for change in [{}, *changes]}
+    assert len(roots) == len(changes) + 1
 
 
 def test_one_founder_counts_once():

@@ -13,12 +13,13 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any, Final
 
 import msgspec
 
-from noria._core import NoriaError
+from noria._core import NoriaError, StoreError
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.checks import SpecError, read_address, read_bytes
 from noria.execution.spec.forks import FORKS, FOUNDERS_MAX, MAX_TIMESTAMP_SECONDS
@@ -244,11 +245,23 @@ def _read(text: bytes, signatures: Mapping[str, str]) -> NetworkFile:
     upgrades = _read_upgrades(raw.upgrades, genesis.timestamp)
     verified = _read_signatures(signatures, text, genesis)
     spec, unsupported = _apply(genesis, upgrades)
-    root = genesis_root_of(genesis)
+    root = _root_of(genesis)
     return NetworkFile(
         raw.serial, raw.urls, spec, raw.seeds, raw.rpc_urls, raw.contact, upgrades, unsupported, root, text,
         verified,
     )  # fmt: skip
+
+
+@lru_cache(maxsize=8)
+def _root_of(genesis: ChainSpec) -> Hash32:
+    """Return the genesis root. It needs a temporary store, so the cache keeps a later full disk harmless."""
+    try:
+        return genesis_root_of(genesis)
+    except (OSError, StoreError) as error:
+        # An invalid copy would be replaced, even by an older file.
+        raise NetworkFileError(
+            f"it cannot be checked without a temporary folder ({error}): free some space, or set TMPDIR"
+        ) from error
 
 
 def _check_list(name: str, values: Sequence[str], form: re.Pattern[str], most: int, example: str) -> None:
