@@ -55,6 +55,9 @@ def web_server(pages, tls=None):
             self.end_headers()
             self.wfile.write(page or b"")
 
+        def do_CONNECT(self):
+            self.do_GET()
+
         def log_message(self, *_):
             pass
 

@@ -3,14 +3,18 @@
 import datetime
 import ipaddress
 import os
+import select
+import socket
 import ssl
 import threading
+from dataclasses import replace
 
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from noria._core import StoreFull
 from noria.light.genesis import genesis_root_of
 from noria.network.file_sources import (
     FileUnavailable,
@@ -21,7 +25,7 @@ from noria.network.file_sources import (
     read_stored,
     refresh_file,
 )
-from noria.network.network_file import InvalidNetworkFile, WrongNetwork
+from noria.network.network_file import InvalidNetworkFile, NetworkFileError, WrongNetwork
 from tests.network.public_files import public_chain, signed_file, web_server
 
 SPEC, KEYS = public_chain()
@@ -73,6 +77,23 @@ def test_only_a_higher_serial_of_the_same_chain_replaces_the_copy(tmp_path):
     assert refresh_file(Locator(str(source)), stored).file.serial == read_stored(stored).serial == 6
     with pytest.raises(WrongNetwork):
         refresh_file(Locator(str(source), bytes(32)), stored)
+
+
+def test_a_full_disk_neither_hides_a_newer_file_nor_makes_a_copy_invalid(tmp_path, monkeypatch):
+    stored, source = tmp_path / "stored.json", tmp_path / "source.json"
+    source.write_bytes(signed_file(SPEC, KEYS))
+    refresh_file(Locator(str(source)), stored)
+
+    def full(*_, **__):
+        raise StoreFull("the disk is full")
+
+    monkeypatch.setattr("noria.light.genesis.Engine", full)
+    source.write_bytes(signed_file(SPEC, KEYS, serial=2))
+    assert refresh_file(Locator(str(source)), stored).file.serial == 2
+    # This process has never computed the root of this chain.
+    stored.write_bytes(signed_file(replace(SPEC, gas_limit=SPEC.gas_limit + 1), KEYS))
+    with pytest.raises(NetworkFileError, match="TMPDIR"):
+        read_stored(stored)
 
 
 def test_a_mirror_helps_when_the_first_place_is_stale_or_gone(tmp_path):
@@ -127,7 +148,11 @@ def test_a_server_cannot_exceed_the_limits(tmp_path):
         load_file(Locator(str(tmp_path / "pipe")))
 
 
-def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeypatch):
+@pytest.fixture
+def tls(tmp_path, monkeypatch):
+    """A server's context, whose certificate is in `server.pem`. No proxy is set."""
+    for variable in ("https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"):
+        monkeypatch.delenv(variable, raising=False)
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name.from_rfc4514_string("CN=test")
     period = datetime.datetime(2020, 1, 1), datetime.datetime(2120, 1, 1)
@@ -137,8 +162,12 @@ def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeyp
     pem = serialization.Encoding.PEM
     secret = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     (tmp_path / "server.pem").write_bytes(certificate.public_bytes(pem) + secret)
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(tmp_path / "server.pem")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem")
+    return context
+
+
+def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeypatch, tls):
     pages = {"/file": signed_file(SPEC, KEYS)}
     with web_server(pages, tls) as url, web_server(pages) as plain:
         pages["/plain"] = redirect(f"{plain}/file")
@@ -148,3 +177,35 @@ def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeyp
         assert load_file(Locator(f"{url}/file")).genesis_root == ROOT
         with pytest.raises(FileUnavailable, match="less secure"):
             load_file(Locator(f"{url}/plain"))
+
+
+def test_https_goes_through_the_proxy_of_the_environment(tmp_path, monkeypatch, tls):
+    logins = []
+
+    def tunnel(handler):
+        logins.append(handler.headers["Proxy-Authorization"])
+        with socket.create_connection(("127.0.0.1", port)) as server:
+            handler.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n")
+            other = {server: handler.connection, handler.connection: server}
+            while data := (ready := select.select(other, [], [], 30)[0][0]).recv(65536):
+                other[ready].sendall(data)
+
+    targets = {}
+    with web_server({"/file": signed_file(SPEC, KEYS)}, tls) as url, web_server(targets) as proxy:
+        locator, port = Locator(f"{url}/file"), int(url.rpartition(":")[2])
+        monkeypatch.setenv("HTTPS_PROXY", proxy.replace("//", "//me:a%40b@"))
+        with pytest.raises(FileUnavailable, match="HTTPS_PROXY"):
+            load_file(locator)
+        targets[f"127.0.0.1:{port}"] = tunnel
+        with pytest.raises(FileUnavailable, match="not trusted"):
+            load_file(locator)
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "server.pem"))
+        assert load_file(locator).genesis_root == ROOT
+        for unusable in (proxy.replace("http://", "socks5://me:secret@"), "http://me:secret@127.0.0.1:x"):
+            monkeypatch.setenv("HTTPS_PROXY", unusable)
+            with pytest.raises(FileUnavailable, match="HTTPS_PROXY must") as caught:
+                load_file(locator)
+            assert "secret" not in str(caught.value)
+        monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+        assert load_file(locator).genesis_root == ROOT
+    assert logins == ["Basic bWU6YUBi"] * 2

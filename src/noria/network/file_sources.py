@@ -11,13 +11,14 @@ import ssl
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
 from typing import Final
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import SplitResult, urljoin, urlsplit
+from urllib.request import getproxies, proxy_bypass
 
 from noria.network.network_file import (
     FILE_BYTES_MAX,
@@ -40,6 +41,7 @@ FILE_NAME: Final = "network.json"
 FETCH_SECONDS: Final = 10.0
 REDIRECTS_MAX: Final = 5
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
+_HEADERS: Final = {"User-Agent": "noria", "Cache-Control": "no-cache"}
 _ROOT: Final = re.compile(r"(?:0x)?([0-9a-fA-F]{64})")
 
 
@@ -104,7 +106,7 @@ def load_file(locator: Locator, timeout_seconds: float = FETCH_SECONDS) -> Netwo
 
 
 def read_stored(path: Path, root: bytes | None = None) -> NetworkFile | None:
-    """Return a stored copy, or None if it is missing or damaged. Raise `WrongNetwork` for another chain's."""
+    """Return a stored copy, or None if it is missing or damaged. Raise any other `NetworkFileError`."""
     try:
         return parse_network_file(read_bounded(path), root)
     except (FileUnavailable, InvalidNetworkFile):
@@ -204,8 +206,14 @@ def _verified(locator: Locator, reading: Future[bytes], deadline: float) -> Netw
 def _download(url: str, deadline: float) -> bytes:
     for _ in range(REDIRECTS_MAX + 1):
         parts = urlsplit(url)
-        with closing(HttpPoster(parts, {"User-Agent": "noria", "Cache-Control": "no-cache"})) as server:
-            response, body = server.get(request_path(parts), deadline, FILE_BYTES_MAX)
+        proxy = _proxy_for(parts)
+        try:
+            with closing(HttpPoster(parts, _HEADERS, proxy)) as server:
+                response, body = server.get(request_path(parts), deadline, FILE_BYTES_MAX)
+        except (OSError, HTTPException) as error:
+            if proxy is None:
+                raise
+            raise FileUnavailable(f"through HTTPS_PROXY, {_connection_problem(error)}") from error
         if response.status == 200:
             if response.length and len(body) <= FILE_BYTES_MAX:
                 raise FileUnavailable("the answer was cut short: try again")
@@ -219,11 +227,26 @@ def _download(url: str, deadline: float) -> bytes:
     raise FileUnavailable(f"the server redirects more than {REDIRECTS_MAX} times: check the URL")
 
 
+def _proxy_for(url: SplitResult) -> SplitResult | None:
+    """Return the proxy that ``HTTPS_PROXY`` and ``NO_PROXY`` select for a URL."""
+    setting = getproxies().get("https")
+    if url.scheme != "https" or not setting or proxy_bypass(url.netloc):
+        return None
+    with suppress(ValueError):
+        proxy = urlsplit(setting if "://" in setting else f"http://{setting}")
+        if proxy.scheme == "http" and proxy.hostname and proxy.port != 0:
+            return proxy
+    # The message omits the setting, which may contain a password.
+    raise FileUnavailable("HTTPS_PROXY must look like http://HOST:PORT: correct it, or set NO_PROXY")
+
+
 def _connection_problem(error: Exception) -> str:
     """Describe a failure without repeating anything that the server has sent."""
     if isinstance(error, TimeoutError):
         return "no complete answer arrived in time: check the URL and this machine's network"
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its TLS certificate is not trusted ({error.verify_message}): {certificate_remedy()}"
+    if str(error).startswith("Tunnel connection failed"):
+        return "the proxy refuses the connection: check its address and password"
     reason = getattr(error, "strerror", None) or "the answer is not valid HTTP"
     return f"{reason}: check the URL and this machine's network"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import io
 import socket
 import time
@@ -9,15 +10,21 @@ from collections.abc import Mapping
 from functools import partial
 from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 from typing import Any
-from urllib.parse import SplitResult
+from urllib.parse import SplitResult, unquote
 
 from noria.primitives.system.certificates import tls_context
 
 
 class HttpPoster:
-    """Posts to the server of a URL over kept connections. Thread-safe."""
+    """Posts to the server of a URL over kept connections. Thread-safe.
 
-    def __init__(self, url: SplitResult, headers: Mapping[str, str]) -> None:
+    An HTTPS connection goes through a tunnel of the HTTP server `proxy`, if there is one.
+    """
+
+    def __init__(
+        self, url: SplitResult, headers: Mapping[str, str], proxy: SplitResult | None = None
+    ) -> None:
+        self._proxy = proxy
         self._tls = tls_context() if url.scheme == "https" else None
         self._host = url.hostname or ""
         self._port = url.port or (443 if self._tls else 80)
@@ -70,9 +77,20 @@ class HttpPoster:
         try:
             return self._idle.pop()
         except IndexError:
-            if self._tls is None:
-                return HTTPConnection(self._host, self._port)
+            return self._new_connection()
+
+    def _new_connection(self) -> HTTPConnection:
+        if self._tls is None:
+            return HTTPConnection(self._host, self._port)
+        if (proxy := self._proxy) is None:
             return HTTPSConnection(self._host, self._port, context=self._tls)
+        headers = {}
+        if proxy.username:
+            login = unquote(f"{proxy.username}:{proxy.password or ''}").encode()
+            headers["Proxy-Authorization"] = f"Basic {base64.b64encode(login).decode()}"
+        connection = HTTPSConnection(proxy.hostname or "", proxy.port or 80, context=self._tls)
+        connection.set_tunnel(self._host, self._port, headers)
+        return connection
 
 
 def request_path(url: SplitResult) -> str:
