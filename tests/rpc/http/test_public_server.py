@@ -8,14 +8,17 @@ from contextlib import AsyncExitStack
 import pytest
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
-from websockets.exceptions import InvalidStatus
+from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidSetting
-from noria.rpc import client_limits
+from noria.primitives.types import MIB
+from noria.rpc import RpcConfig, RpcServer, client_limits
 from noria.rpc.config import node_rpc_config
+from noria.rpc.context import Context
 from noria.rpc.http.origins import is_local_client
 from noria.rpc.methods import public_methods, registry_for
+from noria.rpc.registry import Registry
 from tests.rpc.conftest import RpcFailure, Ws
 
 PUBLIC = {"is_public": True, "proxies": ("127.0.0.1",)}
@@ -34,8 +37,8 @@ async def refusals(http, server, headers, count=1, method="eth_chainId"):
     return [each["error"]["message"] for each in response.json() if "error" in each]
 
 
-def socket_of(server, headers):
-    return connect(server.websocket_url, additional_headers=headers, proxy=None)
+def socket_of(server, headers, **options):
+    return connect(server.websocket_url, additional_headers=headers, proxy=None, **options)
 
 
 @pytest.mark.parametrize(
@@ -137,6 +140,37 @@ async def test_strangers_websockets_leave_room_for_other_clients_and_the_operato
         for socket in own:
             assert await Ws(socket)("eth_chainId")
         await held.enter_async_context(socket_of(server, ONE))
+
+
+@pytest.mark.parametrize("answers", [1, 3], ids=["in the transport", "in the outbox"])
+async def test_strangers_who_read_nothing_share_one_limit_on_memory(backend, answers):
+    methods = Registry()
+    turns = asyncio.Lock()
+
+    @methods.method("test_large", {})
+    async def large(context: Context) -> str:
+        """Return more than the system's buffers take, after the previous answer has filled them."""
+        async with turns:
+            await asyncio.sleep(0.02)
+        return "x" * 8 * MIB
+
+    # A transport takes one answer, and the outbox keeps the others. Three clients exceed only one limit.
+    config = RpcConfig(port=0, **PUBLIC, max_buffered_bytes=(10 if answers == 1 else 36) * MIB)
+    async with RpcServer(backend, config, methods) as server, AsyncExitStack() as held, asyncio.timeout(20):
+        sockets = []
+        for number in range(3):
+            headers = {"x-forwarded-for": f"203.0.113.{number}"}
+            socket = await held.enter_async_context(socket_of(server, headers, max_size=None))
+            held.callback(socket.transport.abort)
+            socket.transport.pause_reading()
+            for _ in range(answers):
+                await socket.send(json.dumps(request("test_large")))
+            sockets.append(socket)
+        async with socket_of(server, ONE, max_size=None) as reader:
+            assert len(await Ws(reader)("test_large")) == 8 * MIB
+        sockets[0].transport.resume_reading()
+        with pytest.raises(ConnectionClosed):
+            [await sockets[0].recv() for _ in range(answers)]
 
 
 async def test_the_table_of_clients_is_bounded_and_keeps_the_active_ones(serve, http, monkeypatch):

@@ -10,6 +10,7 @@ import msgspec
 import structlog
 from starlette.types import Receive, Scope, Send
 
+from noria.primitives.concurrency.room import Room
 from noria.rpc import errors
 from noria.rpc.client_limits import ClientLimits
 from noria.rpc.config import RpcConfig
@@ -68,6 +69,7 @@ class RpcApp:
         self._clients = clients
         self._view = view
         self._limits = ClientLimits(config) if config.is_public else None
+        self._outboxes = Room(config.max_buffered_bytes) if config.is_public else None
         count_call = None if self._limits is None else self._limits.count_call
         self._dispatcher = Dispatcher(
             registry, config.max_batch, config.max_response_bytes, config.request_seconds, count_call
@@ -240,7 +242,8 @@ class RpcApp:
     async def _serve_websocket(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
             await send({"type": "websocket.accept"})
-            await self._clients.serve(scope, WebSocketSession(self._config, self._dispatcher, receive, send))
+            session = WebSocketSession(self._config, self._dispatcher, receive, send, self._outboxes)
+            await self._clients.serve(scope, session)
         except OSError:
             # The client disconnected during a send.
             _log.debug("rpc_websocket_lost")

@@ -111,11 +111,13 @@ class HttpServer:
     def _uvicorn_config(self) -> uvicorn.Config:
         config = self._config
         relayed = partial(RelayedWebSocketProtocol, room=Room(config.max_buffered_bytes))
+        # Strangers' WebSockets, too, need one limit on what they hold together.
+        shares_room = self._relays or config.is_public
         return uvicorn.Config(
             self._app,
             interface="asgi3",
             http=protocols(config.max_header_bytes, config.max_body_bytes, relays=self._relays),  # type: ignore[arg-type] # any factory of protocols will do
-            ws=relayed if self._relays else "websockets-sansio",  # type: ignore[arg-type]
+            ws=relayed if shares_room else "websockets-sansio",  # type: ignore[arg-type]
             ws_max_size=config.max_websocket_message_bytes,
             # Compression would let a small message grow in memory, and costs more than it saves.
             ws_per_message_deflate=False,

@@ -10,6 +10,7 @@ from typing import Final
 from starlette.types import Receive, Send
 
 from noria.primitives.concurrency.background import stop_tasks
+from noria.primitives.concurrency.room import Room
 from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher
 
@@ -19,9 +20,12 @@ _TRY_AGAIN_LATER: Final = 1013
 
 
 class WebSocketSession:
-    """Serves an accepted connection until it ends."""
+    """Serves an accepted connection until it ends. The outboxes in one `room` share its limit."""
 
-    def __init__(self, config: RpcConfig, dispatcher: Dispatcher, receive: Receive, send: Send) -> None:
+    def __init__(
+        self, config: RpcConfig, dispatcher: Dispatcher, receive: Receive, send: Send, room: Room | None
+    ) -> None:
+        self._room = room
         self._config = config
         self._dispatcher = dispatcher
         self._receive = receive
@@ -48,6 +52,8 @@ class WebSocketSession:
                 ends[1].cancel()
                 await self._close(self._end_reason)
         finally:
+            self._end.set()
+            self._count()
             await stop_tasks((*ends, *self._calls))
 
     def queue(self, message: bytes) -> None:
@@ -55,11 +61,12 @@ class WebSocketSession:
         if self._end.is_set():
             return
         if self._outbox and self._outbox_bytes + len(message) > self._config.max_outbox_bytes:
-            self.disconnect("the client does not read its messages")
+            self._evict()
             return
         self._outbox.append(message)
         self._outbox_bytes += len(message)
         self._changed.set()
+        self._count()
 
     def disconnect(self, reason: str) -> None:
         """Close the connection with a reason and discard the outbox."""
@@ -104,6 +111,14 @@ class WebSocketSession:
             await self._send({"type": "websocket.send", "text": message.decode("utf-8", "replace")})
             self._outbox_bytes -= len(message)
             self._drained.set()
+            self._count()
+
+    def _count(self) -> None:
+        if self._room is not None:
+            self._room.hold(self._evict, 0 if self._end.is_set() else self._outbox_bytes)
+
+    def _evict(self) -> None:
+        self.disconnect("the client does not read its messages")
 
     async def _close(self, reason: str) -> None:
         # The transport may be stalled, so limit the wait for the close frame.
