@@ -13,7 +13,7 @@ from typing import Final
 
 from noria.bindings.access import AccountAccess, ChainAccessError, TransactionResult
 from noria.bindings.sending import confirmation_wait_seconds
-from noria.client.providers.node_errors import NO_METHOD, CallFailed, NodeUnreachable
+from noria.client.providers.node_errors import NO_METHOD, CallFailed, NodeBusy, NodeUnreachable
 from noria.client.providers.node_url import InvalidUrl
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.sponsors import CONFIRM_SECONDS, PaymentUnconfirmed
@@ -41,9 +41,8 @@ BUSY_REPEATS: Final = 20
 """Enough pauses for about three blocks, each of which frees a busy faucet's places."""
 RECONNECTS_MAX: Final = 2
 INVALID_PARAMS: Final = -32602
-LIMIT_EXCEEDED: Final = -32005
-"""With these errors, a server turns a call away before it runs."""
 NO_FAUCET: Final = "it has no faucet"
+BUSY: Final = "it is busy"
 
 
 async def ask_faucet(
@@ -93,22 +92,23 @@ async def _request(
                 answer: FaucetAnswer | None = None
                 try:
                     answer = await node.ask(METHOD, *params, kind=FaucetAnswer)
+                except NodeBusy:
+                    # The connection has already waited, and the faucet has charged none of these calls.
+                    if not may_be_charged:
+                        return FaucetRefused(BUSY)
                 except ChainAccessError as error:
                     code = error.code if isinstance(error, CallFailed) else None
                     if code in (NO_METHOD, INVALID_PARAMS) and not may_be_charged:
                         return FaucetRefused(NO_FAUCET if code == NO_METHOD else str(error))
-                    if code == LIMIT_EXCEEDED:
-                        answer = FaucetBusy()
-                    elif not isinstance(error, NodeUnreachable) or reconnects == RECONNECTS_MAX:
+                    if not isinstance(error, NodeUnreachable) or reconnects == RECONNECTS_MAX:
                         return FaucetUnknown(str(error))
-                    else:
-                        reconnects += 1
+                    reconnects += 1
                 if answer is None or isinstance(answer, FaucetPending):
                     may_be_charged = True
                 elif not isinstance(answer, FaucetBusy):
                     return answer
                 elif not may_be_charged and (busy := busy + 1) > BUSY_REPEATS:
-                    return FaucetRefused("it is busy")
+                    return FaucetRefused(BUSY)
                 await asyncio.sleep(REPEAT_SECONDS)
     return FaucetUnknown(f"no outcome within {ANSWER_SECONDS:g} s")
 

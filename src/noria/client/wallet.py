@@ -258,7 +258,8 @@ async def _draw_public(
         if isinstance(outcome, Payout):
             return outcome
         reasons.append(f"{url}: {outcome}")
-    why = "; ".join(reasons) or "the network's file names none"
+    # In a fixed order, a waiting miner can tell that the reasons have not changed.
+    why = "; ".join(sorted(reasons)) or "the network's file names none"
     contact = f" at {network.contact}" if network.contact else ""
     raise FaucetsDecline(
         f"no faucet has paid ({why}). Ask the founders{contact} to send money to {checksum_address(receiver)}"

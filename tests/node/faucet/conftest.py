@@ -54,11 +54,11 @@ class Founder:
             await asyncio.wait([self.running])
             self.ledger.close()
 
-    async def serve(self, stack):
+    async def serve(self, stack, **limits):
         methods = registry_for(development=False)
         methods.include(faucet_method.registry)
         backend = Backend(self.chain, "test", consensus=self.view)
-        config = RpcConfig(port=0, proxies=("127.0.0.1",), is_public=True)
+        config = RpcConfig(port=0, proxies=("127.0.0.1",), is_public=True, **limits)
         self.url = (await stack.enter_async_context(RpcServer(backend, config, methods))).http_url
         self.http = await stack.enter_async_context(httpx.AsyncClient(trust_env=False, verify=False))
         stack.push_async_callback(self.stop)

@@ -2,7 +2,9 @@
 
 import asyncio
 import socket
+from contextlib import AsyncExitStack
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -11,13 +13,16 @@ from noria.cli.job.run import BUDGET
 from noria.cli.wallet.funds import draw_faucet
 from noria.client import public_faucets
 from noria.client.job.setup import GAS_WEI, Connected, fund
+from noria.client.providers import node_errors
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork, PublicNetwork, save_network
 from noria.client.sponsors import PaymentUnconfirmed
 from noria.client.wallet import FaucetsDecline, NoFaucet, Wallet, request_funds
+from noria.datasets.owner.offer import _fund_new_account
 from noria.execution.spec.parameters import mainnet_parameters
-from noria.market.faucet_answers import FaucetBusy, FaucetPaid
+from noria.hosting.client.lease import Lease, LeaseError
+from noria.market.faucet_answers import FaucetBusy, FaucetPaid, FaucetRefused
 from noria.market.requester.errors import NotFunded
 from noria.node import faucet
 from noria.node.faucet import bond_payment
@@ -25,9 +30,13 @@ from noria.operate.miner import onboarding
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.onboarding import GAS_RESERVE, Onboarding
 from noria.operate.miner.registration import with_reserve
+from noria.operate.servers.child_roles import _provide
+from noria.oracle.client.account import OracleAccount
 from noria.primitives.amounts import parse_amount
+from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
+from noria.rpc import node_clients
 from tests.node.faucet.conftest import BOND_WEI, RECEIVER
 
 CONTACT = "mailto:founders@example.org"
@@ -96,6 +105,16 @@ async def test_a_wallet_passes_over_the_faucets_that_certainly_pay_nothing(found
     assert payout.result == await paying.access.result(payout.result.transaction)
 
 
+async def test_a_server_that_puts_every_call_off_has_certainly_paid_nothing(founder, monkeypatch):
+    monkeypatch.setattr(node_errors, "BUSY_SECONDS", 0.01)
+    monkeypatch.setattr(node_clients, "is_local_client", lambda _: False)
+    # The allowance only covers the two calls with which a client connects.
+    async with AsyncExitStack() as stack:
+        await founder.serve(stack, client_calls_per_second=1e-6, client_burst=2)
+        with pytest.raises(FaucetsDecline, match="it is busy"):
+            await request_funds(founder.access, RECEIVER, public=public(founder.url))
+
+
 async def test_a_time_out_is_unknown_and_no_other_faucet_is_asked(founders, monkeypatch):
     first, second = await founders(), await founders()
     monkeypatch.setattr(faucet, "PAYMENT_SECONDS", 1.0)
@@ -126,6 +145,35 @@ async def test_a_payment_that_the_chain_does_not_show_is_not_reported(founder, m
     founder.view.faucet = answering(FaucetPaid(wei, "0x" + "00" * 32, 0, "0x" + "00" * 32, "1"))
     with pytest.raises(PaymentUnconfirmed):
         await request_funds(founder.access, RECEIVER, public=public(founder.url))
+
+
+async def test_data_sets_and_the_oracle_report_what_was_paid_or_why_not(founder):
+    use(founder)
+    lines = []
+    await _fund_new_account(founder.access, STRANGER, lines.append)
+    await OracleAccount(founder.access, STRANGER, lines.append).provide(50 * NOR)
+    founder.is_current = False
+    await _fund_new_account(founder.access, PrivateKey(b"t" * 32), lines.append)
+    await OracleAccount(founder.access, STRANGER, lines.append).provide(50 * NOR)
+    assert [line.partition(" to ")[0] for line in lines[:2]] == [
+        "the faucet sent 10 NOR",
+        "the faucet sent 9.9 NOR",
+    ]
+    assert [CONTACT in line for line in lines] == [False, False, True, True]
+
+
+async def test_a_child_and_a_lease_fail_clearly_with_too_small_a_payment(founder):
+    use(founder)
+    with pytest.raises(OperationError, match="has 10 NOR, but needs 50 NOR"):
+        await _provide(founder.access, STRANGER, 50 * NOR, "the bond", lambda _: None)
+    lease = SimpleNamespace(access=founder.access, key=STRANGER, find_open=AsyncMock(return_value=None))
+    with pytest.raises(LeaseError, match=r"has 19\.9 NOR.*noria wallet faucet"):
+        await Lease.check_budget(lease, 50 * NOR, 1, 1)
+    founder.is_current = False
+    with pytest.raises(OperationError, match=CONTACT):
+        await _provide(founder.access, STRANGER, 50 * NOR, "the bond", lambda _: None)
+    with pytest.raises(LeaseError, match=CONTACT):
+        await Lease.check_budget(lease, 50 * NOR, 1, 1)
 
 
 # ---------------------------------------------------------------- miners
@@ -174,3 +222,40 @@ async def test_a_miner_without_its_bond_prints_the_contact_and_waits(founders, m
         assert waiting.values["missing_wei"] == str(missing)
         await send_transaction(founder.access, founder.key, STRANGER.address, b"", value=missing)
         assert (await events.get()).name == "funded"
+
+
+async def test_a_waiting_miner_asks_again_after_a_refusal(founder, monkeypatch):
+    monkeypatch.setattr(onboarding, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(onboarding, "ASK_AGAIN_SECONDS", 0)
+    refusals = asyncio.Semaphore(0)
+    real = founder.view.faucet
+
+    async def refuse(*_, **__):
+        refusals.release()
+        return FaucetRefused("its node has no recent block")
+
+    founder.view.faucet = SimpleNamespace(answer=refuse)
+    events = asyncio.Queue()
+    async with asyncio.timeout(10), asyncio.TaskGroup() as tasks:
+        tasks.create_task(new_miner(founder, events)._fund(BOND_WEI - GAS_RESERVE))
+        for _ in range(3):
+            await refusals.acquire()
+        founder.view.faucet = real
+    names = [events.get_nowait().name for _ in range(events.qsize())]
+    assert names == ["warning", "unfunded", "faucet", "funded"]
+    assert await founder.access.balance(STRANGER.address) == BOND_WEI
+
+
+@pytest.mark.parametrize("cause", ["part", "unknown"])
+async def test_a_waiting_miner_takes_no_second_bond(founder, monkeypatch, cause):
+    monkeypatch.setattr(onboarding, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(onboarding, "ASK_AGAIN_SECONDS", 0)
+    answer = founder.view.faucet.answer if cause == "part" else answering("nonsense").answer
+    founder.view.faucet = SimpleNamespace(answer=AsyncMock(side_effect=answer))
+    events = asyncio.Queue()
+    async with asyncio.timeout(30), asyncio.TaskGroup() as tasks:
+        tasks.create_task(new_miner(founder, events)._fund(2_000 * NOR))
+        while (await events.get()).name != "unfunded":
+            pass
+        await send_transaction(founder.access, founder.key, STRANGER.address, b"", value=2_002 * NOR)
+    assert founder.view.faucet.answer.await_count == 1

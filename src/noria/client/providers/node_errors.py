@@ -34,6 +34,10 @@ class NodeUnreachable(ChainAccessError):
     """The node cannot be reached or did not answer in time."""
 
 
+class NodeBusy(NodeUnreachable):
+    """The node has put off every repetition of a call."""
+
+
 class WrongNetwork(NodeUnreachable):
     """The node follows another chain than the expected one."""
 

@@ -21,6 +21,7 @@ from websockets.uri import parse_uri
 from noria.bindings.access import CallReverted, ChainAccessError, NotANode
 from noria.client.providers.node_errors import (
     CallFailed,
+    NodeBusy,
     NodeUnreachable,
     busy_pauses,
     is_revert,
@@ -128,7 +129,7 @@ class NodeSocket:
             failed = CallFailed(method, error.code, plain_text(error.message, 500), error.data)
             if message.is_busy:
                 # Callers take a `CallFailed` for an answer, such as that a block is pruned.
-                raise NodeUnreachable(f"the node at {self.url} kept putting {method} off: {failed.reason}")
+                raise NodeBusy(f"the node at {self.url} kept putting {method} off: {failed.reason}")
             raise CallReverted(failed.reason, revert_data(failed)) if is_revert(method, failed) else failed
         try:
             return msgspec.json.decode(message.result, type=kind)

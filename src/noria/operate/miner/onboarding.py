@@ -23,7 +23,7 @@ from noria.market.miner.capacity import default_capacity
 from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
 from noria.node.full import FullNode
 from noria.operate.miner.ask_price import price_warning, read_market_prices
-from noria.operate.miner.events import EventReporter, enclave_line
+from noria.operate.miner.events import WARNING_EVENT, EventReporter, enclave_line
 from noria.operate.miner.folder import MinerIdentity
 from noria.operate.miner.network import NetworkTarget, host_and_port
 from noria.operate.miner.options import MiningOptions
@@ -37,6 +37,8 @@ from noria.primitives.types import NOR, Address, Wei
 GAS_RESERVE: Final = Wei(2 * NOR)
 """Funds for gas, requested in addition to the bond."""
 POLL_SECONDS: Final = 1.0
+ASK_AGAIN_SECONDS: Final = 60.0
+"""Pause after all of a public network's faucets have refused. They may be down, busy or out of bonds."""
 PEERS_SECONDS: Final = 30.0
 """Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
 ENCLAVE_SECONDS: Final = 3_600.0
@@ -81,6 +83,8 @@ class Onboarding:
         self._parameters = full.spec.parameters
         self._has_new_terms = False
         self._refused_epoch = -1
+        self._declined_at: float | None = None
+        """When the last request ended, if a public network's faucets certainly paid nothing for it."""
 
     async def run(self) -> None:
         """Sync, and register unless the miner is registered."""
@@ -338,8 +342,7 @@ class Onboarding:
         if balance >= needed:
             return
         missing = Wei(bond + GAS_RESERVE - balance)
-        # Bonds are scarce, so a miner that lacks little asks like a wallet.
-        if await self.use_faucet(missing, is_bond=missing > WALLET_WEI_MAX):
+        if await self._request_missing(missing):
             return
         # A part of the amount may have come.
         if (balance := await self._access.balance(address)) >= needed:
@@ -357,15 +360,23 @@ class Onboarding:
             missing_wei=str(missing),
             **({"contact": contact} if contact else {}),
         )
-        while await self._access.balance(address) < needed:
+        while (balance := await self._access.balance(address)) < needed:
+            # After a partial or unknown payment, another request could take a second one of the few bonds.
+            if self._declined_at is not None and time.monotonic() >= self._declined_at + ASK_AGAIN_SECONDS:
+                await self._request_missing(Wei(bond + GAS_RESERVE - balance))
             await asyncio.sleep(POLL_SECONDS)
         self._reporter.report("funded", "funds received")
+
+    async def _request_missing(self, wei: Wei) -> bool:
+        # Bonds are scarce, so a miner that lacks little asks like a wallet.
+        return await self.use_faucet(wei, is_bond=wei > WALLET_WEI_MAX)
 
     async def use_faucet(self, wei: Wei, *, is_bond: bool = False) -> bool:
         """Get money from the faucet. Return whether it is known to have paid the whole amount."""
         address = self.address
         fund = self._target.fund
         sponsors = self._target.sponsors
+        self._declined_at = None
         try:
             payout = await request_funds(
                 self._access,
@@ -376,9 +387,13 @@ class Onboarding:
                 public=self._target.public,
                 is_bond=is_bond,
             )
-        except (FaucetsDecline, PaymentUnconfirmed) as error:
+        except FaucetsDecline as error:
+            self._declined_at = time.monotonic()
+            self._reporter.wait(WARNING_EVENT, str(error))
+            return False
+        except PaymentUnconfirmed as error:
             # A group's machine must fail, as below. A stranger can wait for this payment or any other.
-            if isinstance(error, PaymentUnconfirmed) and not self._target.chain.is_public:
+            if not self._target.chain.is_public:
                 raise
             self._reporter.warn(str(error))
             return False
