@@ -7,6 +7,7 @@ from typing import Final, Self
 from starlette.middleware.cors import CORSMiddleware
 from starlette.types import ASGIApp
 
+from noria.primitives.system.limits import allow_open_files
 from noria.rpc.backend import Backend
 from noria.rpc.config import LOCAL_HOSTS, RpcConfig
 from noria.rpc.context import Services
@@ -17,6 +18,9 @@ from noria.rpc.methods import public_methods, registry_for
 from noria.rpc.node_clients import NodeClients
 from noria.rpc.registry import Registry
 
+PUBLIC_OPEN_FILES: Final = 8_192
+"""Strangers can occupy 1,024 connections here and six descriptors for each of up to 512 peers. The usual soft
+limit of 1,024 would then leave the node none for its stores."""
 _WILDCARDS: Final = ("0.0.0.0", "::", "")
 _LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1", "": "127.0.0.1"}
 
@@ -86,6 +90,8 @@ class RpcServer:
         CannotListen
             If the port is in use, the address is not local, or permission is denied.
         """
+        if self._config.is_public:
+            allow_open_files(PUBLIC_OPEN_FILES)
         self._http.bind()
         self._services.workers.start()
         self._services.feed.start()

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import resource
 from contextlib import AsyncExitStack
 
 import pytest
@@ -19,6 +20,7 @@ from noria.rpc.context import Context
 from noria.rpc.http.origins import is_local_client
 from noria.rpc.methods import public_methods, registry_for
 from noria.rpc.registry import Registry
+from noria.rpc.server import PUBLIC_OPEN_FILES
 from tests.rpc.conftest import RpcFailure, Ws
 
 PUBLIC = {"is_public": True, "proxies": ("127.0.0.1",)}
@@ -57,6 +59,18 @@ async def test_the_last_forwarded_value_names_the_client(serve, http, forwarded,
     async with serve(**PUBLIC, **NO_REFILL, client_burst=1) as server:
         (refusal,) = await refusals(http, server, headers, 2)
     assert refusal.startswith(f"server busy: {client} may")
+
+
+async def test_only_a_public_server_raises_the_usual_limit_of_open_files(serve):
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1_024, hard))
+    try:
+        async with serve():
+            assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == 1_024
+        async with serve(**PUBLIC):
+            assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == min(hard, PUBLIC_OPEN_FILES)
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 async def test_a_forged_header_from_another_address_changes_nothing(serve, http):
