@@ -15,6 +15,8 @@ from tests.native.jails import require_jail
 
 FOLLOWED_TO_THE_END = ("README.md", "docs/guide/getting-started.md")
 CANNOT_RUN = {
+    "docs/guide/join.md": "it needs a public network",
+    "docs/operate/launch.md": "it needs public host names and certificates",
     "examples/dashboard/README.md": "each host installs Streamlit from an index",
     "examples/torch/README.md": "each miner installs PyTorch from an index",
 }
