@@ -172,3 +172,25 @@ def test_a_stalled_node_needs_no_full_rules(tmp_path, monkeypatch, short_cuts):
                 assert tree._snapshot_payload(block.root, epoch) == source.payload_hash
 
     run_virtually(story())
+
+
+def test_votes_that_come_while_a_block_is_examined_count():
+    tree = RandomTree(random.Random(0))
+    start = tree.final
+    arriving = set()
+
+    async def thread(function):
+        selector.voted |= arriving
+        return function()
+
+    def add(root, parent, slot):
+        height = tree.nodes[parent].height + 1
+        tree.nodes[root] = BlockNode(root, parent, slot, height, root, start, start)
+        tree.majorities[root] = 0
+        return update_head(selector, tree, 8, set())
+
+    selector = TableSelector(RULES, tree, thread)
+    assert add(b"a", start.root, 63) == b"a"
+    assert add(b"b", start.root, 64) == b"a"
+    arriving.add(Checkpoint(8, b"a"))
+    assert add(b"c", b"b", 65) == b"a"

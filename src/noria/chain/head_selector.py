@@ -173,6 +173,9 @@ class HeadSelector:
             return None
         if not await self._follow_desertions(choice, added):
             return None
+        # The pool receives votes without the chain's lock, and so also during that wait.
+        if self.voted != choice.circumstances.voted:
+            return None
         if not all(self._advance(choice, node) for node in added):
             return None
         self._choice = choice
