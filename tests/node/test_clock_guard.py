@@ -34,7 +34,7 @@ class GuardedNode(NetworkedNode):
 
     def __init__(self, network: Networked, number: int, ahead: float = 0.0, **options: object) -> None:
         super().__init__(network, number, False, f"peer{number}", -ahead)
-        self.options = {"addresses": (), "expects_peers": True, **options}
+        self.options = {"addresses": tuple, "expects_peers": True, **options}
         self.signed: list[tuple[int, str, bytes]] = []
         network.nodes.append(self)
 
@@ -224,7 +224,7 @@ def test_released_seeds_are_dialled_and_each_has_one_voice(tmp_path: Path, seeds
         addresses = [
             f"/ip4/127.0.0.{host}/tcp/1/p2p/seed{number}" for host in (1, 2) for number in range(seeds)
         ]
-        (node,) = await started(network, 0, addresses=[*addresses, "/ip4/127.0.0.1/tcp/2"])
+        (node,) = await started(network, 0, addresses=lambda: [*addresses, "/ip4/127.0.0.1/tcp/2"])
         dialled = []
 
         async def dial(address: str) -> PeerId:
@@ -242,6 +242,32 @@ def test_released_seeds_are_dialled_and_each_has_one_voice(tmp_path: Path, seeds
         node.lag = -DAY
         await network.run_to(65)
         assert (node.signed == before, node.held) == (is_held, CLOCK_AHEAD * is_held)
+
+    play(tmp_path, story, miners=1)
+
+
+@pytest.mark.parametrize("is_wrong", [False, True])
+def test_new_seeds_replace_the_old_ones_as_witnesses(tmp_path: Path, is_wrong: bool) -> None:
+    """The old seeds object. If the clock is wrong, so do the new ones, and nothing is signed in between."""
+
+    async def story(network: Networked) -> None:
+        seeds = [f"/ip4/127.0.0.1/tcp/1/p2p/old{number}" for number in range(2)]
+        (node,) = await started(network, 0, ahead=DAY, addresses=lambda: seeds)
+        for number in range(2):
+            claim_time(network, f"old{number}", node, network.wall)
+        await network.run_to(WAIT_SECONDS + 5)
+        assert node.held == CLOCK_AHEAD
+
+        async def dial(address: str) -> PeerId:
+            await asyncio.sleep(5)
+            name = address.partition("/p2p/")[2]
+            claim_time(network, name, node, network.wall if is_wrong else node.wall)
+            return PeerId(name)
+
+        node.transport.dial = dial
+        seeds = [seed.replace("old", "new") for seed in seeds]
+        await network.run_to(now() + 2 * EPOCH)
+        assert (not node.signed, node.held) == (is_wrong, CLOCK_AHEAD * is_wrong)
 
     play(tmp_path, story, miners=1)
 
@@ -348,7 +374,7 @@ def test_answers_from_before_a_suspension_do_not_count(tmp_path: Path) -> None:
 def test_hostile_witnesses_cannot_stop_a_miner_while_blocks_come(tmp_path: Path) -> None:
     async def story(network: Networked) -> None:
         seeds = [f"/ip4/127.0.0.1/tcp/1/p2p/seed{number}" for number in range(4)]
-        (node,) = await started(network, 0, addresses=seeds)
+        (node,) = await started(network, 0, addresses=lambda: seeds)
         for number in range(4):
             claim_time(network, f"seed{number}", node, lambda: network.wall() - EPOCH - 1)
         await network.run_to(3 * EPOCH)

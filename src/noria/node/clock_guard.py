@@ -12,8 +12,8 @@ for the time of the wrong clock.
 2. A witness *objects* if its clock is more than an epoch behind the miner's, and otherwise *agrees*. It is
    ignored if its clock is also more than an epoch behind the newest trusted block: that clock was reset.
 3. The miner holds its votes and blocks while the objections outnumber the agreeing witnesses plus itself.
-4. After a start or a forward step of the clock, it also holds them while the missing answers could still
-   bring that about, but for at most `WAIT_SECONDS`.
+4. After a start, a forward step of the clock or a change of the seeds, it also holds them while the missing
+   answers could still bring that about, but for at most `WAIT_SECONDS`.
 """
 
 from __future__ import annotations
@@ -91,7 +91,7 @@ class ClockGuard:
         The miner's signing record. If it is missing, the guard creates it once the clock has passed, because
         a new record stores the time.
     addresses
-        The multiaddresses of the seeds and the bootstrap nodes.
+        Returns the multiaddresses of the seeds and the bootstrap nodes. A network file can change them.
     expects_peers
         Whether the node has any way to find peers. If not, it waits for no genesis miner that is away.
     trusts_clock
@@ -110,7 +110,7 @@ class ClockGuard:
         miner: Address,
         protection: SlashingProtection,
         *,
-        addresses: Sequence[str],
+        addresses: Callable[[], Sequence[str]],
         expects_peers: bool,
         trusts_clock: bool = False,
     ) -> None:
@@ -120,12 +120,13 @@ class ClockGuard:
         self._expects_peers = expects_peers
         founders = chain.execution.spec.miners
         self._trusted_miners = {miner, *(founder.address for founder in founders)}
-        named = [_Witness(address, PeerId(address.partition("/p2p/")[2]) or None) for address in addresses]
-        founding = {
+        self._founders = {
             PeerId(each.peer_id.decode(errors="replace")) for each in founders if each.address != miner
         }
-        named += [_Witness(None, peer) for peer in sorted(founding - {each.peer for each in named})]
-        self._witnesses = [] if trusts_clock else [each for each in named if each.peer != transport.peer_id]
+        self._trusts_clock = trusts_clock
+        self._read_addresses = addresses
+        self._addresses = tuple(addresses())
+        self._witnesses = self._new_witnesses()
         parameters = chain.rules.parameters
         self._epoch_seconds = parameters.epoch_slots * parameters.slot_seconds
         self._trusted_slot = 0
@@ -148,6 +149,7 @@ class ClockGuard:
         try:
             while True:
                 self._notice_step()
+                self._follow_addresses()
                 if not self._is_in_doubt():
                     # An old objection must not decide a later halt, which its witness may not live to see.
                     self._forget_answers()
@@ -159,6 +161,26 @@ class ClockGuard:
                 await next_tick(POLL_SECONDS)
         finally:
             await questions.stop()
+
+    # ------------------------------------------------------------ the witnesses
+
+    def _new_witnesses(self) -> list[_Witness]:
+        if self._trusts_clock:
+            return []
+        named = [_Witness(each, PeerId(each.partition("/p2p/")[2]) or None) for each in self._addresses]
+        named += [_Witness(None, peer) for peer in sorted(self._founders - {each.peer for each in named})]
+        return [each for each in named if each.peer != self._transport.peer_id]
+
+    def _follow_addresses(self) -> None:
+        """Replace the witnesses if the seeds have changed. The others keep their answers."""
+        addresses = tuple(self._read_addresses())
+        if addresses == self._addresses:
+            return
+        self._addresses = addresses
+        old = {each.address or each.peer: each for each in self._witnesses}
+        self._witnesses = [old.get(each.address or each.peer, each) for each in self._new_witnesses()]
+        # The old seeds' objections are gone, so a wrong clock would pass until the new ones have answered.
+        self._wait_ends = loop_time() + WAIT_SECONDS
 
     # ------------------------------------------------------------ the decision
 

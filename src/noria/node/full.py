@@ -530,7 +530,7 @@ class FullNode:
             self.transport,
             address,
             protection,
-            addresses=config.first_peers,
+            addresses=lambda: self.config.first_peers,
             expects_peers=bool(config.first_peers or config.mdns or self.discovery.known.addresses),
             trusts_clock=config.trust_clock,
         )
