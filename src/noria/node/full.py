@@ -412,8 +412,9 @@ class FullNode:
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
         self.sync.forks.warns = not self.spec.is_public
         self.gossip.has_split = self.sync.forks.has_split
-        self.discovery.evictor.rankings += [
-            lambda: self.market.requesters() if self.market else (),
+        evictor = self.discovery.evictor
+        evictor.rankings += [
+            lambda: evictor.with_neighbours(self.market.requesters() if self.market else ()),
             lambda: self.gossip.block_sources,
         ]
         await self.chain.start()

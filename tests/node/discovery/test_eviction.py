@@ -74,7 +74,7 @@ def test_a_flood_from_one_group_replaces_only_itself() -> None:
             for number in range(100):
                 await lobby.connect(f"flood-{number}", "9.9.0.1")
             assert len(lobby.links) == 48
-            assert sum(peer.startswith("old") for peer in lobby.links) >= 47
+            assert sum(peer.startswith("old") for peer in lobby.links) >= 46
 
     run_virtually(story())
 
@@ -88,6 +88,24 @@ def test_within_a_group_the_busiest_address_goes_first() -> None:
             await lobby.connect("neighbour", "9.9.200.1")
             assert "neighbour" in lobby.links
             assert len(lobby.links) == 48
+
+    run_virtually(story())
+
+
+def test_a_requester_and_its_light_client_do_not_replace_each_other() -> None:
+    async def story() -> None:
+        async with full_lobby() as lobby:
+            await lobby.connect("light", "9.0.0.1")
+            await lobby.connect("work", "9.0.0.1")
+            for number in range(20):
+                await lobby.connect(f"flood-{number}", "12.0.0.1")
+            assert {"light", "work"} <= lobby.links.keys()
+
+            lobby.evictor.rankings.append(lambda: lobby.evictor.with_neighbours(["work"]))
+            await asyncio.sleep(2 * GRACE_SECONDS)
+            for number in range(60):
+                await lobby.connect(f"new-{number}", f"13.{number}.0.1")
+            assert {"light", "work"} <= lobby.links.keys()
 
     run_virtually(story())
 

@@ -80,11 +80,12 @@ def choose_victim(
     addresses = Counter(map(remote_ip, rest))
     in_use = set(chain.from_iterable(useful))
     # A flood thus replaces its own connections. Dropping the young keeps the older links of the network.
+    # Two peers are no flood: a requester connects once for its job, and once as a light client.
     return max(
         rest,
         key=lambda info: (
-            groups[group_of(info)],
-            addresses[remote_ip(info)],
+            max(groups[group_of(info)], PER_GROUP_MAX),
+            max(addresses[remote_ip(info)], PER_GROUP_MAX),
             info.peer not in in_use and waits.get(info.peer, 0.0) > 0,
             info.connected_seconds >= GRACE_SECONDS,
             info.peer not in in_use,
@@ -139,6 +140,13 @@ class Evictor:
                 self._has_newcomer.clear()
                 with suppress(TransportError):
                     self._drop_excess()
+
+    def with_neighbours(self, peers: Sequence[str]) -> list[str]:
+        """Return a ranking, and then all peers at its addresses, such as requesters' light clients."""
+        connected = self._transport.peers()
+        ranked = set(peers)
+        addresses = {remote_ip(info) for info in connected if info.peer in ranked}
+        return [*peers, *(info.peer for info in connected if remote_ip(info) in addresses)]
 
     def _peer_changed(self, event: PeerEvent) -> None:
         if event.kind is PeerEventKind.CONNECTED:
