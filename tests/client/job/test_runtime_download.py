@@ -14,12 +14,13 @@ from noria.client.job import runtime_download
 from noria.client.job.runtime_download import NoSource, download_program
 from noria.market.requester.assignment import connection
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
-from noria.network.blobs import PROTOCOL, BlobServer
+from noria.network.blobs import PROTOCOL, BlobKind, BlobName, BlobServer
 from noria.network.config import TransportConfig
 from noria.network.transport import Transport
 from noria.node.programs.files import ProgramFiles
 from noria.work.runtimes import DownloadFailed
 from noria.work.units.ids import program_id
+from tests.network.settings import eventually
 
 ROOT = bytes(32)
 MODULE = bytes(range(256)) * 3_000
@@ -28,7 +29,8 @@ PROGRAM = program_id(MODULE)
 
 @pytest.fixture
 async def peers() -> AsyncIterator[tuple[Transport, Transport]]:
-    config = TransportConfig(ROOT.hex(), "test", protocols=(PROTOCOL,), listen=("/ip4/127.0.0.1/tcp/0",))
+    listen = ("/ip4/127.0.0.1/tcp/0",)
+    config = TransportConfig(ROOT.hex(), "test", protocols=(PROTOCOL,), listen=listen, peers_wanted=0)
     async with (
         await Transport.start(secrets.token_bytes(32), config) as one,
         await Transport.start(secrets.token_bytes(32), config) as other,
@@ -83,3 +85,21 @@ async def test_only_the_true_program_is_stored(
         assert (failed.type, path.exists()) == (error, False)
     await download_program(access, PROGRAM, path, Mock())
     assert path.read_bytes() == MODULE
+
+
+async def test_a_download_returns_to_a_full_miner_that_has_dropped_it(
+    peers: tuple[Transport, Transport], tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    requester, miner = peers
+    (tmp_path / "served").write_bytes(MODULE)
+    server = BlobServer(ProgramFiles({PROGRAM: tmp_path / "served"}))
+    request.addfinalizer(server.close)
+    miner.serve(PROTOCOL.name, server.answer)
+    contact = MinerContact(miner.peer_id, tuple(miner.addresses))
+    await dial_miner(requester, contact)
+    await eventually(miner.peers)
+    miner.disconnect(requester.peer_id)
+    await eventually(lambda: not requester.peers())
+    name = BlobName(BlobKind.PROGRAM, PROGRAM)
+    await runtime_download._from_peer(requester, contact, name, tmp_path / "program.wasm", Mock())
+    assert (tmp_path / "program.wasm").read_bytes() == MODULE

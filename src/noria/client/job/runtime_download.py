@@ -137,7 +137,10 @@ async def _from_any(
 async def _from_peer(
     transport: Transport, contact: MinerContact, name: BlobName, path: Path, progress: Progress
 ) -> None:
-    """Download from one miner, over further circuits for as long as each brings new pieces."""
+    """Download from one miner, over further connections for as long as each brings new pieces.
+
+    A relay cuts its circuits, and a full miner drops peers, also those that wait for their turn here.
+    """
     peer = PeerId(contact.peer)
     received = 0
     async with asyncio.timeout(IDLE_SECONDS) as idle:
@@ -150,11 +153,11 @@ async def _from_peer(
             progress(STAGE, pieces / count)
 
         while True:
+            with suppress(NotReachable):  # The fetch reports it.
+                await dial_miner(transport, contact)
             before = received
             try:
                 return await fetch(transport, name, [peer], path, bytes_max=MODULE_MAX, progress=on_piece)
             except BlobUnavailable:
-                if not contact.relays or received == before:
+                if received == before:
                     raise
-            with suppress(NotReachable):  # The next fetch reports it.
-                await dial_miner(transport, contact)
