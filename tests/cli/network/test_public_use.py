@@ -14,7 +14,7 @@ import pytest
 
 from noria.client.providers import public_network
 from noria.client.providers.light.access import LightAccess
-from noria.client.providers.light.folder import read_peers, state_folder
+from noria.client.providers.light.folder import read_folder, read_peers, state_folder
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import open_requester_access
 from noria.client.providers.node_errors import NodeUnreachable
@@ -124,6 +124,13 @@ def test_use_reports_what_the_faucet_has_really_paid(stranger):
     assert "warning" not in done.stderr
     assert "faucet" not in stranger.run("network", "use", stranger.line).stdout
     assert_one_line_error(stranger.run("network", "invite"), 1, "is a public network")
+
+
+def test_a_checkpoint_that_the_user_has_saved_reaches_the_light_client(joined):
+    (Path(load_network().folder) / "checkpoint").write_text(f"7:0x{'ab' * 32}\n")
+    assert joined.run("network", "use", joined.line).returncode == 0
+    access = asyncio.run(open_requester_access(None, joined.warnings.append))
+    assert read_folder(Path(access.url)).checkpoint.epoch == 7
 
 
 def test_an_unusable_network_is_not_selected(stranger):

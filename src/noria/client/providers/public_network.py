@@ -1,8 +1,8 @@
 """Keeps a client of a public network in step with the network's file.
 
-The client's folder holds a copy of the newest signed file. The light client's specification and peers, and
-the saved RPC URLs, are derived from that copy at each connection, because a newer Noria may know more of its
-forks. The daily refresh runs beside a connection, so that a server which is down delays no job.
+The client's folder holds a copy of the newest signed file. The light client's specification and peers are
+derived from that copy at each connection, because a newer Noria may know more of its forks. The daily refresh
+also saves the RPC URLs. It runs beside a connection, so that a server which is down delays no job.
 """
 
 from __future__ import annotations

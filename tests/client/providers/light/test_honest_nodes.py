@@ -13,8 +13,9 @@ from noria.bindings.sending import send_transaction
 from noria.bindings.transactions import sign_transaction
 from noria.client.providers.light import nodes, tracker
 from noria.client.providers.light.nodes import NodesTooOld
-from noria.client.providers.network_access import finality_problem
+from noria.client.providers.network_access import FINALITY_POLL_SECONDS, finality_problem
 from noria.execution.system_contracts import JOB_MARKET
+from noria.light import headers
 from noria.light import messages as m
 from noria.light.checkpoints import format_checkpoint, is_recent
 from noria.light.step_messages import encode_answer
@@ -261,3 +262,42 @@ async def test_finality_that_returns_without_a_trusted_miner_is_not_called_stopp
 
     (world.folder / "laptop" / "checkpoint").write_text(format_checkpoint(stays.chain.status.finalised))
     assert await finality_problem(await world.laptop(*servers)) == ""
+
+
+@pytest.mark.long
+@in_world(miners=2)
+async def test_the_warning_ends_when_the_missing_miner_brings_finality_back(world):
+    stays, leaves = world.nodes
+    servers = world.servers[::2]
+
+    def lag():
+        return stays.chain.status.epoch - stays.chain.status.finalised.epoch
+
+    await leaves.stop()
+    await world.network.run_until(lambda: lag() > 5)
+    laptop = await world.laptop(*servers)
+    assert "finality has stopped" in await finality_problem(laptop)
+
+    await leaves.start()
+    await leaves.catch_up(stays)
+    await world.network.run_until(lambda: lag() <= 2)
+    await asyncio.sleep(FINALITY_POLL_SECONDS)
+    assert await finality_problem(laptop) == ""
+    assert await finality_problem(await world.laptop(*servers)) == ""
+
+
+@pytest.mark.long
+@in_world(miners=4, leak_epochs=10)
+async def test_a_client_that_can_confirm_nothing_after_a_leak_names_the_remedy(world, monkeypatch):
+    monkeypatch.setattr(headers, "FRESH_BLOCKS", 8)
+    stays, *others = world.nodes
+    for node in others:
+        await node.stop()
+    await world.network.run_until(lambda: stays.chain.status.finalised.epoch > 10)
+    path = world.folder / "laptop" / "checkpoint"
+    with pytest.raises(ChainAccessError, match="noria chain checkpoint") as failure:
+        await world.laptop(world.servers[0])
+    assert str(path) in str(failure.value)
+
+    path.write_text(format_checkpoint(stays.chain.status.finalised))
+    assert await finality_problem(await world.laptop(world.servers[0])) == ""

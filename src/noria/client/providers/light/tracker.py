@@ -89,7 +89,7 @@ class ChainTracker:
                 await _until(lambda: all(node.tip is not None for node in nodes.active), GRACE_SECONDS)
                 await self.current()
         except TimeoutError:
-            raise nodes.failure(f"no node proved the current head within {START_SECONDS:g} s") from None
+            raise self._failure(f"no node proved the current head within {START_SECONDS:g} s") from None
         except LightError as error:
             raise ChainAccessError(str(error)) from None
 
@@ -106,7 +106,7 @@ class ChainTracker:
             return self.chain
         if self._problem is not None:
             raise ChainAccessError(str(self._problem))
-        raise self._nodes.failure(
+        raise self._failure(
             f"no node proves a recent block after {self.chain.head.height}: they withhold blocks, the "
             "network has stopped, or this machine's clock is wrong"
         )
@@ -117,6 +117,20 @@ class ChainTracker:
             async with asyncio.timeout(timeout_seconds):
                 while self.chain.confirmed.height <= height:
                     await self._changed.wait()
+
+    def _failure(self, summary: str) -> ChainAccessError:
+        """Return the error for a missing recent block. After ``LEAK``, only a newer checkpoint may help."""
+        if self._lags(self.reported_epoch) or not self._lags(self.chain.anchor.checkpoint.epoch):
+            return self._nodes.failure(summary)
+        return ChainAccessError(
+            "the nodes report that blocks become final, but this machine can verify no recent one, because "
+            "the miners have changed too much: run `noria chain checkpoint` on a node that you trust, and "
+            f"save its line as {self._network.path / 'checkpoint'}"
+        )
+
+    def _lags(self, epoch: int) -> bool:
+        """Return whether a final checkpoint of this epoch is older than on a healthy chain."""
+        return age_seconds(self._network.rules, epoch + CURRENT_EPOCHS + 1, self._wall()) >= 0
 
     def _is_trusted(self) -> bool:
         return is_recent(self._network.rules, self.chain.anchor.keys_epoch, self._wall())
@@ -169,7 +183,7 @@ class ChainTracker:
     def _refresh_seconds(self) -> float:
         """Return the time until the next look for a newer checkpoint."""
         rules = self._network.rules
-        lags = age_seconds(rules, self.chain.anchor.checkpoint.epoch + CURRENT_EPOCHS + 1, self._wall()) >= 0
+        lags = self._lags(self.chain.anchor.checkpoint.epoch)
         half_epoch = rules.parameters.epoch_slots * rules.parameters.slot_seconds / 2
         return min(half_epoch, LAGGING_SECONDS if lags else REFRESH_SECONDS_MAX)
 
