@@ -90,11 +90,14 @@ async def test_a_native_log_is_bounded_and_ends_with_the_membership(world):  # n
     [
         (b"noria-devnet", [], [BOSS, STRANGER]),
         (b"noria-group", [], [BOSS]),
+        (b"noria-public", [], []),
+        (b"noria-public", [checksum_address(STRANGER.address)], [STRANGER]),
         (b"noria-group", [checksum_address(STRANGER.address)], [STRANGER]),
     ],
 )
 async def test_a_node_serves_its_list_or_the_members_or_a_local_network(monkeypatch, kind, listed, served):
     monkeypatch.setattr(market, "is_member", AsyncMock(side_effect=lambda _, who: who == BOSS.address))
     config = SimpleNamespace(native_for=listed)
-    node = SimpleNamespace(spec=SimpleNamespace(extra_data=kind), config=config, access=None)
+    spec = SimpleNamespace(extra_data=kind, is_public=kind == b"noria-public")
+    node = SimpleNamespace(spec=spec, config=config, access=None)
     assert [key for key in (BOSS, STRANGER) if await market.gets_logs(node, key.address)] == served

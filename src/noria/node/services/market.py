@@ -195,7 +195,8 @@ async def gets_logs(node: FullNode, account: Address) -> bool:
         return True
     if node.config.native_for:
         return account in map(parse_address, node.config.native_for)
-    return await is_member(node.access, account)
+    # Strangers' miners have no reason to trust a public network's founders, or those whom one of them admits.
+    return not node.spec.is_public and await is_member(node.access, account)
 
 
 def job_weight_rules(execution: ExecutionChain, opened_block: int) -> WeightRules:
