@@ -8,7 +8,8 @@ import httpx
 import pytest
 
 from noria.client.providers.saved_network import load_network
-from noria.execution.spec.chain_spec import ChainSpec
+from noria.execution.spec.chain_spec import REHEARSAL_KIND, ChainSpec
+from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
 from noria.node.group.issued import IssuedInvitations
@@ -19,9 +20,11 @@ from noria.operate.network.group.folder import Member, load_member, save_member
 from noria.operate.network.group.public import SETTINGS_FILE, founder_config
 from noria.operate.network.group.settings import with_options
 from noria.operate.network.group.using import select_own_network
+from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
 from tests.cli.network.test_group import LOCAL, Computers, computer, line_with  # noqa: F401
+from tests.cli.network.test_public_use import mine, stranger  # noqa: F401
 from tests.node.networks import wait_for
 
 ACCOUNT = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"
@@ -122,16 +125,33 @@ def test_a_wrong_setting_names_the_file(tmp_path: Path, text: str, problem: str)
         founder_config(tmp_path, MINER)
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("mine")
+def test_a_stranger_is_told_that_a_network_is_a_rehearsal(stranger) -> None:  # noqa: F811
+    stranger.publish(spec := replace(stranger.spec, extra_data=REHEARSAL_KIND))
+    line = f"{stranger.url}#0x{genesis_root_of(spec).hex()}"
+    for words in (("network", "use"), ("mine", "--network")):
+        done = stranger.run(*words, line)
+        assert done.returncode == 0
+        assert "is a rehearsal" in done.stdout + done.stderr
+
+
 @pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(computer: Computers) -> None:  # noqa: F811
     first, *others = founders = [computer(f"founder-{number}") for number in range(4)]
     creating = first.start("create", "open-1", "--public", "--rehearsal", "--machines", "4", *LOCAL)
     line = line_with(creating, "noria network join").split()[-1]
-    for child in [creating, *[each.start("join", line, *LOCAL) for each in others]]:
+    children = [creating, *[each.start("join", line, *LOCAL) for each in others]]
+    for child in children:
         assert child.wait(3 * LIMIT_SECONDS) == 0, child.communicate()
     spec = ChainSpec.load(first.folder / "node" / "chain.json")
     assert (spec.is_public, spec.parameters, len(spec.miners)) == (True, REHEARSAL, 4)
+    shown = [f"0x{genesis_root_of(spec).hex()} and 4 founders", "(this machine)", "is a rehearsal"]
+    shown += [checksum_address(miner.address) for miner in spec.miners]
+    for child in children:
+        output = "".join(filter(None, child.communicate()))
+        assert [text for text in shown if text not in output] == []
     assert IssuedInvitations(first.folder).all() == []
     for each in founders:
         call = {"jsonrpc": "2.0", "id": 1, "method": "noria_group", "params": ["0x00"]}

@@ -74,7 +74,8 @@ async def test_the_founders_invitation_sends_no_jobs(room: Room) -> None:
 @pytest.mark.parametrize(("kind", "parameters"), [("public", PUBLIC), ("rehearsal", REHEARSAL)])
 def test_hosts_distrust_each_other_and_no_invitation_joins_later(kind, parameters) -> None:
     spec = lobby_spec(kind, "uni", GROUP, 1, FOUNDERS)
-    assert (spec.parameters, has_strangers(spec, 1)) == (parameters, True)
+    assert (spec.parameters, spec.is_public, has_strangers(spec, 1)) == (parameters, True, True)
+    assert bool(spec.rehearsal_warning) == (kind == "rehearsal")
     with pytest.raises(SpecError, match="no invitation joins"):
         received_spec("uni", spec.to_json())
 
@@ -95,3 +96,15 @@ def test_a_lobby_founds_the_same_group_as_before() -> None:
     assert lobby_spec("group", "uni", GROUP, 1, FOUNDERS).to_json() == (
         group_spec("uni", GROUP, 1, FOUNDERS).to_json()
     )
+
+
+@pytest.mark.parametrize("shift_seconds", [-2 * 86_400, 3_600])
+async def test_a_founder_signs_no_genesis_time_far_from_its_clock(
+    room: Room, monkeypatch, shift_seconds
+) -> None:
+    monkeypatch.setattr(lobby, "START_SECONDS", shift_seconds)
+    joining = asyncio.create_task(room.join(1))
+    await room.lines.get()
+    assert await room.found() == []
+    with pytest.raises(GroupError, match="genesis time"):
+        await joining

@@ -85,6 +85,8 @@ MAX_CODE_BYTES: Final = 24_576
 MAX_EXTRA_DATA_BYTES: Final = 32
 PUBLIC_KIND: Final = b"noria-public"
 """The ``extra_data`` in the genesis of a public network."""
+REHEARSAL_KIND: Final = b"noria-rehearsal"
+"""The same for its rehearsal, which nobody must take for a real one."""
 MIN_GAS_LIMIT: Final = 1_000_000
 MAX_GAS_LIMIT: Final = 2**63 - 1
 MAX_CHAIN_ID: Final = 2**63 - 37
@@ -221,7 +223,14 @@ class ChainSpec:
     @property
     def is_public(self) -> bool:
         """Whether the chain is a public network, whose founders publish a network file."""
-        return self.extra_data == PUBLIC_KIND
+        return self.extra_data in (PUBLIC_KIND, REHEARSAL_KIND)
+
+    @property
+    def rehearsal_warning(self) -> str | None:
+        """What anybody who joins must know if the chain is only a public network's rehearsal."""
+        if self.extra_data != REHEARSAL_KIND:
+            return None
+        return f"{self.name} is a rehearsal, which is cheap to attack: use it only for practice"
 
     def is_active(self, fork: str, timestamp: int) -> bool:
         """Return whether one of Noria's forks applies to a block with this time, in Unix seconds."""

@@ -29,6 +29,8 @@ ANSWER_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.2
 CLOCK_SECONDS_MAX: Final = 1.0
 """The largest tolerated difference between two clocks: one slot."""
+GENESIS_SECONDS_MAX: Final = 60
+"""The largest distance between a public network's genesis time and the clock of a founder that signs it."""
 SILENT: Final = logging.Logger(__name__, logging.CRITICAL)
 """Keeps the WebSocket library from printing a traceback for each failed connection."""
 _NEW_LINE: Final = "get a new line with `noria network invite` on any member"
@@ -217,6 +219,7 @@ class Inviter:
         while isinstance(reply, Waiting):
             waiting(reply.reason)
             if reply.timestamp is not None and reply.timestamp != poll.timestamp:
+                self._check_genesis_time(reply.timestamp)
                 poll = Poll(poll.session, reply.timestamp, sign(reply.timestamp))
             else:
                 await asyncio.sleep(POLL_SECONDS)
@@ -234,6 +237,15 @@ class Inviter:
                 kind=welcome.kind,
             )
         return spec, self._peers(reply.peers)
+
+    def _check_genesis_time(self, timestamp: int) -> None:
+        """Refuse a backdated genesis, whose past slots the lobby's machine could fill and finalise alone."""
+        distance = abs(timestamp - time.time())
+        if self.welcome.kind != "group" and distance > GENESIS_SECONDS_MAX:
+            raise GroupError(
+                f"{self} proposes a genesis time {distance:,.0f} s from this machine's clock: check both "
+                "clocks, and join again"
+            )
 
     def _peers(self, others: tuple[str, ...]) -> tuple[str, ...]:
         return (self.welcome.machine.multiaddress(self.host), *others)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from noria.execution.spec.chain_spec import PUBLIC_KIND, ChainSpec, SpecError
+from noria.execution.spec.chain_spec import PUBLIC_KIND, REHEARSAL_KIND, ChainSpec, SpecError
 from noria.execution.spec.hub_parameters import MAIN_HUB
 from noria.execution.spec.oracle_parameters import MAIN_ORACLE
 from noria.execution.spec.parameters import COURT_BLOCKS_MIN, DEVNET, ChainParameters, mainnet_parameters
@@ -94,7 +94,7 @@ def public_spec(
         name=name,
         chain_id=chain_id,
         timestamp=timestamp,
-        extra_data=PUBLIC_KIND,
+        extra_data=REHEARSAL_KIND if parameters == REHEARSAL else PUBLIC_KIND,
         parameters=parameters,
         funds={founder.work.miner: FOUNDER_FUNDS for founder in founders},
         hub=MAIN_HUB,

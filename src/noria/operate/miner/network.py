@@ -111,6 +111,8 @@ def public_target(
             folder, _known_chain(folder) if file is None else file.spec, fetched.spec, locator.place
         )
         file = store_newest(copy, fetched)
+    if warning := file.spec.rehearsal_warning:
+        warn(warning)
     return file_target(file, locator.place, tuple(bootstrap or folder.settings().bootstrap))
 
 

@@ -62,6 +62,8 @@ async def use_public_network(locator: Locator, report: Report) -> PublicInUse:
     """
     warn = partial(report, "warning")
     file = await asyncio.to_thread(fetch_file, locator, warn)
+    if warning := file.spec.rehearsal_warning:
+        warn(warning)
     name = file.spec.name
     wallet = open_wallet()
     try:

@@ -30,6 +30,7 @@ from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
 from noria.operate.network.group.folder import OUTPUT, Member, find_member, has_chain, require_unused
 from noria.operate.network.group.inviting import describe
+from noria.operate.network.group.public import report_founders
 from noria.operate.reports import Progress, Report
 from noria.operate.systemd import NORIA
 from noria.primitives.errors import BadArgument, OperationError
@@ -148,6 +149,7 @@ async def create_group(home: MineFolder, member: Member, plan: LobbyPlan, report
                 await _gather(lobby, own, plan, has_runtime, report)
             if member.is_public:
                 _revoke_all(issued)
+                report_founders(home, own.seat.account, report)
     return own.member
 
 

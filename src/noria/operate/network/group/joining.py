@@ -21,7 +21,7 @@ from noria.operate.network.group.folder import (
     missed_genesis_advice,
     require_unused,
 )
-from noria.operate.network.group.public import check_founder
+from noria.operate.network.group.public import check_founder, report_founders
 from noria.operate.network.group.using import replace_invitation
 from noria.operate.reports import Progress, Report
 from noria.primitives.system import require_linux
@@ -118,6 +118,8 @@ async def join_group(
             )
         else:
             await _found(inviter, own, wait_seconds, report)
+            if own.member.is_public:
+                report_founders(home, own.seat.account, report)
     return own.member
 
 

@@ -8,12 +8,16 @@ from typing import Any, Final
 
 import msgspec
 
+from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig
 from noria.node.config_sources import file_settings
 from noria.node.errors import InvalidConfiguration
 from noria.node.group.ports import EVERYWHERE
-from noria.operate.miner.folder import write_private
+from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.folder import MineFolder, write_private
 from noria.operate.network.group.folder import LOOPBACK, Member
+from noria.operate.reports import Report
+from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 
 SETTINGS_FILE: Final = "node.toml"
@@ -68,6 +72,24 @@ def check_founder(member: Member) -> None:
         )
     if not member.bond or member.checkpoint:
         raise BadArgument("a founder starts at genesis with a bond: pass --bond, and no --checkpoint")
+
+
+def report_founders(home: MineFolder, own: bytes, report: Report) -> None:
+    """Show the stored chain's founders, because only people can tell whether the lobby has added its own."""
+    spec = NodeFolder(home.node).specification(None)
+    root = genesis_root_of(spec)
+    lines = [f"{spec.name} has the genesis root 0x{root.hex()} and {len(spec.miners)} founders:"]
+    for miner in spec.miners:
+        note = " (this machine)" if miner.address == own else ""
+        lines.append(f"    {checksum_address(miner.address)}{note}")
+    report("block", "\n".join(lines))
+    report(
+        "info",
+        "Compare the root and the accounts with the other founders. If the roots differ, or an account is "
+        "nobody's, sign no network file and found the network again.",
+    )
+    if warning := spec.rehearsal_warning:
+        report("warning", warning)
 
 
 def founder_config(folder: Path, config: NodeConfig) -> NodeConfig:
