@@ -45,6 +45,11 @@ async def test_any_peer_may_request_a_quote(miner: Miner) -> None:
     assert (quote.workers, quote.running, quote.queued) == (1, 0, 0)
 
 
+async def test_a_miner_that_has_stopped_at_an_upgrade_offers_no_worker(miner: Miner) -> None:
+    miner.is_halted = True
+    assert (await miner.ask(Ask(), "stranger")).workers == 0
+
+
 async def test_a_hello_is_refused_by_name(miner: Miner, echo: ProgramId, spin: ProgramId) -> None:
     requester = Requester(miner, echo)
     assert await declined(requester.hello(version=2)) == "old-version"

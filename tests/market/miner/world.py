@@ -98,6 +98,7 @@ class Miner:
     cluster: Any = None
     batch_cores: int = 0
     cores_per_member: int | None = None
+    is_halted: bool = False
     commit_seconds: int | None = None
     """By default a group's interval on the real contracts, and none on a `FakeChain`."""
     service: MinerService = field(init=False)
@@ -142,6 +143,7 @@ class Miner:
             cluster=self.cluster,
             batch_cores=self.batch_cores,
             cores_per_member=self.cores_per_member,
+            is_halted=lambda: self.is_halted,
         )
         self.service = MinerService(context, self.transport, PROTOCOL, roots_in_window=self.roots_in_window)
         await self.service.start()

@@ -63,6 +63,8 @@ class MinerContext:
         Takes the ordinary units in place of `pool`; and the most cores that batch systems may add to it.
     cores_per_member
         Most cores that the jobs of one account use at once; None for no limit.
+    is_halted
+        Says whether the node has stopped at an upgrade that it lacks, and so sees no new jobs.
     """
 
     access: HistoryAccess
@@ -87,6 +89,7 @@ class MinerContext:
     cluster: Cluster | None = None
     batch_cores: int = 0
     cores_per_member: int | None = None
+    is_halted: Callable[[], bool] = lambda: False
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:
         """Return the store for an assignment's inputs and folders."""

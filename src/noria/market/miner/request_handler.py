@@ -108,6 +108,7 @@ class WorkRequestHandler:
         self._clock = context.clock
         self._trusts = context.gets_logs
         self._pause = context.pause
+        self._is_halted = context.is_halted
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
@@ -226,8 +227,9 @@ class WorkRequestHandler:
         return offer if native.wants_shapes else offer.without_shapes()
 
     def _quote(self) -> Quote:
-        # A client names the miners that offer workers, and a resting miner would let that job wait.
-        is_off = self._pause is not None and bool(self._pause.rest or self._pause.notice)
+        # A client names the miners that offer workers, and each of these would let that job wait.
+        is_paused = self._pause is not None and bool(self._pause.rest or self._pause.notice)
+        is_off = is_paused or self._is_halted()
         return Quote(
             version=VERSION,
             miner=self._signer.key.address,
