@@ -32,6 +32,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of, per_core_hour
+from noria.primitives.times import format_time
 from noria.primitives.types import NOR, Address, Wei
 
 GAS_RESERVE: Final = Wei(2 * NOR)
@@ -106,7 +107,14 @@ class Onboarding:
         alone_seconds = 0.0
         while True:
             at = full.chain.status
-            if begins > (now := time.time()):
+            now = time.time()
+            if begins > now and at.head_height:
+                reporter.wait(
+                    "clock",
+                    f"this machine's clock shows a time before the chain's start at {format_time(begins)}: "
+                    "synchronise the clock (NTP)",
+                )
+            elif begins > now:
                 reporter.wait(
                     "genesis", f"the chain starts in {begins - now:.0f} s", seconds=round(begins - now)
                 )
