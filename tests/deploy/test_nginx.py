@@ -2,8 +2,6 @@
 
 import asyncio
 import json
-import os
-import shutil
 import socket
 import ssl
 import subprocess
@@ -12,9 +10,6 @@ from contextlib import asynccontextmanager
 
 import httpx
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from structlog.testing import capture_logs
 from websockets.asyncio.client import connect
 
@@ -24,30 +19,18 @@ from noria.node.full import FullNode
 from noria.node.view import NodeView
 from noria.rpc import Backend, RpcServer
 from noria.rpc.config import node_rpc_config
-from tests.deploy.manifests import ROOT
+from tests.deploy.nginx_site import EXAMPLE, NEEDS_NGINX, nginx_command, write_certificate
 from tests.network.settings import eventually
 from tests.node.test_monitoring import specified
-from tests.oracle.https import _certificate
 
-NGINX = shutil.which("nginx", path=os.environ["PATH"] + ":/usr/sbin")
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(NGINX is None, reason="nginx is not installed: apt-get install nginx-light"),
-]
-EXAMPLE = (ROOT / "deploy/nginx/noria.conf").read_text()
+pytestmark = [pytest.mark.long, NEEDS_NGINX]
 FILTER = {"jsonrpc": "2.0", "id": 1, "method": "eth_newBlockFilter"}
 
 
 @pytest.fixture
 def tls(tmp_path, monkeypatch):
     """Write a certificate for localhost, and return a context that trusts it. So do Noria's clients."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    names = x509.SubjectAlternativeName([x509.DNSName("localhost")])
-    certificate = tmp_path / "fullchain.pem"
-    certificate.write_bytes(_certificate("root", key, key, (-1, 1), names).public_bytes(Encoding.PEM))
-    (tmp_path / "privkey.pem").write_bytes(
-        key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    )
+    certificate = write_certificate(tmp_path, ["localhost"])
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     return ssl.create_default_context(cafile=certificate)
 
@@ -58,23 +41,9 @@ async def nginx(folder, node_port, site=EXAMPLE):
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         port = reserved.getsockname()[1]
-        for old, new in {
-            "listen [::]:443 ssl;": "",
-            "listen 443": f"listen 127.0.0.1:{port}",
-            ":8545": f":{node_port}",
-            "/etc/letsencrypt/live/rpc.example.org": folder,
-            "/var/www/noria": folder,
-        }.items():
-            site = site.replace(old, str(new))
-        temporary = "".join(
-            f"{kind}_temp_path {folder}/{kind};"
-            for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-        )
-        (folder / "nginx.conf").write_text(
-            f"daemon off; master_process off; pid {folder}/nginx.pid; events {{}}"
-            f" http {{ access_log off; {temporary}\n{site} }}"
-        )
-    process = subprocess.Popen([NGINX, "-e", "stderr", "-c", folder / "nginx.conf"])
+        ports = {"listen 443": f"listen 127.0.0.1:{port}", ":8545": f":{node_port}"}
+        command = nginx_command(folder, ports, site)
+    process = subprocess.Popen(command)
     try:
         # nginx writes this file once it listens.
         await eventually(lambda: (folder / "nginx.pid").exists() or process.poll() is not None)

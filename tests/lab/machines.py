@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -59,6 +60,13 @@ class Command:
         assert code == status, f"exit status {code} instead of {status}: {self}"
         assert "Traceback" not in output, str(self)
         return output
+
+    def interrupt(self) -> str:
+        """Press Ctrl-C, wait for a clean exit, and return the output."""
+        # nsenter passes no signal on to its child.
+        child = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text()
+        os.kill(int(child), signal.SIGINT)
+        return self.finish()
 
     def line_with(self, text: str) -> str:
         """Wait for a complete line of output that contains `text`."""

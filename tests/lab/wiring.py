@@ -42,13 +42,14 @@ class Router(Enum):
     """Keeps the machine's port and answers strangers with a reset."""
 
 
-def missing_requirement() -> str | None:
-    """Return why the lab cannot run here, or None if it can."""
+def missing_requirement(*, firewalls: bool = True) -> str | None:
+    """Return why the lab cannot run here, or None if it can. Routers need `firewalls` too."""
     if os.geteuid() != 0:
         return "the lab needs root to create network namespaces"
-    if missing := [tool for tool in ("ip", "nft", "unshare", "nsenter") if shutil.which(tool) is None]:
+    tools = ["ip", "unshare", "nsenter"] + ["nft"] * firewalls
+    if missing := [tool for tool in tools if shutil.which(tool) is None]:
         return f"the lab needs {', '.join(missing)}: install iproute2, nftables and util-linux"
-    trial = 'ip link add type bridge && ip link add type veth && nft "$0"'
+    trial = "ip link add type bridge && ip link add type veth" + ' && nft "$0"' * firewalls
     done = subprocess.run([*UNSHARE, "sh", "-c", trial, _NAT], capture_output=True, text=True, timeout=60)
     return f"this system does not permit the lab: {done.stderr.strip()}" if done.returncode else None
 
