@@ -24,11 +24,11 @@ from noria.execution.spec.upgrades import scheduled
 from noria.node.dev.node import DevConfig, DevNode
 from noria.node.storage.data_dir import save_spec
 from noria.node.storage.node_folder import NodeFolder
+from noria.node.storage.stored_chain import StoredChain
 from noria.operate.network.upgrade.advice import coming_forks, fork_problems
 from noria.operate.network.upgrade.choosing import agreed, with_time
 from noria.operate.network.upgrade.group import default_seconds
 from noria.operate.network.upgrade.single import upgrade_folder
-from noria.operate.network.upgrade.stored import StoredChain
 from noria.primitives.errors import BadArgument, OperationError
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria, noria_here
 from tests.fixtures import REPOSITORY

@@ -65,7 +65,7 @@ WITHOUT_WALLET = {
     *("enclave check", "enclave build", "enclave list", "enclave verify"),
     *("network status", "network down", "network logs", "network kill-node", "network partition"),
     *("network forget", "network invite", "network serve", "network admit", "network expel"),
-    *("network retire", "network upgrade"),
+    *("network retire", "network upgrade", "network publish", "network sign"),
     *("chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
     *("config show", "service print", "evm statetest", "child list", "child add"),
     *("oracle list", "oracle request", "oracle verify", "oracle explain", "oracle new", "oracle try"),

@@ -46,5 +46,5 @@ async def test_the_address_is_at_this_machine_or_at_a_public_gateway(monkeypatch
     monkeypatch.setattr(gateways, "RpcAccess", Node)
     monkeypatch.setattr(gateways, "ADVISORY_SECONDS", 0.01)
     monkeypatch.setattr(gateways, "interface_addresses", list)
-    monkeypatch.setattr(gateways, "load_network", lambda: SimpleNamespace(genesis_root=b"g", nodes=nodes))
+    monkeypatch.setattr(gateways, "load_network", lambda: SimpleNamespace(genesis_root=b"g", rpc_urls=nodes))
     assert await gateways.address_of(Node(own), "notes") == expected

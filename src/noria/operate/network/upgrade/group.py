@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import missing_forks, upgrades_of
 from noria.node.group.messages import PEERS_MAX
+from noria.node.storage.stored_chain import StoredChain
 from noria.operate.miner.folder import NODE, MineFolder, SavedNetwork, saved_settings
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid, save_member
@@ -27,7 +28,7 @@ from noria.operate.network.upgrade.choosing import (
     without_coming,
 )
 from noria.operate.network.upgrade.members import Answer, ask_members
-from noria.operate.network.upgrade.stored import ConfirmResync, StoredChain, one_at_a_time
+from noria.operate.network.upgrade.stored import ConfirmResync, one_at_a_time
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import count_of

@@ -13,6 +13,7 @@ from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import running, start_nodes, stop_nodes
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
+from noria.node.storage.stored_chain import StoredChain
 from noria.operate.network.upgrade.advice import coming_forks, fork_problems
 from noria.operate.network.upgrade.choosing import (
     ScheduleChange,
@@ -21,7 +22,7 @@ from noria.operate.network.upgrade.choosing import (
     with_time,
     without_coming,
 )
-from noria.operate.network.upgrade.stored import StoredChain, one_at_a_time
+from noria.operate.network.upgrade.stored import one_at_a_time
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
 

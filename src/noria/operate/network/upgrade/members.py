@@ -34,7 +34,7 @@ from noria.network.transport import Transport, peer_id
 from noria.node.discovery.known_peers import read_known_peers
 from noria.node.fork_watch import fork_id
 from noria.node.spec_exchange import ask_spec
-from noria.operate.network.upgrade.stored import StoredChain
+from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
 

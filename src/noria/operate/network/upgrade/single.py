@@ -7,9 +7,10 @@ from pathlib import Path
 from noria.network.file_sources import FILE_NAME, read_stored
 from noria.node.public_network import listed_spec
 from noria.node.storage.data_dir import SPEC_FILE
+from noria.node.storage.stored_chain import StoredChain
 from noria.operate.miner.folder import NODE
 from noria.operate.network.upgrade.choosing import ScheduleChange, report_outcome, with_time, without_coming
-from noria.operate.network.upgrade.stored import ConfirmResync, StoredChain
+from noria.operate.network.upgrade.stored import ConfirmResync
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument, OperationError
 

@@ -7,12 +7,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import OperationError
-
-__all__ = ["ConfirmResync", "StoredChain", "one_at_a_time"]
 
 LOCK: Final = "upgrade.lock"
 
