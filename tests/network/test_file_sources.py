@@ -144,20 +144,21 @@ def test_a_server_cannot_exceed_the_limits(tmp_path):
             load_file(Locator(f"{url}/dripping", ROOT), 0.5)
         assert has_ended.wait(30), "the connection is still open"
     os.mkfifo(tmp_path / "pipe")
-    with pytest.raises(FileUnavailable, match="no such file"):
+    with pytest.raises(FileUnavailable, match=r"no such file: .* begin a URL with https://"):
         load_file(Locator(str(tmp_path / "pipe")))
 
 
 @pytest.fixture
-def tls(tmp_path, monkeypatch):
+def tls(request, tmp_path, monkeypatch):
     """A server's context, whose certificate is in `server.pem`. No proxy is set."""
+    first_year, last_year, address = getattr(request, "param", (2020, 2120, "127.0.0.1"))
     for variable in ("https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"):
         monkeypatch.delenv(variable, raising=False)
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name.from_rfc4514_string("CN=test")
-    period = datetime.datetime(2020, 1, 1), datetime.datetime(2120, 1, 1)
+    period = datetime.datetime(first_year, 1, 1), datetime.datetime(last_year, 1, 1)
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, *period)
-    names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+    names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))])
     certificate = builder.add_extension(names, critical=False).sign(key, hashes.SHA256())
     pem = serialization.Encoding.PEM
     secret = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
@@ -177,6 +178,21 @@ def test_https_trusts_a_private_authority_and_never_falls_back(tmp_path, monkeyp
         assert load_file(Locator(f"{url}/file")).genesis_root == ROOT
         with pytest.raises(FileUnavailable, match="less secure"):
             load_file(Locator(f"{url}/plain"))
+
+
+@pytest.mark.parametrize(
+    ("tls", "remedy"),
+    [
+        ((2020, 2021, "127.0.0.1"), "clock, or ask .* to renew"),
+        ((2119, 2120, "127.0.0.1"), "clock, or ask .* to renew"),
+        ((2020, 2120, "127.0.0.2"), "use the host name"),
+    ],
+    indirect=["tls"],
+)
+def test_a_wrong_date_or_name_is_not_blamed_on_the_issuer(tmp_path, monkeypatch, tls, remedy):
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "server.pem"))
+    with web_server({}, tls) as url, pytest.raises(FileUnavailable, match=remedy):
+        load_file(Locator(f"{url}/file"))
 
 
 def test_https_goes_through_the_proxy_of_the_environment(tmp_path, monkeypatch, tls):

@@ -169,7 +169,7 @@ def _connection_problem(error: OSError, timeout_seconds: float) -> str:
     if isinstance(cause, TimeoutError):
         return f"no complete answer within {timeout_seconds:g} s; check the network and the service"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"its TLS certificate is not trusted ({cause.verify_message}); {certificate_remedy()}"
+        return f"its TLS certificate is not trusted ({cause.verify_message}); {certificate_remedy(cause)}"
     return f"{getattr(cause, 'strerror', None) or 'the connection failed'}; check the address and the network"
 
 

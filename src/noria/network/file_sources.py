@@ -177,11 +177,11 @@ def load_files(
     return files, failures
 
 
-def read_bounded(path: Path) -> bytes:
+def read_bounded(path: Path, remedy: str = "check the path") -> bytes:
     """Read a file up to one byte beyond the limit, or raise `FileUnavailable`."""
     try:
         if not path.is_file():
-            raise FileUnavailable("there is no such file: check the path")
+            raise FileUnavailable(f"there is no such file: {remedy}")
         with path.open("rb") as file:
             return file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
@@ -190,7 +190,10 @@ def read_bounded(path: Path) -> bytes:
 
 def _start_reading(place: str, deadline: float) -> Future[bytes]:
     """Read in a thread, because no timeout covers the resolution of a name."""
-    read = partial(_download, place, deadline) if is_url(place) else partial(read_bounded, Path(place))
+    if is_url(place):
+        read = partial(_download, place, deadline)
+    else:
+        read = partial(read_bounded, Path(place), "check the path, or begin a URL with https://")
     return call_in_daemon(read, "network-file")
 
 
@@ -245,7 +248,7 @@ def _connection_problem(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return "no complete answer arrived in time: check the URL and this machine's network"
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its TLS certificate is not trusted ({error.verify_message}): {certificate_remedy()}"
+        return f"its TLS certificate is not trusted ({error.verify_message}): {certificate_remedy(error)}"
     if str(error).startswith("Tunnel connection failed"):
         return "the proxy refuses the connection: check its address and password"
     reason = getattr(error, "strerror", None) or "the answer is not valid HTTP"

@@ -143,7 +143,7 @@ def _pieces(
         reason = getattr(error, "reason", error)
         remedy = f"check the network and {HUB_VARIABLE}"
         if isinstance(reason, ssl.SSLCertVerificationError):
-            remedy = certificate_remedy()
+            remedy = certificate_remedy(reason)
         if isinstance(error, HTTPError):
             error.close()
             reason, remedy = f"HTTP status {error.code}", _REMEDIES.get(error.code, remedy)
