@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
 
@@ -23,6 +23,7 @@ from noria.cli.shared.node_access import (
 )
 from noria.cli.shared.node_options import load_settings
 from noria.cli.shared.output import Output, interruptible, json_text
+from noria.cli.shared.quantities import parse_fuel
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
 from noria.operate.miner.accounts import folder_secret
@@ -57,6 +58,7 @@ app.add_typer(seat.app, name="oracle")
 app.add_typer(ticket.app)
 app.add_typer(batch.app)
 
+_CAPACITY_HELP: Final = "Fuel offered per epoch, such as 2e11."
 FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
 
 
@@ -141,7 +143,7 @@ def register(
         str | None,
         typer.Option(help="Peer id of the miner's node.", show_default="the id of --node"),
     ] = None,
-    capacity: Annotated[int, typer.Option(min=0, max=CAPACITY_MAX, help="Fuel offered per epoch.")] = 0,
+    capacity: Annotated[str, typer.Option(help=_CAPACITY_HELP, metavar="FUEL")] = "0",
     ask_price: Annotated[
         str | None,
         typer.Option(
@@ -159,6 +161,7 @@ def register(
 
     Submits the miner's terms and its BLS key with a proof of possession.
     """
+    fuel = _parse_capacity(capacity)
     bls = read_keystore(miner_keystore, read_password(miner_password_file, f"Password for {miner_keystore}"))
     rpc = rpc_url(rpc, is_own=peer_id is None, pays=True)
     registry = RegistryClient(rpc, printer())
@@ -167,7 +170,7 @@ def register(
     if not (name := peer_id or own_peer):
         raise BadArgument(f"the node at {rpc} has no peer id: pass --peer-id")
     ask = registry.floor_price() if ask_price is None else amount_option(ask_price, "--ask-price")
-    data = register_call(root, account, bls, name, capacity, ask)
+    data = register_call(root, account, bls, name, fuel, ask)
     wei = amount_option(bond, "--bond")
     registry.send(_unlock(account, keystore, password_file), data, wei)
     _print_json(registry.registration(account))
@@ -182,10 +185,7 @@ def register(
 def update(
     sender: FromOption,
     ask_price: Annotated[str | None, typer.Option(help="New price per fuel.", metavar="AMOUNT")] = None,
-    capacity: Annotated[
-        int | None,
-        typer.Option(min=0, max=CAPACITY_MAX, help="Fuel offered per epoch."),
-    ] = None,
+    capacity: Annotated[str | None, typer.Option(help=_CAPACITY_HELP, metavar="FUEL")] = None,
     peer_id: Annotated[str | None, typer.Option(help="Peer id of the miner's node.")] = None,
     rpc: RpcOption = None,
     keystore: KeystoreOption = None,
@@ -198,6 +198,7 @@ def update(
     """
     if ask_price is None and capacity is None and peer_id is None:
         raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
+    fuel = None if capacity is None else _parse_capacity(capacity)
     registry = RegistryClient(rpc_url(rpc, pays=True), printer())
     account = address_option(sender, "--from")
     terms = registry.terms(account)
@@ -205,7 +206,7 @@ def update(
         raise OperationError(f"{sender} is not registered as a miner: run `noria miner register`")
     data = update_call(
         terms.peer if peer_id is None else peer_id,
-        terms.capacity if capacity is None else capacity,
+        terms.capacity if fuel is None else fuel,
         terms.ask_price if ask_price is None else amount_option(ask_price, "--ask-price"),
     )
     registry.send(_unlock(account, keystore, password_file), data)
@@ -397,6 +398,10 @@ def describe_earnings(found: dict[str, Any], *, has_bond: bool) -> str:
     if int(totals.get("hostingWei", 0)):
         lines.append(f"hosting: {nor(totals, 'hostingWei')} collected, after the protocol fee and before gas")
     return "\n".join(lines)
+
+
+def _parse_capacity(text: str) -> int:
+    return parse_fuel(text, "--capacity", CAPACITY_MAX, minimum=0)
 
 
 def _unlock(account: Address, keystore: Path | None, password_file: Path | None) -> PrivateKey:

@@ -72,13 +72,13 @@ def parse_audit(text: str) -> float:
     raise BadArgument(f"--audit must be above 0% and at most 100%, not {text!r:.40}: write 5% or 0.05")
 
 
-def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX) -> int:
+def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX, minimum: int = 1) -> int:
     """Parse an amount of fuel, such as ``2000000``, ``2_000_000`` or ``2e6``.
 
     Raises
     ------
     BadArgument
-        If the text is not a whole number from 1 to `maximum`.
+        If the text is not a whole number from `minimum` to `maximum`.
     """
     try:
         number = Decimal(text.strip())
@@ -86,8 +86,8 @@ def parse_fuel(text: str, option: str = "--fuel", maximum: int = FUEL_MAX) -> in
     except InvalidOperation:
         number = Decimal(0)
         whole = -1
-    if whole != number or not 1 <= whole <= maximum:
+    if whole != number or not minimum <= whole <= maximum:
         raise BadArgument(
-            f"{option} {text} is not a whole number from 1 to {maximum}, such as 2000000 or 2e9"
+            f"{option} {text} is not a whole number from {minimum} to {maximum}, such as 2000000 or 2e9"
         )
     return whole
