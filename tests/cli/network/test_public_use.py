@@ -265,7 +265,7 @@ def test_a_miner_takes_the_saved_name_and_never_changes_its_chain(joined, mine):
     assert mine("--network", joined.spec.name).config.network == joined.line
     done = joined.run("mine", "--network", joined.spec.name)
     assert f"write ./{joined.spec.name}" in done.stdout + done.stderr
-    assert_one_line_error(joined.run("mine", "--network", f"./{joined.spec.name}"), 2, "belongs to chain")
+    assert_one_line_error(joined.run("mine", "--network", f"./{joined.spec.name}"), 2, "another genesis")
     assert_one_line_error(joined.run("mine", "--network", joined.line, "--spec", "x"), 2, "remove --spec")
 
 

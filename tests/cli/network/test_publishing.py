@@ -135,7 +135,8 @@ def test_a_founder_signs_nothing_that_is_harmful_or_hidden(founders):
     founders.file.write_bytes(signed_text(founders.draft.text.replace(b"{", b'{"hidden": 1,', 1), []))
     assert "cannot show" in founders.run(1, "sign", "--yes").stderr
     founders.file.write_bytes(signed_file(*public_chain(1)))
-    assert "belongs to the chain" in founders.run(1, "sign", "--yes").stderr
+    assert "belongs to another chain" in founders.run(1, "sign", "--yes").stderr
+    assert "delete it if an earlier launch has left it" in founders.publish_first().stderr
     founders.file.write_text("my notes")
     assert founders.publish_first().returncode != 0
     assert founders.file.read_text() == "my notes"

@@ -199,9 +199,11 @@ def _known_chain(folder: MineFolder) -> ChainSpec | None:
 
 def _require_same(folder: MineFolder, known: ChainSpec | None, chain: ChainSpec, source: Path | str) -> None:
     if known is not None and not known.is_same_chain(chain):
+        found = f"but {source} has another genesis under that name"
+        if known.name != chain.name:
+            found = f"not {chain.name} from {source}"
         raise BadArgument(
-            f"{folder.path} belongs to chain {known.name}, not {chain.name} from {source}: "
-            "choose another folder with --dir"
+            f"{folder.path} belongs to chain {known.name}, {found}: choose another folder with --dir"
         )
 
 

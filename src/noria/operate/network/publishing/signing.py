@@ -21,7 +21,14 @@ from noria.network.file_sources import (
     read_stored,
     store_newest,
 )
-from noria.network.network_file import NetworkFile, NetworkFileError, encode_text, parse_draft, text_digest
+from noria.network.network_file import (
+    NetworkFile,
+    NetworkFileError,
+    WrongNetwork,
+    encode_text,
+    parse_draft,
+    text_digest,
+)
 from noria.node.storage.stored_chain import StoredChain
 from noria.operate.miner.folder import NODE, read_account
 from noria.operate.network.publishing.notice import check_notice
@@ -31,6 +38,7 @@ from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.hexes import format_data
 from noria.primitives.keys import PrivateKey
 
 RECORD: Final = "signed-network-file.json"
@@ -75,6 +83,11 @@ class FileSigner:
         """Read a file of this network, with any number of signatures."""
         try:
             return parse_draft(read_bounded(path), self.chain.genesis_root)
+        except WrongNetwork as error:
+            raise BadArgument(
+                f"{path} belongs to another chain than this founder's {format_data(self.chain.genesis_root)}:"
+                " delete it if an earlier launch has left it, or compare the root with the other founders"
+            ) from error
         except NetworkFileError as error:
             raise BadArgument(f"{path}: {error}") from error
 
