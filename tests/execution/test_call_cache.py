@@ -100,3 +100,15 @@ def test_memory_is_bounded_in_answers_bytes_and_blocks() -> None:
     for number in range(BLOCKS_MAX + 10):
         kept.call(number.to_bytes(4, "big"), request(MINER_REGISTRY), gas_cap=1)
     assert len(kept._roots) == BLOCKS_MAX
+
+
+def test_results_last_as_long_as_a_recent_block_has_their_storage() -> None:
+    chain = Chain()
+    kept = CallCache(chain)
+    blocks = [number.to_bytes(32) for number in range(2 * BLOCKS_MAX)]
+    for block in blocks:
+        chain.roots[block, WORK_LEDGER] = block
+        for to in (MINER_REGISTRY, WORK_LEDGER):
+            kept.call(block, request(to), gas_cap=1)
+    assert chain.calls == len(blocks) + 1  # The registry never changed.
+    assert kept._bytes == len(kept._results) == BLOCKS_MAX // 2 + 1

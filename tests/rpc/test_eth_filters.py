@@ -282,6 +282,26 @@ async def test_filter_that_is_far_behind(server: RpcServer, rpc: Rpc, chain: Dev
     assert (await rpc.failure("eth_getFilterChanges", name)).message == "filter not found"
 
 
+async def test_the_buffer_keeps_only_unread_changes(server: RpcServer, rpc: Rpc, chain: DevChain) -> None:
+    services = server._services
+
+    def buffered() -> int:
+        services.feed.catch_up()
+        services.filters.release(services.feed)
+        return len(services.feed.heads._entries)
+
+    await rpc("eth_newPendingTransactionFilter")
+    await chain.mine()
+    assert buffered() == 0
+    slow, quick = await rpc("eth_newBlockFilter"), await rpc("eth_newBlockFilter")
+    mined = [hexed((await chain.mine()).hash) for _ in range(3)]
+    assert await rpc("eth_getFilterChanges", quick) == mined
+    assert buffered() == 3
+    assert await rpc("eth_getFilterChanges", slow) == mined
+    assert buffered() == 0
+    assert await rpc("eth_getFilterChanges", slow) == []
+
+
 def test_journal() -> None:
     journal: RecentEntries[int] = RecentEntries(3)
     assert journal.since(0) == []

@@ -385,7 +385,10 @@ class OperationPool:
         )
 
     def finalised(self, final: KnownBlock) -> None:
-        """Prune obsolete evidence."""
+        """Prune obsolete headers and evidence."""
+        # The node ignores blocks up to the final slot, so no rival of these headers can reach the slasher.
+        # The last epoch stays for blocks whose check has already begun.
+        self._slasher.forget_proposals(final.node.slot - self._chain.rules.parameters.epoch_slots)
         if len(self.evidence) and self._chain.running:
             self._chain.spawn(self._forget_evidence(final))
 

@@ -63,6 +63,11 @@ class Slasher:
             return None
         return ProposalEvidence(first, header) if double_proposal(self._genesis_root, first, header) else None
 
+    def forget_proposals(self, slot: int) -> None:
+        """Forget the headers up to a slot."""
+        for key in [key for key in self._proposals if key[1] <= slot]:
+            del self._proposals[key]
+
     def vote(self, vote: AttributedVote) -> list[VoteEvidence]:
         """Record a single or aggregated vote. Return evidence for each conflicting earlier vote."""
         found: dict[AttributedVote, VoteEvidence] = {}

@@ -74,8 +74,17 @@ class CallCache:
             found = b"".join(account.storage_root + account.code_hash for account in accounts)
             self._roots[block_hash, contract] = found
             while len(self._roots) > BLOCKS_MAX:
-                self._evict_oldest(self._roots)
+                evicted = self._evict_oldest(self._roots)
+                # Other threads may change both tables, so iterate over copies.
+                if evicted is not None and evicted not in list(self._roots.values()):
+                    self._forget_results(evicted)
         return found
+
+    def _forget_results(self, root: bytes) -> None:
+        """Forget the results for a storage that no recent block has."""
+        for key in list(self._results):
+            if key[0] == root and (result := self._results.pop(key, None)) is not None:
+                self._bytes -= len(result.output)
 
     def _store(self, key: tuple[bytes, bytes], result: CallResult) -> None:
         self._results[key] = result

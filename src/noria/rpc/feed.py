@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
@@ -39,6 +39,12 @@ class RecentEntries(Generic[T]):
         """Append an entry, evicting the oldest one if the buffer is full."""
         self._entries.append(entry)
         self.end += 1
+
+    def keep_unread(self, positions: Iterable[int]) -> None:
+        """Drop the entries that the readers at ``positions`` have all read. A new reader starts at `end`."""
+        unread = self.end - min(positions, default=self.end)
+        while len(self._entries) > unread:
+            self._entries.popleft()
 
     def invalidate(self) -> None:
         """Clear the buffer after lost events. `since` then returns ``None`` for all earlier positions."""

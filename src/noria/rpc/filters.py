@@ -20,7 +20,7 @@ from noria.rpc.params import LogFilter
 if TYPE_CHECKING:
     from noria.rpc.config import RpcConfig
     from noria.rpc.context import Context, Services
-    from noria.rpc.feed import RecentEntries
+    from noria.rpc.feed import ChainFeed, RecentEntries
 
 T = TypeVar("T")
 Kind = Literal["logs", "blocks", "pending"]
@@ -94,6 +94,13 @@ class Filters:
         now = self._now()
         for name in [name for name, installed in self._filters.items() if installed.expires <= now]:
             del self._filters[name]
+
+    def release(self, feed: ChainFeed) -> None:
+        """Remove the idle filters, and free the buffered events that no other filter has yet to read."""
+        self.expire()
+        filters = self._filters.values()
+        feed.heads.keep_unread(each.position for each in filters if each.kind != "pending")
+        feed.pending.keep_unread(each.position for each in filters if each.kind == "pending")
 
     async def changes(self, node: Services, name: str) -> list[str] | list[Raw]:
         """Return a filter's changes since the last poll. Large log results are paged over several polls.

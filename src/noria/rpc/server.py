@@ -57,7 +57,7 @@ class RpcServer:
             methods = public_methods(methods)
         self._services = services = Services(backend, self._config, methods)
         app = _guarded(RpcApp(self._config, methods, NodeClients(services), backend.consensus), self._config)
-        self._http = HttpServer(app, self._config, services.filters.expire)
+        self._http = HttpServer(app, self._config, lambda: services.filters.release(services.feed))
 
     @property
     def port(self) -> int:

@@ -474,3 +474,18 @@ def test_blocks_in_flight_are_bounded_per_sender_and_in_total(
     for received_block in (large(1, "a"), *(large(1, f"peer {number}") for number in range(6))):
         counted.end(received_block)
     assert (len(counted), counted.size_bytes, counted._sources) == (0, 0, {})
+
+
+def test_proposals_are_remembered_only_while_a_rival_can_arrive(tmp_path: Path) -> None:
+    async def story() -> None:
+        network = await running(fast_network(tmp_path))
+        await network.run_to(5 * PARAMETERS.epoch_slots)
+        node = network.nodes[0]
+        final_slot = node.chain.tree.final_slot
+        slots = {block.header.slot for block in chain_of(node)}
+        watched = {slot for slot in slots if slot > final_slot - PARAMETERS.epoch_slots}
+        assert {slot for _, slot in node.operations._slasher._proposals} & slots == watched != slots
+        assert min(slot for _, slot in node.chain._intake._seen) > final_slot
+        await network.stop()
+
+    run_virtually(story())

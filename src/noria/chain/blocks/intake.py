@@ -140,8 +140,10 @@ class BlockIntake:
         self._expire("timed out in the import queue")
 
     def on_finalised(self) -> None:
-        """Drop the queued blocks that are not after the new final block."""
+        """Drop the queued blocks and the counts of proposals that are not after the new final block."""
         self._expire("not newer than the final block")
+        for key in [key for key in self._seen if key[1] <= self._chain.tree.final_slot]:
+            del self._seen[key]
 
     def close(self) -> None:
         """Drop all queued blocks and release their callers."""
