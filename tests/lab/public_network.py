@@ -103,6 +103,13 @@ class PublicLab:
         for founder in self.founders:
             write_atomically(founder.home / "www" / FILE, file, sync="nothing")
 
+    def use(self, status: int = 0) -> str:
+        """Have the requester select the network, and return the command's output."""
+        return self.requester.noria(f"network use {self.line}").finish(status)
+
+    def balance(self, account: str) -> int:
+        return int(self.founders[0].ask("eth_getBalance", account, "latest"), 16)
+
     def start_miner(self, stranger: Machine) -> Command:
         """Start `noria mine`. Only the first start names the network."""
         network = "" if stranger in self.mining else f"--network {self.line}"
@@ -174,7 +181,3 @@ def health_of(machine: Machine) -> tuple[int, str]:
 def signing_of(machine: Machine) -> dict[str, Any]:
     """Return the numbers of a miner's ``votes`` and ``blocks`` since its start."""
     return machine.ask("noria_status")["miner"]
-
-
-def balance_of(machine: Machine) -> int:
-    return int(machine.ask("eth_getBalance", miner_of(machine), "latest"), 16)

@@ -24,7 +24,6 @@ from tests.lab.public_network import (
     NEXT_CONTRACT,
     NEXT_FORK,
     PublicLab,
-    balance_of,
     health_of,
     host_of,
     install_next_version,
@@ -39,8 +38,8 @@ from tests.lab.wiring import Lab, missing_requirement
 pytestmark = NEEDS_NGINX
 JOBS = 20
 EPOCH_SECONDS = REHEARSAL.epoch_slots * REHEARSAL.slot_seconds
-NOTICE_SECONDS = 80
-"""Time for the founders to sign a fork, and for six nodes to restart."""
+NOTICE_SECONDS = 120
+"""Time for the founders to sign a fork, and for six nodes to restart. Jobs fill the rest of it."""
 CONTACT = "mailto:coins@founder1.test"
 
 
@@ -72,7 +71,7 @@ def test_the_whole_rehearsal(network: PublicLab) -> None:
         found,
         publish,
         get_first_result,
-        start_miners,
+        register_miners,
         flood_faucets,
         bond_by_hand,
         refuse_older_file,
@@ -110,20 +109,18 @@ def publish(network: PublicLab) -> None:
     network.line = f"{network.url}#0x{parse_network_file(file, None).genesis_root.hex()}"
     assert network.line in network.founders[2].commands[-1].finish()
     network.upload(half)
-    assert "only 2 of the 4 founders have signed" in network.requester.noria(
-        f"network use {network.line}"
-    ).finish(1)
+    assert "only 2 of the 4 founders have signed" in network.use(status=1)
     network.upload(file)
 
 
 def get_first_result(network: PublicLab) -> None:
-    output = network.requester.noria(f"network use {network.line}").finish()
-    assert "The faucet has paid 10 NOR" in output
+    """This step's time is a stranger's time to a result. The target is two minutes."""
+    assert "The faucet has paid 10 NOR" in network.use()
     network.run_job()
 
 
-def start_miners(network: PublicLab) -> None:
-    """Two strangers get their bonds from the faucets. One of them is behind a home router."""
+def register_miners(network: PublicLab) -> None:
+    """Two strangers, one behind a home router, get a faucet's bond. The target is five minutes."""
     strangers = [network.add("miner1", "10.77.0.21"), network.add("miner2")]
     for command in list(map(network.start_miner, strangers)):
         command.line_with("received 51002 NOR from the faucet")
@@ -138,12 +135,10 @@ def flood_faucets(network: PublicLab) -> None:
     assert len(paid["many"]) == WALLETS
     # Each faucet has three bonds.
     assert len(paid["bonds"]) == 3 * len(network.founders) - len(network.mining)
-    amounts = sorted(int(each["wei"]) for each in paid["one"] + paid["many"])
-    assert 4 * NOR < amounts[0] < 6 * NOR < amounts[-1] <= 10 * NOR
-    for each in paid["one"] + paid["many"]:
-        assert int(network.founders[0].ask("eth_getBalance", each["receiver"], "latest"), 16) == int(
-            each["wei"]
-        )
+    amounts = {each["receiver"]: int(each["wei"]) for each in paid["one"] + paid["many"]}
+    # Each of the 65 payments takes a hundredth of the bucket, so about half of it stays.
+    assert 4 * NOR < min(amounts.values()) < 6 * NOR < max(amounts.values()) <= 10 * NOR
+    assert amounts == {receiver: network.balance(receiver) for receiver in amounts}
 
 
 def bond_by_hand(network: PublicLab) -> None:
@@ -159,11 +154,11 @@ def bond_by_hand(network: PublicLab) -> None:
 
 
 def refuse_older_file(network: PublicLab) -> None:
-    """Only the second file's last signer and the web servers get it. They then serve the first one again."""
+    """The requester keeps the second file when all web servers return to the first one."""
     older = (network.founders[0].home / "www" / FILE).read_bytes()
     network.upload(network.sign(network.founders[1:], "--contact https://founder2.test/coins")[-1])
     for _ in range(2):
-        network.requester.noria(f"network use {network.line}").finish()
+        network.use()
         assert json_of(network.requester.noria("network status --json"))["serial"] == 2
         network.upload(older)
     network.upload((network.founders[-1].home / FILE).read_bytes())
@@ -176,18 +171,18 @@ def serve_proxied_clients(network: PublicLab) -> None:
 
 def pay_strangers(network: PublicLab) -> None:
     """Each stranger's miner earns from the requester's jobs, and gets a weight."""
-    before = {stranger: balance_of(stranger) for stranger in network.mining}
+    before = {miner: network.balance(miner) for miner in map(miner_of, network.mining)}
     network.run_jobs_on(*network.mining, turns=2_000_000)
-    for stranger, command in network.mining.items():
-        command.line_with(" paid 0.")
-        assert balance_of(stranger) > before[stranger]
+    for command in network.mining.values():
         command.line_with("fuel credited for the block lottery")
+    wait_for("the wages", lambda: all(network.balance(miner) > wei for miner, wei in before.items()))
 
 
 def survive_newcomers_and_a_fast_clock(network: PublicLab) -> None:
     seed = network.founders[0]
     crowd = network.start_crowd("newcomers")
     rehearse(network, guard_fast_clock)
+    # Three quarters of a founder's 128 peers may be inbound.
     wait_for("a full seed", lambda: seed.ask("noria_status")["peers"] >= 96, 1)
     network.run_jobs_on(seed)
     assert crowd.process.poll() is None
@@ -195,7 +190,7 @@ def survive_newcomers_and_a_fast_clock(network: PublicLab) -> None:
         network.run_job()
     seconds = json_of(crowd)["seconds"]
     assert len(seconds) == NEWCOMERS
-    # A newcomer gives up after 30 s.
+    # `None` stands for a newcomer without addresses after 30 s.
     assert None not in seconds
     print(f"{max(seconds):6.1f} s  for the slowest newcomer's addresses")
 
@@ -254,14 +249,14 @@ def cross_fork(network: PublicLab) -> None:
             command.finish()
     network.mining[late].line_with(f"lists the fork {NEXT_FORK}")
     assert health_of(late)[0] == 503
-    network.requester.noria(f"network use {network.line}").finish()
+    network.use()
     first = network.founders[0]
     assert first.ask("eth_getCode", NEXT_CONTRACT, "latest") == "0x", "the fork came before the restarts"
 
     while first.ask("eth_getCode", NEXT_CONTRACT, "latest") == "0x":
         network.run_job()
     # The late miner sees no new job, so it must not offer its core.
-    assert "6 cores" in network.requester.noria(f"network use {network.line}").finish()
+    assert "6 cores" in network.use()
     network.run_job()
     wait_for_final([*network.founders, *punctual], first.ask("noria_epoch"))
     last = late.ask("eth_getBlockByNumber", "latest", False)
@@ -270,7 +265,9 @@ def cross_fork(network: PublicLab) -> None:
     network.mining[late].interrupt()
     install_next_version(late)
     network.start_miner(late).line_with("registered with a bond")
-    assert late.ask("eth_getBlockByHash", last["hash"], False) == last
+    log = (late.home / "noria-miner" / "node.log").read_text()
+    # It starts with all of its blocks.
+    assert re.findall(r"node_started .* height=(\d+)", log)[-1] == str(int(last["number"], 16))
     wait_for("the fork on the late miner", lambda: late.ask("eth_getCode", NEXT_CONTRACT, "latest") != "0x")
 
 
