@@ -44,7 +44,7 @@ class PublicLab:
     """
 
     def __init__(self, lab: Lab, folder: Path) -> None:
-        self._lab = lab
+        self.lab = lab
         self._folder = folder
         self.line = ""
         self.mining: dict[Machine, Command] = {}
@@ -63,7 +63,7 @@ class PublicLab:
 
     def add(self, name: str, address: str | None = None) -> Machine:
         """Add a machine that knows the founders' names. Without an address, it is behind a home router."""
-        machine = self._lab.add_home(name) if address is None else self._lab.add(name, address)
+        machine = self.lab.add_home(name) if address is None else self.lab.add(name, address)
         machine.administer("mount", "--bind", str(self._folder / "hosts"), "/etc/hosts")
         machine.environment["SSL_CERT_FILE"] = str(self._certificate)
         machine.environment["PYTHONPATH"] = str(Path(__file__).with_name("site"))

@@ -264,10 +264,11 @@ def cross_fork(network: PublicLab) -> None:
 
     network.mining[late].interrupt()
     install_next_version(late)
-    network.start_miner(late).line_with("registered with a bond")
-    log = (late.home / "noria-miner" / "node.log").read_text()
-    # It starts with all of its blocks.
-    assert re.findall(r"node_started .* height=(\d+)", log)[-1] == str(int(last["number"], 16))
+    # Without a cable, it could not fetch a deleted block again.
+    with network.lab.unplugged(late):
+        network.start_miner(late).line_with("node listening")
+        assert late.ask("eth_getBlockByHash", last["hash"], False) == last
+    network.mining[late].line_with("registered with a bond")
     wait_for("the fork on the late miner", lambda: late.ask("eth_getCode", NEXT_CONTRACT, "latest") != "0x")
 
 
