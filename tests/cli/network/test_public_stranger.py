@@ -24,12 +24,10 @@ from tests.node.networks import call, make_quick_network, started, wait_for
 EXECUTOR = "from noria import Executor\nwith Executor() as e:\n    print(e.submit(pow, 2, 20).result())"
 
 
-@pytest.mark.parametrize(
-    "goes_on", [pytest.param(False, marks=pytest.mark.long), pytest.param(True, marks=pytest.mark.soak)]
-)
+@pytest.mark.soak
 @pytest.mark.timeout(600)
 @pytest.mark.usefixtures("runtime")
-def test_a_url_is_all_that_a_stranger_needs(goes_on, tmp_path, monkeypatch):
+def test_a_url_is_all_that_a_stranger_needs(tmp_path, monkeypatch):
     pages = {}
 
     def found():
@@ -67,8 +65,6 @@ def test_a_url_is_all_that_a_stranger_needs(goes_on, tmp_path, monkeypatch):
         script = file_with(tmp_path / "script.py", "def main(x):\n    return x * 1111\n")
         assert "7777" in run("job", "run", script, "--map", file_with(tmp_path / "in.jsonl", "7\n"))
         assert json.loads(run("network", "status", "--json"))["network"] == line
-        if not goes_on:
-            return
 
         assert subprocess.check_output([sys.executable, "-c", EXECUTOR], timeout=200) == b"1048576\n"
         for words in (["--network", line], []):
