@@ -216,6 +216,10 @@ class FileFollower:
         is_held = slot_start_seconds(spec.parameters, spec.timestamp, slot) >= self._halt_seconds
         return self.problem if is_held else None
 
+    def is_holding(self) -> bool:
+        """Return whether the node has stopped at an upgrade."""
+        return self.hold(self._node.chain.slot) is not None
+
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
         due = loop.time() + REFRESH_SECONDS

@@ -142,7 +142,7 @@ class World:
                 rows = await read_assignments(self.chain, request.job)
                 self.vouchers.append((int(request.allow.total), rows[request.k].cap))
 
-    def _config(self, share, public):
+    def _config(self, share, public=False):
         is_native = isinstance(self.kind, Native)
         self.session_key = PrivateKey.generate()
         plan = JobPlan(

@@ -123,6 +123,7 @@ class Miner:
             cache=None,
             enclave=None,
             fleet=None,
+            follower=SimpleNamespace(is_holding=lambda: False),
         )
 
     def _config(self) -> NodeConfig:

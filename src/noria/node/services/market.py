@@ -173,7 +173,7 @@ async def start_market(
         native=native,
         cores_per_member=config.cores_per_member or None,
         gets_logs=partial(gets_logs, node),
-        is_halted=lambda: node.follower.hold(chain.slot) is not None,
+        is_halted=node.follower.is_holding,
     )
     service = MinerService(
         context,
