@@ -6,7 +6,7 @@ The miner records every vote and block on disk before it sends them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -190,16 +190,20 @@ class ValidatorDuties:
         while True:
             slot = await self._chain.clock.next_slot(slot)
             for duty in (self.vote, self.propose):
-                try:
-                    await duty(slot)
-                except (NotYet, SlashingProtectionError) as error:
-                    self._reason = str(error)
-                    self._chain.note_failure(error)
-                    _log.error("duty_failed", duty=duty.__name__, slot=slot, reason=str(error))
-                except Exception as error:
-                    self._reason = repr(error)
-                    self._chain.note_failure(error)
-                    _log.exception("duty_failed", duty=duty.__name__, slot=slot)
+                await self._perform(duty, slot)
+
+    async def _perform(self, duty: Callable[[int], Awaitable[object]], slot: int) -> None:
+        """Run a duty, and log its failure. The next slot brings another attempt."""
+        try:
+            await duty(slot)
+        except (NotYet, SlashingProtectionError) as error:
+            self._reason = str(error)
+            self._chain.note_failure(error)
+            _log.error("duty_failed", duty=duty.__name__, slot=slot, reason=str(error))
+        except Exception as error:
+            self._reason = repr(error)
+            self._chain.note_failure(error)
+            _log.exception("duty_failed", duty=duty.__name__, slot=slot)
 
     # ------------------------------------------------------------ votes
 
@@ -275,7 +279,7 @@ class ValidatorDuties:
         """Retry the vote, which may have been waiting for a certificate check or for the leader."""
         # Before the duties start, the head may be unset or stale, so the miner must not vote.
         if self._chain.running and self._running:
-            self._chain.spawn(self.vote(self._chain.slot))
+            self._chain.spawn(self._perform(self.vote, self._chain.slot))
 
     def _may_surround(self, tally: Tally) -> bool:
         """Return whether this vote could surround one that neither the record nor known blocks reveal.
