@@ -27,11 +27,13 @@ from noria.cli.shared.node_options import (
     check_start_options,
 )
 from noria.cli.shared.quantities import parse_fuel
-from noria.node.devnet.layout import has_network
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
 from noria.operate.miner.machine import check_enclave_machine
-from noria.operate.miner.network import NetworkTarget, chain_files, file_locator, find_target, public_target
+from noria.operate.miner.network import (
+    NetworkTarget,
+    target_finder,
+)
 from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
 from noria.operate.miner.settings import check_enclave_options, relay_settings, unread_variables
 from noria.primitives.addresses import checksum_address
@@ -206,24 +208,13 @@ def mine(
     terms.check_bond(options)
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
-    local = Path(network) if network is not None and has_network(Path(network)) else None
     reporter = EventReporter(partial(print_event, as_json=json_output))
-    locator = None
-    if network is not None and local is None:
-        if spec is not None:
-            raise BadArgument("--network selects the network: remove --spec")
-        locator = file_locator(network, reporter.warn)
-        if locator is None:
-            spec, peers = chain_files(network)
-            bootstrap = list(dict.fromkeys([*(bootstrap or ()), *peers]))
+    find = target_finder(network, spec, bootstrap, reporter.warn)
     relays = relay_settings(relay)
     if unread := unread_variables():
         reporter.warn(unread)
     with MineFolder(folder) as home:
-        if locator is None:
-            target = find_target(home, local, spec, bootstrap)
-        else:
-            target = public_target(home, locator, bootstrap or (), reporter.warn)
+        target = find(home)
         notify_if_simulated(target.chain.simulated_enclaves)
         if options.enclave and not target.chain.simulated_enclaves:
             check_enclave_machine(options.cores, is_local=target.local is not None)

@@ -146,6 +146,25 @@ def chain_files(chain: str) -> tuple[Path, tuple[str, ...]]:
     return folder / SPEC_FILE, read_peers(folder / PEERS_FILE)
 
 
+def target_finder(
+    network: str | None, spec: Path | None, bootstrap: list[str] | None, warn: Callable[[str], None]
+) -> Callable[[MineFolder], NetworkTarget]:
+    """Check the options that select a network, and return what finds it once the miner's folder exists.
+
+    `network` is a local network's folder, a network file's locator, a saved name or a folder with peers.
+    """
+    local = Path(network) if network is not None and has_network(Path(network)) else None
+    if network is None or local is not None:
+        return lambda folder: find_target(folder, local, spec, bootstrap)
+    if spec is not None:
+        raise BadArgument("--network selects the network: remove --spec")
+    if (locator := file_locator(network, warn)) is not None:
+        return lambda folder: public_target(folder, locator, bootstrap or (), warn)
+    saved_spec, peers = chain_files(network)
+    addresses = list(dict.fromkeys([*(bootstrap or ()), *peers]))
+    return lambda folder: find_target(folder, None, saved_spec, addresses)
+
+
 def find_target(
     folder: MineFolder, network: Path | None, spec: Path | None, bootstrap: list[str] | None
 ) -> NetworkTarget:
