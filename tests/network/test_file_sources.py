@@ -25,7 +25,7 @@ from noria.network.file_sources import (
     read_stored,
     refresh_file,
 )
-from noria.network.network_file import InvalidNetworkFile, NetworkFileError, WrongNetwork
+from noria.network.network_file import InvalidNetworkFile, NetworkFileError, WrongGenesisRoot
 from tests.network.public_files import public_chain, signed_file, web_server
 
 SPEC, KEYS = public_chain()
@@ -75,7 +75,7 @@ def test_only_a_higher_serial_of_the_same_chain_replaces_the_copy(tmp_path):
         assert refresh_file(Locator(str(source)), stored).file == first == read_stored(stored)
     source.write_bytes(signed_file(SPEC, KEYS, serial=6))
     assert refresh_file(Locator(str(source)), stored).file.serial == read_stored(stored).serial == 6
-    with pytest.raises(WrongNetwork):
+    with pytest.raises(WrongGenesisRoot):
         refresh_file(Locator(str(source), bytes(32)), stored)
 
 

@@ -17,7 +17,7 @@ from noria.network.network_file import (
     InvalidNetworkFile,
     NetworkFileError,
     TooFewSignatures,
-    WrongNetwork,
+    WrongGenesisRoot,
     parse_draft,
     parse_network_file,
 )
@@ -51,7 +51,7 @@ def test_half_of_the_founders_are_too_few():
 
 def test_a_stranger_cannot_make_itself_the_founder():
     own, keys = public_chain(1)
-    with pytest.raises(WrongNetwork):
+    with pytest.raises(WrongGenesisRoot):
         parse_network_file(signed_file(own, keys, serial=2), genesis_root_of(SPEC))
     with pytest.raises(InvalidNetworkFile, match="is not a founder"):
         parse_network_file(signed_file(SPEC, [*KEYS[:2], PrivateKey.generate()]), None)

@@ -168,7 +168,8 @@ def load_files(
     """Ask several places at once. Return their valid files, and the reasons why the others failed."""
     deadline = time.monotonic() + timeout_seconds
     readings = {place: _start_reading(place, deadline) for place in places}
-    files, failures = [], []
+    files = []
+    failures = []
     for place, reading in readings.items():
         try:
             files.append(_verified(Locator(place, root), reading, deadline))

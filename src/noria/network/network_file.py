@@ -70,7 +70,7 @@ class TooFewSignatures(InvalidNetworkFile):
     """At most half of the founders have signed the file."""
 
 
-class WrongNetwork(NetworkFileError):
+class WrongGenesisRoot(NetworkFileError):
     """The file has another genesis root than the expected one."""
 
 
@@ -193,7 +193,7 @@ def parse_network_file(data: bytes, root: bytes | None) -> NetworkFile:
     ------
     InvalidNetworkFile
         If the file is invalid. `TooFewSignatures` is a subclass.
-    WrongNetwork
+    WrongGenesisRoot
         If it belongs to another chain than `root`.
     """
     file = parse_draft(data, root)
@@ -217,7 +217,7 @@ def parse_draft(data: bytes, root: bytes | None) -> NetworkFile:
     except (SpecError, NoriaError, msgspec.DecodeError, UnicodeError) as error:
         raise InvalidNetworkFile(f"it is not a valid network file: {one_line(str(error))[:300]}") from error
     if root is not None and file.genesis_root != root:
-        raise WrongNetwork(
+        raise WrongGenesisRoot(
             f"it belongs to the chain {format_data(file.genesis_root)}, not to {format_data(root)}:"
             " check the address with the founders"
         )

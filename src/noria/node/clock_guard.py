@@ -35,6 +35,7 @@ from noria.consensus.wire import InvalidMessage
 from noria.network.errors import TransportError
 from noria.network.messages import PeerStatus
 from noria.network.names import resolve
+from noria.network.outbound import named_peer
 from noria.network.peer_lists import socket_of
 from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
@@ -167,7 +168,7 @@ class ClockGuard:
     def _new_witnesses(self) -> list[_Witness]:
         if self._trusts_clock:
             return []
-        named = [_Witness(each, PeerId(each.partition("/p2p/")[2]) or None) for each in self._addresses]
+        named = [_Witness(each, named_peer(each) or None) for each in self._addresses]
         named += [_Witness(None, peer) for peer in sorted(self._founders - {each.peer for each in named})]
         return [each for each in named if each.peer != self._transport.peer_id]
 

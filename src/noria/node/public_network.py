@@ -35,6 +35,7 @@ from noria.network.file_sources import (
     store_newest,
 )
 from noria.network.network_file import FILE_BYTES_MAX, NetworkFile, NetworkFileError, parse_network_file
+from noria.network.outbound import named_peer
 from noria.network.peers import PeerEvent, PeerEventKind, PeerId, follow_peers
 from noria.network.transport import Request
 from noria.node.config import NodeConfig
@@ -249,7 +250,7 @@ class FileFollower:
 
     def _is_source(self, peer: PeerId) -> bool:
         """Return whether a peer is a seed or a founder. Checking strangers' forged files would take time."""
-        is_seed = any(seed.rpartition("/")[2] == peer for seed in self._node.config.seeds)
+        is_seed = any(named_peer(seed) == peer for seed in self._node.config.seeds)
         return is_seed or any(miner.peer_id == peer.encode() for miner in self._node.spec.miners)
 
     def _greet_all(self) -> None:

@@ -40,7 +40,8 @@ async def _complete(text: str, chain: StoredChain, known: Sequence[str]) -> str:
     try:
         candidates = await resolve(address)
     except TransportError as error:
-        candidates, reason = [], error.cause
+        candidates = []
+        reason = error.cause
     for candidate in candidates:
         try:
             async with probe(config, candidate) as (_, peer):

@@ -24,7 +24,7 @@ from noria.network.file_sources import (
 from noria.network.network_file import (
     NetworkFile,
     NetworkFileError,
-    WrongNetwork,
+    WrongGenesisRoot,
     encode_text,
     parse_draft,
     text_digest,
@@ -83,7 +83,7 @@ class FileSigner:
         """Read a file of this network, with any number of signatures."""
         try:
             return parse_draft(read_bounded(path), self.chain.genesis_root)
-        except WrongNetwork as error:
+        except WrongGenesisRoot as error:
             raise BadArgument(
                 f"{path} belongs to another chain than this founder's {format_data(self.chain.genesis_root)}:"
                 " delete it if an earlier launch has left it, or compare the root with the other founders"
