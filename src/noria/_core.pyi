@@ -73,6 +73,15 @@ RlpItem = bytes | list["RlpItem"]
 
 def keccak256(data: bytes) -> bytes: ...
 def blake3(data: bytes) -> bytes: ...
+def blake3_of(parts: Sequence[bytes]) -> bytes:
+    """Return the hash of the joined parts, without joining them."""
+
+@final
+class Blake3:
+    """An incremental BLAKE3 hash, for one thread at a time."""
+
+    def update(self, data: bytes) -> None: ...
+    def digest(self) -> bytes: ...
 
 BLAKE3_LEAF_BYTES: int
 """Size of the pieces in which a long input can be verified against its BLAKE3 hash."""

@@ -1,5 +1,6 @@
 //! The two hashes of the protocol: Keccak-256 where Ethereum fixes it, BLAKE3 everywhere else.
 
+pub use ::blake3::Hasher as Blake3Hasher;
 use alloy_primitives::B256;
 
 /// Keccak-256 of `data`, as Ethereum uses it (the original padding, not FIPS 202 SHA3-256).

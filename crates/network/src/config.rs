@@ -33,6 +33,9 @@ pub struct Protocol {
     pub response_bytes_max: usize,
     /// Time limit from opening the stream to the last byte of the response. Both ends enforce it.
     pub timeout_seconds: f64,
+    /// Whether the bytes of a request and its response extend the time limit.
+    #[serde(default)]
+    pub is_bulk: bool,
 }
 
 /// The sustained rate and burst size of a token bucket.

@@ -32,6 +32,7 @@ mod requests;
 mod routes;
 mod service;
 mod streams;
+mod time_limit;
 mod transport;
 mod view;
 

@@ -131,6 +131,7 @@ impl Network {
                 Arc::new(Semaphore::new(config.limits.peer_requests_open * config.limits.connections as usize)),
             ),
             inbound_bytes: Permits::new(quota, Arc::new(Semaphore::new(quota * config.limits.connections as usize))),
+            open_bytes: HashMap::new(),
             reputations: Reputations::new(config.limits.clone()),
             dialer: Dialer::new(own, &config.bootstrap, backoff),
             dials: HashMap::new(),

@@ -118,6 +118,7 @@ impl Service {
         let address = self.view.lock().peers.remove(&peer).map(|view| view.address);
         self.inbound_requests.forget(&peer);
         self.inbound_bytes.forget(&peer);
+        self.open_bytes.remove(&peer);
         self.outbound_requests.forget(&peer);
         self.on_relay_disconnected(peer);
         self.dialer.lost(&peer, redial, Instant::now());

@@ -21,6 +21,7 @@ use crate::config::Protocol;
 use crate::events::{Event, EventQueue, Failure, FailureKind};
 use crate::permits::{Permit, Share};
 use crate::streams::Substream;
+use crate::time_limit::TimeLimit;
 use crate::view::{View, count};
 
 const ANSWER: u8 = 0;
@@ -73,18 +74,20 @@ pub struct Caller {
     /// The peer's quota of buffered bytes.
     pub quota: Share,
     pub permit: Permit,
+    pub limit: TimeLimit,
 }
 
-/// Read a request, pass it to the application and send the response, all within the protocol's timeout.
+/// Read a request, pass it to the application and send the response, all within the caller's time limit.
 pub async fn serve(
     caller: Caller,
     protocol: Protocol,
-    mut stream: Substream,
+    stream: Substream,
     open: Arc<OpenRequests>,
     events: Arc<EventQueue>,
     view: Arc<View>,
 ) {
-    let Caller { peer, quota, permit: _permit } = caller;
+    let Caller { peer, quota, permit: _permit, limit } = caller;
+    let mut stream = limit.watch(stream);
     let work = async {
         let length = read_length(&mut stream, protocol.request_bytes_max).await?;
         // Start no work unless the largest possible response fits the quota.
@@ -115,7 +118,7 @@ pub async fn serve(
         }
     };
     // After a malformed request or a timeout, dropping the stream resets it.
-    let _ = timeout(Duration::from_secs_f64(protocol.timeout_seconds), work).await;
+    let _ = limit.run(work).await;
 }
 
 struct Forget<'a> {

@@ -28,6 +28,7 @@ use crate::relay_server::Allowed;
 use crate::reputation::{MessageRate, Reputations};
 use crate::requests::{self, Caller, OpenRequests};
 use crate::streams::Opened;
+use crate::time_limit::{OpenBytes, TimeLimit};
 use crate::view::{View, count};
 
 /// A command for the swarm task.
@@ -70,6 +71,7 @@ pub struct Service {
     /// Limits on the number and the buffered bytes of inbound requests.
     pub inbound_requests: Permits,
     pub inbound_bytes: Permits,
+    pub open_bytes: HashMap<PeerId, OpenBytes>,
     pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
@@ -254,18 +256,25 @@ impl Service {
             self.swarm.behaviour_mut().streams.open(peer, name, reply);
         }
         let events = self.events.clone();
+        let limit = self.time_limit(peer, &protocol, time);
         tokio::spawn(async move {
             let gone = || Failure::new(FailureKind::NotConnected, format!("{peer} was disconnected"));
             let work = async {
-                let mut stream = opened.await.map_err(|_| gone())??;
+                let mut stream = limit.watch(opened.await.map_err(|_| gone())??);
                 requests::ask(&mut stream, &data, protocol.response_bytes_max).await
             };
-            let result = timeout(time, work).await.unwrap_or_else(|_| {
+            let result = limit.run(work).await.unwrap_or_else(|| {
                 Err(Failure::new(FailureKind::Timeout, format!("no answer within {} seconds", time.as_secs_f64())))
             });
             drop(permit);
             events.push(Event::Outcome { ticket, result });
         });
+    }
+
+    fn time_limit(&mut self, peer: PeerId, protocol: &Protocol, time: Duration) -> TimeLimit {
+        // Only a disconnection removes an entry.
+        let is_bulk = protocol.is_bulk && self.swarm.is_connected(&peer);
+        TimeLimit::new(time, is_bulk.then(|| self.open_bytes.entry(peer).or_default().clone()))
     }
 
     fn on_request(&mut self, opened: Opened) {
@@ -279,9 +288,11 @@ impl Service {
             return;
         };
         if self.reputations.of(peer).charge_request(Instant::now()) {
-            let caller = Caller { peer, quota: self.inbound_bytes.of(peer), permit };
+            let protocol = protocol.clone();
+            let limit = self.time_limit(peer, &protocol, Duration::from_secs_f64(protocol.timeout_seconds));
+            let caller = Caller { peer, quota: self.inbound_bytes.of(peer), permit, limit };
             let (open, events, view) = (self.open.clone(), self.events.clone(), self.view.clone());
-            tokio::spawn(requests::serve(caller, protocol.clone(), stream, open, events, view));
+            tokio::spawn(requests::serve(caller, protocol, stream, open, events, view));
         } else {
             count(&statistics.requests_refused);
             tokio::spawn(requests::postpone(stream, requests::TOO_MANY, permit));

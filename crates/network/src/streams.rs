@@ -12,6 +12,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{AsyncRead, AsyncWrite};
@@ -29,6 +30,10 @@ use tokio::sync::{oneshot, watch};
 
 use crate::events::{Failure, FailureKind};
 use crate::routes::{Lease, Routes};
+use crate::time_limit::{BUFFERED_BYTES, at_floor};
+
+/// A negotiation can wait behind the buffered data of other streams.
+const NEGOTIATION_TIME: Duration = at_floor(BUFFERED_BYTES);
 
 /// The channel that receives an outbound stream, or the failure to open it.
 pub type Reply = oneshot::Sender<Result<Substream, Failure>>;
@@ -216,7 +221,7 @@ impl ConnectionHandler for Handler {
     type OutboundOpenInfo = Open;
 
     fn listen_protocol(&self) -> SubstreamProtocol<Negotiation> {
-        SubstreamProtocol::new(Negotiation(self.served.get()), ())
+        SubstreamProtocol::new(Negotiation(self.served.get()), ()).with_timeout(NEGOTIATION_TIME)
     }
 
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Negotiation, Open, Self::ToBehaviour>> {
@@ -227,7 +232,8 @@ impl ConnectionHandler for Handler {
     fn on_behaviour_event(&mut self, open: Open) {
         if !open.reply.is_closed() {
             self.events.push_back(ConnectionHandlerEvent::OutboundSubstreamRequest {
-                protocol: SubstreamProtocol::new(Negotiation(Arc::new([open.protocol.clone()])), open),
+                protocol: SubstreamProtocol::new(Negotiation(Arc::new([open.protocol.clone()])), open)
+                    .with_timeout(NEGOTIATION_TIME),
             });
         }
     }

@@ -23,6 +23,44 @@ fn blake3<'py>(py: Python<'py>, data: &[u8]) -> Bound<'py, PyBytes> {
     convert::bytes(py, hash::blake3(data))
 }
 
+/// Taking the interpreter's lock back can cost milliseconds, so shorter data is hashed while holding it.
+const DETACH_FROM_BYTES: usize = 512 << 10;
+
+/// An incremental BLAKE3 hash.
+#[pyclass(module = "noria._core")]
+struct Blake3(hash::Blake3Hasher);
+
+#[pymethods]
+impl Blake3 {
+    #[new]
+    fn new() -> Self {
+        Self(hash::Blake3Hasher::new())
+    }
+
+    fn update(&mut self, py: Python<'_>, data: &[u8]) {
+        if data.len() < DETACH_FROM_BYTES {
+            self.0.update(data);
+        } else {
+            py.detach(|| {
+                self.0.update(data);
+            });
+        }
+    }
+
+    fn digest<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
+        PyBytes::new(py, self.0.finalize().as_bytes())
+    }
+}
+
+#[pyfunction]
+fn blake3_of<'py>(py: Python<'py>, parts: Vec<PyBackedBytes>) -> Bound<'py, PyBytes> {
+    let mut hash = Blake3::new();
+    for part in &parts {
+        hash.update(py, part);
+    }
+    hash.digest(py)
+}
+
 #[pyfunction]
 fn blake3_leaf<'py>(py: Python<'py>, index: u64, data: PyBackedBytes, alone: bool) -> PyResult<Bound<'py, PyBytes>> {
     let value = py.detach(|| tree::leaf(index, &data, alone));
@@ -150,6 +188,8 @@ fn bls_verify_many(py: Python<'_>, signed: Vec<(PyBackedBytes, PyBackedBytes, Py
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(keccak256, module)?)?;
     module.add_function(wrap_pyfunction!(blake3, module)?)?;
+    module.add_function(wrap_pyfunction!(blake3_of, module)?)?;
+    module.add_class::<Blake3>()?;
     module.add("BLAKE3_LEAF_BYTES", tree::LEAF_BYTES)?;
     module.add_function(wrap_pyfunction!(blake3_leaf, module)?)?;
     module.add_function(wrap_pyfunction!(blake3_root, module)?)?;

@@ -31,4 +31,4 @@ def units_ahead(workers: int, window: int) -> int:
 def work_protocol(genesis_root: Hash32) -> ProtocolSpec:
     """Return the protocol of a chain's market, for `noria.network.config.TransportConfig`."""
     name = f"/noria/{genesis_root.hex()[:16]}/work/1"
-    return ProtocolSpec(name, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, WORK_SECONDS)
+    return ProtocolSpec(name, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, WORK_SECONDS, is_bulk=True)

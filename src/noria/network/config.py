@@ -8,6 +8,10 @@ from typing import Final
 import msgspec
 
 MEBIBYTE: Final = 1 << 20
+FLOOR_BYTES_PER_SECOND: Final = 8 << 10
+"""The slowest accepted transfer. Fifteen peers can share a line of 1 Mbit/s at this rate."""
+BUFFERED_BYTES: Final = 256 << 10
+"""So many sent bytes can be on their way without a sign of progress. ``time_limit.rs`` has both values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,12 +45,24 @@ class ProtocolSpec:
         Maximum sizes in bytes, at most 64 MiB each.
     timeout_seconds
         Time limit from opening the stream to the last byte of the response. Both ends enforce it.
+    is_bulk
+        Whether the time limit measures silence instead. Each byte of a request or its response then adds the
+        time that it takes at `FLOOR_BYTES_PER_SECOND`, and so do up to `BUFFERED_BYTES` of other bulk
+        requests with the same peer. A silence is extended by at most the time of `BUFFERED_BYTES`.
     """
 
     name: str
     request_bytes_max: int
     response_bytes_max: int
     timeout_seconds: float = 10.0
+    is_bulk: bool = False
+
+    @property
+    def extra_seconds_max(self) -> float:
+        """The most time that moving bytes can add to a request's limit."""
+        if not self.is_bulk:
+            return 0.0
+        return (self.request_bytes_max + self.response_bytes_max + BUFFERED_BYTES) / FLOOR_BYTES_PER_SECOND
 
 
 @dataclass(frozen=True, slots=True)

@@ -132,6 +132,7 @@ class Transport:
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._timeouts = {protocol.name: protocol.timeout_seconds for protocol in config.protocols}
+        self._extra_seconds = {protocol.name: protocol.extra_seconds_max for protocol in config.protocols}
         self._validators: dict[str, Validator] = {}
         self._handlers: dict[str, Handler] = {}
         self._outcomes = Outcomes()
@@ -280,7 +281,7 @@ class Transport:
         limit = self._timeouts.get(protocol, COMMAND_SECONDS)
         return await self._outcomes.wait(
             lambda: self._network.request(peer, protocol, data, timeout_seconds),
-            min(limit, timeout_seconds or limit) + GRACE_SECONDS,
+            min(limit, timeout_seconds or limit) + self._extra_seconds.get(protocol, 0.0) + GRACE_SECONDS,
         )
 
     def serve(self, protocol: str, handler: Handler) -> None:
