@@ -1,4 +1,4 @@
-"""The script `sweep.py` of release 0.4.0 runs again, and reuses its two resume folders."""
+"""The script `sweep.py` of releases 0.4.0 and 0.5.0 runs again, and reuses its two resume folders."""
 
 import asyncio
 import os
@@ -16,9 +16,10 @@ WRITTEN_BY = (3, 11)
 
 @pytest.mark.long
 @pytest.mark.skipif(sys.version_info[:2] != WRITTEN_BY, reason="the folders need the Python that wrote them")
-async def test_the_script_prints_the_stored_results_of_both_tiers(tmp_path):
+@pytest.mark.parametrize("archive", ["state-4", "state-5"])
+async def test_the_script_prints_the_stored_results_of_both_tiers(tmp_path, archive):
     """The native results hold random bytes, and the node has no peers, so no new run can give this output."""
-    stored = unpack("state-4", tmp_path / "stored")
+    stored = unpack(archive, tmp_path / "stored")
     home = stored / "home" / ".local"
     environment = {"XDG_DATA_HOME": str(home / "share"), "XDG_STATE_HOME": str(home / "state")}
     async with served_alone(stored, tmp_path) as url:
