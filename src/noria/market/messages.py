@@ -4,6 +4,7 @@ The work protocol is a request-response protocol in MessagePack. The requests ar
 `Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream`, `Follow`, `TailLogs` and `Detach`; each
 names its response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello`
 signed by the job's session key authorises the sending peer until another peer sends a valid `Hello`.
+A miner of `TRANSFER_VERSION` also takes `PutChunks`, `ReadChunks`, `ProveOutput` and `Deflated`.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -19,6 +20,7 @@ from typing import Annotated, Final, TypeAlias, TypeVar
 import msgspec
 from msgspec import Meta
 
+from noria._core import blake3_of
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
 from noria.primitives.errors import Error
 from noria.primitives.hashes import keccak256
@@ -29,6 +31,8 @@ T = TypeVar("T")
 
 VERSION: Final = 1
 """Protocol version. A miner rejects a `Hello` with another version and reports its own."""
+TRANSFER_VERSION: Final = 2
+"""The `Welcome.version` of miners after 0.5.0. Older ones refuse the messages and fields that need it."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 PIECE_BYTES_MAX: Final = 1 << 20
@@ -36,6 +40,10 @@ PIECE_BYTES_MAX: Final = 1 << 20
 BLOB_BYTES_MAX: Final = 64 << 20
 INLINE_BYTES_MAX: Final = 256 << 10
 """Largest inline input part or output. Larger data is transferred in pieces."""
+LEAN_INLINE_BYTES_MAX: Final = 32 << 10
+"""Largest inline output if the poll has `Collect.seen`. A smaller one is not worth a request of its own."""
+CHUNKS_MAX: Final = 256
+"""Most chunks in one `PutChunks` or `ReadChunks`. Together they have at most `PIECE_BYTES_MAX` bytes."""
 PARTS_MAX: Final = 16
 """Most parts per input."""
 LOG_BYTES_MAX: Final = 64 << 10
@@ -53,7 +61,7 @@ UNIT_NUMBERS_MAX: Final = 4096
 WAIT_MILLISECONDS_MAX: Final = 20_000
 """Longest wait of a `Collect`. Must be shorter than `WORK_SECONDS`."""
 WORK_SECONDS: Final = 30.0
-"""The protocol's time limit for one request."""
+"""The protocol's limit on the silence during one request."""
 DETAILS_BYTES_MAX: Final = 1024
 MODELS_MAX: Final = 256
 BLOBS_MAX: Final = 65_536
@@ -191,7 +199,7 @@ class Result(Message, frozen=True, omit_defaults=True):
     nonce
         Nonce of the result commitment; zeros if there was no commitment.
     output
-        The output, or None if it exceeds `INLINE_BYTES_MAX` and must be fetched with `Read`.
+        The output, or None if it must be fetched with `Read`.
     output_bytes
         Length of the full output.
     log
@@ -309,7 +317,7 @@ class Put(Message, frozen=True, tag="put"):
 
     `kind` is ``input`` (`blob` is a `noria.work.units.ids.blob_id`), ``program`` (`blob` is a `program_id`),
     ``key`` (see `key_upload`) or ``folder`` (`blob` is a manifest's blob id). A folder's chunks follow its
-    manifest as inputs.
+    manifest as inputs. At a miner of `TRANSFER_VERSION`, a piece waits briefly for those before it.
     """
 
     job: Count
@@ -319,6 +327,14 @@ class Put(Message, frozen=True, tag="put"):
     size: Annotated[int, Meta(ge=0, le=BLOB_BYTES_MAX)]
     offset: Count
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
+
+
+class PutChunks(Message, frozen=True, tag="put-chunks"):
+    """Upload whole chunks of folders. The response is `Stored`. The miner drops those that none lacks."""
+
+    job: Count
+    k: Count
+    chunks: Annotated[list[Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)]], Meta(max_length=CHUNKS_MAX)]
 
 
 def key_upload(job: int, k: int, wrapped_key: bytes) -> Put:
@@ -354,6 +370,9 @@ class Collect(Message, frozen=True, tag="collect"):
         Approvals of offered batches.
     flush
         The requester has no more units for now, so the miner should offer a batch immediately.
+    seen
+        Units whose results the requester is downloading, so that the answer leaves them out. This field needs
+        `TRANSFER_VERSION`, and asks for a *lean* answer, which keeps polls quick on a slow line.
     """
 
     job: Count
@@ -365,16 +384,51 @@ class Collect(Message, frozen=True, tag="collect"):
     allow: Allow | None = None
     approvals: Annotated[list[Approval], Meta(max_length=64)] = msgspec.field(default_factory=list)
     flush: bool = False
+    seen: Numbers | msgspec.UnsetType = msgspec.UNSET
 
 
 class Read(Message, frozen=True, tag="read", omit_defaults=True):
-    """Download a piece of a released output, or a `chunk` of its native files. The response is `Piece`."""
+    """Download a piece of a released output, or a `chunk` of its native files. The response is `Piece`.
+
+    A `size`, and an `offset` within a chunk, need `TRANSFER_VERSION`.
+    """
 
     job: Count
     k: Count
     number: Count
     offset: Count
     chunk: Hash | None = None
+    size: Annotated[int, Meta(ge=1, le=PIECE_BYTES_MAX)] | None = None
+
+
+class ReadChunks(Message, frozen=True, tag="read-chunks"):
+    """Download whole chunks of a native result's files. The response is a `Piece` that joins them."""
+
+    job: Count
+    k: Count
+    number: Count
+    chunks: Annotated[list[Hash], Meta(max_length=CHUNKS_MAX)]
+
+
+class ProveOutput(Message, frozen=True, tag="prove-output"):
+    """Ask for the `possession_proof` of a released output, instead of its bytes. The response is `Piece`."""
+
+    job: Count
+    k: Count
+    number: Count
+
+
+def possession_proof(miner: bytes, output: bytes) -> bytes:
+    """Return a hash that needs the whole output. Neither its id nor another miner's proof gives it."""
+    return blake3_of([b"noria/possession/1", miner, output])
+
+
+class Deflated(Message, frozen=True, tag="deflated"):
+    """Another message of a session, in zlib's format. Only such a request may get such a response."""
+
+    job: Count
+    k: Count
+    data: bytes
 
 
 class Native(Message, frozen=True, tag="native", omit_defaults=True):
@@ -501,6 +555,8 @@ class Welcome(Message, frozen=True, tag="welcome"):
 
     Attributes
     ----------
+    version
+        The highest version that the miner speaks.
     miner
         Address of the miner's account, which receives payment.
     workers
@@ -703,6 +759,10 @@ WorkRequest: TypeAlias = (
     | AskEnclave
     | TailLogs
     | Detach
+    | PutChunks
+    | ReadChunks
+    | ProveOutput
+    | Deflated
 )
 WorkAnswer: TypeAlias = (
     Quote
@@ -718,6 +778,7 @@ WorkAnswer: TypeAlias = (
     | EnclaveOffer
     | Tailed
     | Detached
+    | Deflated
 )
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
