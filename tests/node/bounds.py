@@ -25,6 +25,7 @@ from noria.market.miner.payment import settlement
 from noria.market.miner.scheduling import turns
 from noria.market.miner.storage import folders as folder_store
 from noria.market.miner.storage import journal
+from noria.market.miner.storage import blob_cache, pieces
 from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
 from noria.network import blobs, outbound, peer_exchange
@@ -231,12 +232,15 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "MinerJournal._waiters": of(journal, "WAITING_MAX", more=1_000),
     "OutputStore._assignments": at_most(JOBS),
     "_OutputGeneration.outputs": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
+    "_OutputGeneration.unverified": lambda owner, target: assignment.UNACKNOWLEDGED_MAX + assignment.WINDOW,
     "UploadStore._inputs": of(assignment_table, "ASSIGNMENTS_MAX"),
     "AssignmentInputs.sizes": of(upload_store, "BLOBS_MAX"),
     "AssignmentInputs._users": of(upload_store, "BLOBS_MAX"),
     "AssignmentInputs._idle": of(upload_store, "BLOBS_MAX"),
     "AssignmentInputs._weighted": of(upload_store, "BLOBS_MAX"),
-    "UploadStore._cache": of(upload_store, "CACHE_BLOBS_MAX"),
+    "BlobCache._blobs": of(blob_cache, "CACHE_BLOBS_MAX"),
+    "EarlyPieces._waiting": of(assignment_table, "ASSIGNMENTS_MAX"),
+    "EarlyPieces._waiting[]": of(pieces, "EARLY_PIECES_MAX"),
     "UploadStore._locks": of(assignment_table, "ASSIGNMENTS_MAX"),
     "UploadStore._sources": of(upload_store, "PROGRAMS_MAX", more=1),
     "UploadStore._pinned": at_most(1),
@@ -299,7 +303,7 @@ def sizes(target: NodeUnderTest) -> Iterator[tuple[str, int, int]]:
         admission.WAITING_BYTES_MAX,
     )
     yield "transactions", execution.mempool.size_bytes, execution.mempool.limits.size_bytes
-    yield "blobs in memory", target.uploads._cached_bytes, upload_store.CACHE_BYTES_MAX
+    yield "blobs in memory", target.uploads._cache.size, blob_cache.CACHE_BYTES_MAX
     for folders in target.uploads._folders._assignments.values():
         yield "folders", folders.size, target.uploads.share_bytes
         yield "manifests", folders.memory_bytes, folder_store.MEMORY_BYTES_MAX

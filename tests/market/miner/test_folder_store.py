@@ -98,7 +98,7 @@ async def test_manifests_and_chunks_resume_piece_by_piece(uploads: Uploads) -> N
         assert await uploads.query(name, len(data), kind) == Stored(9, False)
         assert (await uploads.put(JOB, Put(1, 0, name, kind, len(data), 9, data[9:]), set())).complete
     assert (await uploads.open_folder(JOB, folder.id)).source.read(blob_id(chunk("a"))) == chunk("a")
-    assert list(uploads._partials.iterdir()) == []
+    assert list(uploads._partials.folder.iterdir()) == []
 
 
 async def test_bytes_under_another_id_are_refused(uploads: Uploads) -> None:
@@ -301,14 +301,14 @@ async def test_a_full_store_is_busy_and_takes_the_chunk_later(uploads: Uploads) 
 
 
 async def test_a_chunk_that_arrives_during_deactivation_is_not_pinned(uploads: Uploads, monkeypatch) -> None:
-    entered, go_on, put = threading.Event(), threading.Event(), uploads._store.put
+    entered, go_on, put = threading.Event(), threading.Event(), uploads._store.put_all
 
-    def late(data: bytes, **options: Any) -> BlobId:
+    def late(blobs: Any, **options: Any) -> None:
         entered.set()
         assert go_on.wait(20)
-        return put(data, **options)
+        put(blobs, **options)
 
-    monkeypatch.setattr(uploads._store, "put", late)
+    monkeypatch.setattr(uploads._store, "put_all", late)
     await uploads.announce(folder_of("a"))
     sending = asyncio.create_task(uploads.send(chunk("a")))
     assert await asyncio.to_thread(entered.wait, 20)
@@ -378,3 +378,13 @@ async def test_a_start_ends_the_pins_of_a_killed_miner(tmp_path: Path) -> None:
         assert await uploads.announce(folder_of("ab")) == ""
     finally:
         uploads.close()
+
+
+async def test_a_full_store_takes_all_chunks_of_a_request_or_none(uploads: Uploads) -> None:
+    blob = uploads._store.put(bytes(4 * QUOTA - CHUNK), holder="others")
+    await uploads.announce(folder_of("ab"))
+    assert await declined(uploads.put_chunks(JOB, [chunk("a"), chunk("b")])) == "busy"
+    assert (uploads.pinned(), await uploads.announce(folder_of("ab"))) == ("", "ab")
+    uploads._store.unpin(blob, "others")
+    await uploads.put_chunks(JOB, [chunk("a"), chunk("b")])
+    assert (uploads.pinned(), await uploads.announce(folder_of("ab"))) == ("ab", "")

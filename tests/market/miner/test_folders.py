@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from noria.consensus.certificate import Certificate
-from noria.market.messages import BytesPart, Stream, Unit
+from noria.market.messages import PIECE_BYTES_MAX, BytesPart, PutChunks, Stored, Stream, Unit
 from noria.market.miner import self_check
 from noria.market.miner.admission import unit_digest
 from noria.market.miner.model_offers import OfferedModel
 from noria.primitives.hashes import blake3
-from noria.work.files.manifest import EMPTY_FOLDER, Folder, folder_program
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder, folder_program
 from noria.work.files.output import split_output
 from noria.work.files.source import FolderSource
 from noria.work.pool.unit_future import UnitFuture
@@ -241,6 +241,7 @@ async def refusals(requester: Requester, folder: Folder = EMPTY_FOLDER) -> tuple
 async def test_a_confidential_job_has_no_folders(miner: Miner, echo: ProgramId) -> None:
     async with hired(miner, echo) as client:
         await client.send_key()
+        assert await declined(miner.ask(PutChunks(client.job, client.k, [b"a"]))) == "folder-refused"
         assert await refusals(client) == ("folder-refused", "folder-refused")
 
 
@@ -256,3 +257,18 @@ async def test_models_and_streams_have_no_folders(miner, echo, modules, monkeypa
     )
     assert [each.reason for each in (await miner.ask(stream)).refused] == ["folder-refused"]
     assert await refusals(requester) == ("folder-refused", "folder-refused")
+
+
+async def test_one_request_brings_many_chunks_and_only_those_of_open_folders(miner: Miner) -> None:
+    assert await declined(miner.ask(PutChunks(1, 0, [b"a"]))) == "no-session"
+    requester = await working(miner, CAT)
+    folder = Folder([Entry(each, 1, (blob_id(each.encode()),)) for each in "abc"])
+    lying = Folder([Entry("small", 1, (blob_id(b"large"),))])
+    for each in (folder, lying):
+        await requester.put(each.id, each.manifest, "folder")
+    assert await declined(miner.ask(PutChunks(1, 0, [b"a", bytes(PIECE_BYTES_MAX)]))) == "malformed"
+    assert await miner.ask(PutChunks(1, 0, [b"a", b"b", b"a", b"?", b"large", b"c"])) == Stored(10, True)
+    assert (miner.uploads._store.usage().blobs, pinned_bytes(miner)) == (3, 3 * 4096)
+    assert await requester.order(requester.unit(1, b"c", folder=folder.id), voucher=ENOUGH) == []
+    await requester.collect_all(1)
+    assert split_output(requester.results[1].output)[0] == b"c"

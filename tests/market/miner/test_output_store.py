@@ -7,10 +7,12 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from noria.market.miner.storage.outputs import OutputStore
+from noria.work.blobs.errors import BlobCorrupt
 from noria.work.blobs.store import BlobStore
 from noria.work.units.ids import BlobId, ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
@@ -34,14 +36,14 @@ def outputs(store: BlobStore) -> OutputStore:
 
 def before_it_is_stored(monkeypatch: pytest.MonkeyPatch, store: BlobStore, event: Callable[[], Any]) -> None:
     """Call `event` after an output is counted and before it is stored."""
-    put = store.put
+    put = store.put_all
 
-    def late(data: bytes, **options: Any) -> BlobId:
+    def late(blobs: Any, **options: Any) -> None:
         monkeypatch.undo()
         event()
-        return put(data, **options)
+        put(blobs, **options)
 
-    monkeypatch.setattr(store, "put", late)
+    monkeypatch.setattr(store, "put_all", late)
 
 
 def test_an_output_that_comes_when_its_assignment_is_over_is_not_held(
@@ -130,3 +132,19 @@ async def test_reactivation_pins_only_the_outputs_of_released_results(
         assert await requester.read(0, 0)
         await requester.collect(0, taken=[0, 2])
         await miner.wait_until(lambda: not store.usage().pinned_bytes)
+
+
+def test_an_output_is_read_whole_only_once_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch, store: BlobStore, outputs: OutputStore
+) -> None:
+    output = blob_id(b"abcde")
+    outputs.keep(1, outputs.begin(1), output, b"abcde")
+    monkeypatch.setattr(store, "get", Mock(wraps=store.get))
+    for restarts in range(2):
+        assert [outputs.read(1, output, at, 2) for at in (2, 0, 4, 2**53)] == [b"cd", b"ab", b"e", b""]
+        assert store.get.call_count == restarts
+        outputs.resume(1, outputs.begin(1), [(output, 5)])
+    store.path(output).unlink()
+    store.path(output).write_bytes(b"abcdX")
+    with pytest.raises(BlobCorrupt):
+        outputs.read(1, output, 0, 2)

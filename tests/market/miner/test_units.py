@@ -291,13 +291,14 @@ async def test_the_poll_that_reveals_a_result_brings_it(
 # ---------------------------------------------------------------- blobs
 
 
-async def test_parts_of_inputs_are_put_once_and_used_often(miner: Miner, echo: ProgramId) -> None:
+async def test_parts_of_inputs_are_put_once_and_used_often(miner: Miner, echo: ProgramId, monkeypatch) -> None:
     requester = await working(miner, echo)
     shared = b"shared part " * 100
     name = blob_id(shared)
     ordered = requester.unit(1, BlobPart(name, len(shared)), b"1")
     assert await requester.order(ordered, voucher=ENOUGH) == [(1, "blob-missing")]
-    # Pieces must arrive in order. The miner ignores others.
+    # The miner ignores a piece if those before it do not come in time.
+    monkeypatch.setattr("noria.market.miner.storage.pieces.EARLY_SECONDS", 0.01)
     assert (await requester.put(name, b"", size=len(shared))).have == 0
     assert (await requester.put(name, shared[:500], size=len(shared))).have == 500
     assert (await requester.put(name, shared[700:], offset=700, size=len(shared))).have == 500

@@ -6,11 +6,13 @@ import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from noria.market.messages import Put
 from noria.market.miner.admission import Declined
+from noria.market.miner.storage import blob_cache
 from noria.market.miner.storage import uploads as module
 from noria.market.miner.storage.uploads import UploadStore
 from noria.work.units.ids import blob_id
@@ -113,13 +115,13 @@ async def test_idle_inputs_give_way_to_outputs(uploads: UploadStore) -> None:
 async def test_the_cache_is_bounded_and_all_blobs_stay_readable(
     uploads: UploadStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "CACHE_BLOBS_MAX", 2)
+    monkeypatch.setattr(blob_cache, "CACHE_BLOBS_MAX", 2)
     blobs = [bytes([number]) * 9 for number in range(5)]
     for data in blobs:
         await upload(uploads, FIRST, data)
     assert [uploads.cached(blob_id(data)) for data in blobs] == [None, None, None, *blobs[3:]]
     assert [await uploads.load(blob_id(data)) for data in blobs] == blobs
-    assert (len(uploads._cache), uploads._cached_bytes) == (2, 18)
+    assert (len(uploads._cache._blobs), uploads._cache.size) == (2, 18)
 
 
 async def test_the_last_refused_programs_are_remembered(
@@ -131,7 +133,7 @@ async def test_the_last_refused_programs_are_remembered(
     assert [uploads.refused(name) for name in (b"a", b"b", b"c")] == ["a is none", "", "c is none"]
 
 
-@pytest.mark.parametrize("call", ["put", "get"])
+@pytest.mark.parametrize("call", ["put_all", "get"])
 async def test_an_upload_during_deactivation_is_not_pinned(
     uploads: UploadStore, monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
@@ -149,7 +151,7 @@ async def test_an_upload_during_deactivation_is_not_pinned(
     monkeypatch.setattr(uploads._store, call, late)
     coming = (
         upload(uploads, FIRST, b"late")
-        if call == "put"
+        if call == "put_all"
         else uploads.hold(FIRST, blob_id(b"there already"), 13)
     )
     with pytest.raises(Declined, match=r"^closed: the assignment is not active"):
@@ -163,7 +165,7 @@ async def test_an_upload_during_deactivation_is_not_pinned(
 async def test_an_upload_does_not_count_against_the_next_generation(
     uploads: UploadStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = uploads._store.put
+    real = uploads._store.put_all
 
     def late(*arguments: Any, **options: Any) -> Any:
         monkeypatch.undo()
@@ -173,7 +175,7 @@ async def test_an_upload_does_not_count_against_the_next_generation(
         uploads.begin(FIRST)
         return found
 
-    monkeypatch.setattr(uploads._store, "put", late)
+    monkeypatch.setattr(uploads._store, "put_all", late)
     with pytest.raises(Declined, match=r"^busy: the assignment was reactivated"):
         await upload(uploads, FIRST, b"late")
     assert (holders(uploads, b"late"), uploads.inputs(FIRST).sizes, uploads._bytes(FIRST)) == ([], {}, 0)
@@ -195,4 +197,11 @@ async def test_concurrent_pins_of_one_blob_count_once(
 async def test_an_assignment_that_was_never_begun_can_put_nothing(uploads: UploadStore) -> None:
     with pytest.raises(Declined, match=r"^closed"):
         await upload(uploads, SECOND, b"data")
-    assert list(uploads._partials.iterdir()) == []
+    assert list(uploads._partials.folder.iterdir()) == []
+
+
+async def test_concurrent_loads_share_one_read(uploads: UploadStore, monkeypatch) -> None:
+    blob = uploads._store.put(b"shared")
+    monkeypatch.setattr(uploads._store, "get", Mock(wraps=uploads._store.get))
+    assert await asyncio.gather(*(uploads.load(blob) for _ in range(12))) == [b"shared"] * 12
+    assert uploads._store.get.call_count == 1

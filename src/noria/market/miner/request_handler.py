@@ -37,6 +37,7 @@ from noria.market.messages import (
     Ordered,
     Piece,
     Put,
+    PutChunks,
     Quote,
     Read,
     Refused,
@@ -152,7 +153,7 @@ class WorkRequestHandler:
                     answer = await self._offer(message, request.peer)
                 case Hello():
                     answer = await self._hello(message, request.peer)
-                case Put():
+                case Put() | PutChunks():
                     answer = await self._put(message, self._authorised(request.peer, message))
                 case Order():
                     answer = await self._order(message, self._authorised(request.peer, message))
@@ -176,13 +177,16 @@ class WorkRequestHandler:
             raise Declined("busy", "this miner cannot write its journal") from error
         return encode_message(answer)
 
-    async def _put(self, put: Put, active: ActiveAssignment) -> Stored:
+    async def _put(self, put: Put | PutChunks, active: ActiveAssignment) -> Stored:
         record = active.assignment.record
         keys = active.assignment.keys
         # The account may have been admitted again since its expulsion.
         if active.assignment.is_expelled:
             await self._host().check_member(active.assignment.job.requester)
             active.assignment.is_expelled = False
+        if isinstance(put, PutChunks):
+            self._check_takes_folders(active.assignment)
+            return await self._uploads_of(active.assignment).put_chunks(record.id, put.chunks)
         if put.kind == "key":
             if keys is None:
                 raise Declined("malformed", f"job {record.job} is not confidential and has no key")
@@ -242,7 +246,7 @@ class WorkRequestHandler:
         )
 
     def _authorised(
-        self, peer: PeerId, message: Put | Order | Collect | Read | TailLogs | Detach
+        self, peer: PeerId, message: Put | PutChunks | Order | Collect | Read | TailLogs | Detach
     ) -> ActiveAssignment:
         job = message.job
         k = message.k

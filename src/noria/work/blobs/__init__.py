@@ -13,8 +13,8 @@ pin belongs to a named *holder*, such as a batch, and may have a *lease* after w
 Invariants:
 
 - A blob appears by one rename, so a killed writer never leaves half of one.
-- Every read checks the hash. A file that fails is moved to a quarantine folder, and its pins remain.
-- Files are added and removed only under the lock, but their data is written before the lock is taken.
+- Every read of a whole blob checks the hash. A file that fails is quarantined, and its pins remain.
+- Files are added and removed only under the lock, but their data is synced before the lock is taken.
 - The files are authoritative. A process that opens the store while no other has it open repairs the index.
 
 Any thread may call the store. Its methods block, so an event loop calls them in another thread.

@@ -20,6 +20,7 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +42,21 @@ _OURS: Final = {"blobs", "partial", "quarantine", "users"} | _INDEX_FILES
 _FOREIGN: Final = (".DS_Store", "._", NFS_LEFTOVER)
 """How the names begin that macOS and NFS add to any folder."""
 _BLOB_NAME: Final = re.compile(r"[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True)
+class HashedBlob:
+    """A blob whose id this process has computed, so that the store need not hash it again.
+
+    Attributes
+    ----------
+    file
+        A file on the store's file system that holds exactly `data`. The store moves it instead of writing.
+    """
+
+    id: BlobId
+    data: bytes
+    file: Path | None = None
 
 
 class DamagedFile(Error):
@@ -81,6 +97,7 @@ class BlobFiles:
         self.partials = folder / "partial"
         self.quarantine = folder / "quarantine"
         self._durable = durable
+        self._synced_folders: set[Path] = set()
         _make_private(folder)
         for child in (self.blobs, self.partials, self.quarantine):
             child.mkdir(mode=0o700, exist_ok=True)
@@ -104,7 +121,7 @@ class BlobFiles:
         if not isinstance(blob, bytes) or len(blob) != HASH_BYTES:
             raise InvalidId(f"a blob id must be {HASH_BYTES} bytes, not {ascii(blob)[:80]}")
         name = blob.hex()
-        return self.blobs / name[:2] / name[2:]
+        return self.blobs / f"{name[:2]}/{name[2:]}"
 
     def read(self, blob: BlobId, blob_bytes_max: int, now_ns: int) -> bytes:
         """Read and verify a blob and update its last use.
@@ -146,6 +163,15 @@ class BlobFiles:
             os.close(descriptor)
         return data
 
+    def read_range(self, blob: BlobId, offset: int, size: int) -> bytes:
+        """Read at most `size` bytes of a blob without verifying them."""
+        descriptor = os.open(self.path(blob), os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            os.lseek(descriptor, min(offset, os.fstat(descriptor).st_size), os.SEEK_SET)
+            return _read_all(descriptor, size)
+        finally:
+            os.close(descriptor)
+
     def holds(self, blob: BlobId, data: bytes, now_ns: int) -> bool:
         """Return whether the blob's file contains exactly `data`. A match counts as a use."""
         try:
@@ -167,30 +193,40 @@ class BlobFiles:
         return BlobCorrupt(f"blob {blob.hex()} was damaged on disk; the file is now in {self.quarantine}")
 
     @contextmanager
-    def partial(self, data: bytes, now_ns: int, *, sync: bool = True) -> Iterator[Path]:
-        """Write data to a temporary file, which is removed at exit unless it was committed."""
-        path, descriptor = self._new_partial()
-        try:
-            rest = memoryview(data)
-            while rest:
-                rest = rest[os.write(descriptor, rest) :]
+    def partial(self, blob: HashedBlob, now_ns: int, *, sync: bool = True) -> Iterator[Path]:
+        """Yield a file to commit: the blob's own, or a temporary one, which is removed at exit."""
+        with ExitStack() as stack:
+            if blob.file is None:
+                path, descriptor = self._new_partial()
+                stack.callback(os.close, descriptor)
+                stack.callback(path.unlink, missing_ok=True)
+                rest = memoryview(blob.data)
+                while rest:
+                    rest = rest[os.write(descriptor, rest) :]
+            else:
+                path = blob.file
+                descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
+                stack.callback(os.close, descriptor)
+                os.fchmod(descriptor, 0o400)
             os.utime(descriptor, ns=(now_ns, now_ns))
             if self._durable and sync:
                 sync_descriptor(descriptor)
             yield path
-        finally:
-            path.unlink(missing_ok=True)
-            os.close(descriptor)
 
     def commit(self, partial: Path, blob: BlobId, *, sync: bool = True) -> None:
         """Rename a partial file to its blob's path, replacing any existing file."""
         path = self.path(blob)
-        if not path.parent.is_dir():
+        try:
+            partial.replace(path)
+        except FileNotFoundError:
             path.parent.mkdir(mode=0o700, exist_ok=True)
-            self._sync(self.blobs)
-        partial.replace(path)
+            partial.replace(path)
         if sync:
             self._sync(path.parent)
+            # A commit without `sync` may have made the folder.
+            if path.parent not in self._synced_folders:
+                self._sync(self.blobs)
+                self._synced_folders.add(path.parent)
 
     def remove(self, blob: BlobId) -> None:
         """Remove a blob's file, if there is one."""

@@ -1,6 +1,6 @@
 """A content-addressed store on disk for programs, inputs, outputs and batches.
 
-Writes are atomic even if the writer is killed, and every read is verified against the blob's id. Any number
+Writes are atomic even if the writer is killed, and `get` verifies what it reads against the id. Any number
 of one user's processes may share a folder. To stay within its quota, the store evicts the least recently used
 unpinned blobs.
 """
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,7 +24,7 @@ from noria.work.blobs.errors import (
     QuotaExceeded,
     named_errors,
 )
-from noria.work.blobs.files import INDEX, BlobFiles, DamagedFile
+from noria.work.blobs.files import INDEX, BlobFiles, DamagedFile, HashedBlob
 from noria.work.blobs.index import NO_EXPIRY, BlobIndex, IndexTransaction
 from noria.work.units.ids import BlobId, blob_id
 
@@ -124,7 +124,6 @@ class BlobStore:
         expected: BlobId | None = None,
         holder: str | None = None,
         lease_seconds: float | None = None,
-        sync: bool = True,
     ) -> BlobId:
         """Store data and return its id. Storing an existing blob counts as a use.
 
@@ -136,8 +135,6 @@ class BlobStore:
             The id that the data must have, for data from an untrusted source.
         holder, lease_seconds
             If given, pin the blob in the same transaction. See `pin`.
-        sync
-            If false, do not wait for the disk. A power cut may then lose or damage the blob.
 
         Raises
         ------
@@ -150,17 +147,39 @@ class BlobStore:
         BlobStoreError
             If the folder cannot be used.
         """
-        if len(data) > self.blob_bytes_max:
-            raise BlobTooLarge(f"{len(data)} bytes are too many for one blob: at most {self.blob_bytes_max}")
-        until = NO_EXPIRY if holder is None else self._expiry(holder, lease_seconds)
         blob = blob_id(data)
         if expected is not None and blob != expected:
             raise BlobMismatch(f"these {len(data)} bytes are blob {blob.hex()}, not {expected.hex()}")
-        with named_errors(self.folder):
-            if not self._renew(blob, data, holder, until):
-                with self._files.partial(data, self._now_ns(), sync=sync) as partial:
-                    self._commit(partial, blob, data, holder, until, sync)
+        self.put_all([HashedBlob(blob, data)], holder=holder, lease_seconds=lease_seconds)
         return blob
+
+    def put_all(
+        self,
+        blobs: Sequence[HashedBlob],
+        *,
+        holder: str | None = None,
+        lease_seconds: float | None = None,
+        sync: bool = True,
+    ) -> None:
+        """Store all of these distinct blobs or none, in one transaction, and otherwise like `put`.
+
+        Their own files are gone afterwards. Without `sync`, this does not wait for the disk, so a power cut
+        may lose or damage the blobs.
+        """
+        if (size := max((len(blob.data) for blob in blobs), default=0)) > self.blob_bytes_max:
+            raise BlobTooLarge(f"{size} bytes are too many for one blob: at most {self.blob_bytes_max}")
+        until = NO_EXPIRY if holder is None else self._expiry(holder, lease_seconds)
+        with named_errors(self.folder), ExitStack() as stack:
+            # Only a sync is worth keeping out of the lock: each file that waits needs a descriptor.
+            synced = {
+                blob.id: stack.enter_context(self._files.partial(blob, self._now_ns()))
+                for blob in blobs
+                if sync and not self._files.has(blob.id)
+            }
+            self._commit(blobs, synced, holder, until, sync)
+            for blob in blobs:
+                if blob.file is not None:
+                    blob.file.unlink(missing_ok=True)
 
     def get(self, blob: BlobId) -> bytes:
         """Return a blob's data, verified against its id.
@@ -186,6 +205,11 @@ class BlobStore:
                     corrupt = self._files.move_to_quarantine(blob, damaged, change)
             # Raising this inside the transaction would roll back the removal of the blob's row.
             raise corrupt
+
+    def read_range(self, blob: BlobId, offset: int, size: int) -> bytes:
+        """Return at most `size` bytes of a blob, which are not verified, or raise `BlobStoreError`."""
+        with named_errors(self.folder):
+            return self._files.read_range(blob, offset, size)
 
     def has(self, blob: BlobId) -> bool:
         """Return whether a blob exists, without reading it. A malformed id raises `InvalidId`."""
@@ -311,38 +335,38 @@ class BlobStore:
 
     # ------------------------------------------------------------ internals
 
-    def _renew(self, blob: BlobId, data: bytes, holder: str | None, until: int) -> bool:
-        """Pin the blob if an intact copy is already stored, and return whether it was."""
-        if self._files.holds(blob, data, self._now_ns()):
-            with self._index.change() as change:
-                if self._files.has(blob):  # It may have been evicted before we took the lock.
-                    change.add(blob, _counted(len(data)), self._now_ns())
-                    _pin(change, blob, holder, until)
-                    return True
-        return False
-
     def _require(self, blob: BlobId) -> None:
         if not self._files.has(blob):
             raise BlobMissing(f"blob {blob.hex()} is not in {self.folder}")
 
     def _commit(
-        self, partial: Path, blob: BlobId, data: bytes, holder: str | None, until: int, sync: bool
+        self,
+        blobs: Sequence[HashedBlob],
+        synced: Mapping[BlobId, Path],
+        holder: str | None,
+        until: int,
+        sync: bool,
     ) -> None:
-        """Evict blobs as necessary and commit the partial file. On failure the blob is not stored."""
-        committing = False
-        try:
+        """Evict others as necessary, and add the blobs that lack an intact copy. A failure adds none."""
+        now_ns = self._now_ns()
+        with ExitStack() as undo:
             with self._index.change(sync=sync) as change:
-                if not self._files.holds(blob, data, self._now_ns()):  # Another writer may have stored it.
-                    if not change.has(blob):
-                        self._free_space(change, _counted(len(data)))
-                    committing = True
-                    self._files.commit(partial, blob, sync=sync)
-                change.add(blob, _counted(len(data)), self._now_ns())
-                _pin(change, blob, holder, until)
-        except BaseException:
-            if committing:
-                self._files.remove(blob)
-            raise
+                new = [blob for blob in blobs if not self._files.holds(blob.id, blob.data, now_ns)]
+                # The pins come first, so that no blob evicts another one of the same call.
+                for blob in blobs:
+                    _pin(change, blob.id, holder, until)
+                if size := sum(_counted(len(blob.data)) for blob in new if not change.has(blob.id)):
+                    self._free_space(change, size)
+                for blob in new:
+                    undo.callback(self._files.remove, blob.id)
+                    if blob.id in synced:
+                        self._files.commit(synced[blob.id], blob.id)
+                    else:
+                        with self._files.partial(blob, now_ns, sync=sync) as partial:
+                            self._files.commit(partial, blob.id, sync=sync)
+                for blob in blobs:
+                    change.add(blob.id, _counted(len(blob.data)), now_ns)
+            undo.pop_all()
 
     def _free_space(self, change: IndexTransaction, size: int) -> None:
         change.expire(self._now_ns())

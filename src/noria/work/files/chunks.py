@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 
-from noria._core import MachineFailure, blake3
+from noria._core import MachineFailure, blake3_of
 
 
 class UnreadableChunk(MachineFailure):
@@ -26,6 +26,6 @@ def read_chunk(chunk: bytes, path: bytes, offset: int, size: int) -> bytes:
     except OSError as error:
         raise UnreadableChunk(chunk, error.strerror) from error
     # A manifest may state a size that is too large for a chunk.
-    if len(data) != size or blake3(b"noria/blob/1" + data) != chunk:
+    if len(data) != size or blake3_of((b"noria/blob/1", data)) != chunk:
         raise UnreadableChunk(chunk, "its content differs")
     return data

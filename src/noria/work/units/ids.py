@@ -6,7 +6,7 @@ import struct
 from pathlib import Path
 from typing import Final, NewType
 
-from noria._core import BLAKE3_LEAF_BYTES, blake3_leaf, blake3_root
+from noria._core import BLAKE3_LEAF_BYTES, blake3_leaf, blake3_of, blake3_root
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3, keccak256
 from noria.primitives.types import HASH_BYTES, UINT64_MAX, Hash32
@@ -35,12 +35,12 @@ class InvalidFuelLimit(Error, ValueError):
 
 def program_id(module: bytes) -> ProgramId:
     """Return ``H("noria/program/1" ‖ module bytes)`` for a module as delivered, before instrumentation."""
-    return ProgramId(blake3(PROGRAM_TAG + module))
+    return ProgramId(Hash32(blake3_of((PROGRAM_TAG, module))))
 
 
 def blob_id(data: bytes) -> BlobId:
     """Return ``H("noria/blob/1" ‖ bytes)`` for data of any length."""
-    return BlobId(blake3(BLOB_TAG + data))
+    return BlobId(Hash32(blake3_of((BLOB_TAG, data))))
 
 
 def id_of_file(tag: bytes, path: Path) -> Hash32:

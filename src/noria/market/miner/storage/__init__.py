@@ -10,7 +10,8 @@ work certificate may still need it, and *idle* if nothing needs it.
 
 - `journal` is the SQLite file with vouchers, receipts and batches. `journal_records` has its rows and
   statements.
-- `uploads` receives blobs, manifests and programs, and enforces the share.
+- `uploads` receives blobs, manifests and programs, and enforces the share. `pieces` joins their pieces, and
+  `blob_cache` keeps the latest blobs in memory.
 - `inputs`, `folders` and `outputs` keep the accounts of the three kinds of data within that share.
 - `order_inputs` holds all that the units of one order need, while the miner handles the order.
 

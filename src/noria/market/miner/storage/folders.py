@@ -23,6 +23,7 @@ from noria.market.messages import FOLDER_REFUSED, NO_ROOM
 from noria.market.miner.admission import Declined
 from noria.market.miner.storage.outputs import is_output_holder
 from noria.work.blobs.errors import BlobStoreError
+from noria.work.blobs.files import HashedBlob
 from noria.work.blobs.store import BlobStore
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
@@ -192,11 +193,23 @@ class AssignmentFolders:
                 self.close(held, never_pinned=new.keys())
                 raise Declined(NO_ROOM, "this job's units and results fill its quota: wait for a result")
 
-    async def store(self, chunk: BlobId, data: bytes) -> None:
-        """Store and pin a verified chunk, or raise `BlobStoreError`. Its folder may have closed meanwhile."""
-        holder = self._holder if chunk in self.sizes else None
-        await self._on_disk(partial(self._store.put, data, holder=holder, sync=False))
-        self.absent.discard(chunk)
+    async def store(self, chunks: Iterable[HashedBlob]) -> None:
+        """Store and pin those chunks that an open folder lacks, or raise `BlobStoreError`.
+
+        The disk's thread iterates over `chunks`, so a generator does its hashing there.
+        """
+        stored = await self._on_disk(partial(self._store_absent, chunks))
+        self.absent -= stored
+
+    def _store_absent(self, chunks: Iterable[HashedBlob]) -> set[BlobId]:
+        # If a folder closes after this look at the accounts, its unpin runs later on this thread.
+        wanted = {
+            chunk.id: chunk
+            for chunk in chunks
+            if chunk.id in self.absent and self.sizes.get(chunk.id) == len(chunk.data)
+        }
+        self._store.put_all(list(wanted.values()), holder=self._holder, sync=False)
+        return set(wanted)
 
     def close_idle(self) -> bool:
         """Close the oldest open folder without units; return whether there was one."""

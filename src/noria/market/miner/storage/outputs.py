@@ -12,6 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from noria.work.blobs.errors import BlobMissing
+from noria.work.blobs.files import HashedBlob
 from noria.work.blobs.store import BlobStore
 from noria.work.units.ids import BlobId
 
@@ -23,6 +24,8 @@ class _OutputGeneration:
     generation: int
     outputs: dict[BlobId, tuple[int, int]] = field(default_factory=dict)
     total: int = 0
+    unverified: set[BlobId] = field(default_factory=set)
+    """The outputs from before a restart that have not been read yet."""
 
     def add(self, output: BlobId, size: int) -> None:
         references, _ = self.outputs.get(output, (0, size))
@@ -58,6 +61,7 @@ class OutputStore:
         self._assignments: dict[int, _OutputGeneration] = {}
         self._generation = 0
         self._lock = threading.Lock()
+        self._verifying = threading.Lock()
 
     def total(self, assignment_id: int) -> int:
         """Return the total bytes of an assignment's outputs, without disk access."""
@@ -85,7 +89,7 @@ class OutputStore:
                 return
             held.add(output, len(data))
         try:
-            self._store.put(data, holder=_holder(assignment_id))
+            self._store.put_all([HashedBlob(output, data)], holder=_holder(assignment_id))
         except BaseException:
             self.drop(assignment_id, generation, output)
             raise
@@ -94,6 +98,19 @@ class OutputStore:
             if now is not held and (now is None or output not in now.outputs):
                 # The generation ended during the write. Keep the file: `resume` may be about to pin it.
                 self._store.unpin(output, _holder(assignment_id))
+
+    def read(self, assignment_id: int, output: BlobId, offset: int, size: int) -> bytes:
+        """Return at most `size` bytes of an output, or raise `BlobStoreError`.
+
+        The requester checks the hash of the whole. The miner does so only once after a restart.
+        """
+        held = self._assignments.get(assignment_id)
+        if held is not None and output in held.unverified:
+            with self._verifying:
+                if output in held.unverified:
+                    self._store.get(output)
+                    held.unverified.remove(output)
+        return self._store.read_range(output, offset, size)
 
     def drop(self, assignment_id: int, generation: int, output: BlobId) -> None:
         """Remove one reference to an output, unless the generation has ended."""
@@ -108,6 +125,7 @@ class OutputStore:
         held = _OutputGeneration(generation)
         for output, size in outputs:
             held.add(output, size)
+            held.unverified.add(output)
         with self._lock:
             self._assignments[assignment_id] = held
             # A temporary holder keeps the outputs pinned while the old pins are released.

@@ -9,9 +9,9 @@ returns, and a complete blob has been verified against its id.
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
-from collections.abc import AsyncIterator, Iterable, Mapping, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -26,22 +26,20 @@ from noria.market.messages import (
     missing_bits,
 )
 from noria.market.miner.admission import Declined
+from noria.market.miner.storage.blob_cache import BlobCache
 from noria.market.miner.storage.folders import FolderStore, HeldFolder
 from noria.market.miner.storage.inputs import AssignmentInputs
 from noria.market.miner.storage.outputs import OutputStore, is_output_holder
+from noria.market.miner.storage.pieces import EarlyPieces, PartialUploads
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobMissing, BlobStoreError, DiskFull, QuotaExceeded
+from noria.work.blobs.files import HashedBlob
 from noria.work.blobs.store import BlobStore
 from noria.work.files.manifest import FOLDER_BYTES_MAX, MANIFEST_BYTES_MAX
-from noria.work.units.ids import BlobId, ProgramId, blob_id, program_id
+from noria.work.units.ids import BlobId, ProgramId, blob_id
 from noria.work.workers import ProgramSource
 
-CACHE_BYTES_MAX: Final = 64 << 20
-CACHE_BLOBS_MAX: Final = 16_384
-"""Limits of the in-memory cache for blobs that several units share."""
-PARTIALS_MAX: Final = 8
-"""Most incomplete uploads per assignment."""
 PROGRAMS_MAX: Final = 64
 """Number of stored programs above which the oldest unused one is evicted."""
 REFUSED_MAX: Final = 1_024
@@ -84,18 +82,17 @@ class UploadStore:
         share_bytes: int | None = None,
         folder_bytes_max: int = FOLDER_BYTES_MAX,
     ) -> None:
-        self._partials = folder / "partial"
+        self._partials = PartialUploads(folder / "partial")
+        self._early = EarlyPieces()
         self._programs = folder / "programs"
-        for path in (self._partials, self._programs):
-            path.mkdir(parents=True, exist_ok=True)
+        self._programs.mkdir(exist_ok=True)
         self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
         self.outputs = OutputStore(self._store)
         self._folders = FolderStore(self._store, folder_bytes_max)
         self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
         self._pinned = pinned
         self._program_bytes_max = program_bytes_max
-        self._cache: OrderedDict[bytes, bytes] = OrderedDict()
-        self._cached_bytes = 0
+        self._cache = BlobCache(self._store)
         self._inputs: dict[int, AssignmentInputs] = {}
         self._locks: dict[int, asyncio.Lock] = {}
         self._sources: dict[bytes, ProgramSource] = {}
@@ -138,7 +135,7 @@ class UploadStore:
     # ------------------------------------------------------------ uploads
 
     async def put(self, assignment_id: int, request: Put, programs: Set[bytes]) -> Stored:
-        """Store one piece of a blob, a manifest or a program.
+        """Store one piece of a blob, a manifest or a program. An early one waits for those before it.
 
         Parameters
         ----------
@@ -155,13 +152,27 @@ class UploadStore:
             ``malformed`` if the upload is invalid or can never fit, ``busy`` if the store is full,
             ``closed`` if the assignment is inactive, ``no-room`` or ``folder-refused`` as in `open_folder`.
         """
+        attempt = partial(self._put_once, assignment_id, request, programs)
         try:
-            return await self._put_once(assignment_id, request, programs)
+            stored = await self._with_room(attempt)
+            is_early = stored.have < request.offset < request.offset + len(request.data) <= request.size
+            if is_early and not stored.complete and await self._early.wait(assignment_id, request):
+                stored = await self._with_room(attempt)
+        except Declined:
+            self._early.wake(assignment_id, request.blob, request.size)
+            raise
+        self._early.wake(assignment_id, request.blob, stored.have)
+        return stored
+
+    async def _with_room(self, attempt: Callable[[], Awaitable[Stored]]) -> Stored:
+        """Make an attempt to store. If the store is full, unpin all idle inputs and make another."""
+        try:
+            return await attempt()
         except _StoreFull:
             # Shares may add up to more than the quota, and the store rounds each size up to whole blocks.
             for other in [each for each, inputs in self._inputs.items() if inputs.idle_bytes]:
                 await self.trim(other, self.share_bytes)
-        return await self._put_once(assignment_id, request, programs)
+        return await attempt()
 
     async def _put_once(self, assignment_id: int, request: Put, programs: Set[bytes]) -> Stored:
         inputs = self.inputs(assignment_id)
@@ -175,10 +186,11 @@ class UploadStore:
         async with self._turn(assignment_id):
             if request.kind == "folder":
                 return await self._put_manifest(assignment_id, request)
-            chunk_bytes = self._folders.of(assignment_id).sizes.get(BlobId(Hash32(request.blob)))
-            if not is_program and chunk_bytes == request.size:
+            if is_program:
+                return await self._put_program(assignment_id, request, programs)
+            if self._folders.of(assignment_id).sizes.get(BlobId(Hash32(request.blob))) == request.size:
                 return await self._put_chunk(assignment_id, request)
-            return await self._put(assignment_id, inputs, request, programs)
+            return await self._put_input(assignment_id, inputs, request)
 
     @asynccontextmanager
     async def _turn(self, assignment_id: int) -> AsyncIterator[None]:
@@ -190,32 +202,27 @@ class UploadStore:
         except (BlobStoreError, OSError) as error:
             raise _storage_refusal(error) from error
 
-    async def _put(
-        self, assignment_id: int, inputs: AssignmentInputs, request: Put, programs: Set[bytes]
-    ) -> Stored:
-        is_program = request.kind == "program"
-        if is_program:
-            is_stored = await asyncio.to_thread(self.program, ProgramId(Hash32(request.blob))) is not None
-        else:
-            is_stored = await self._hold(assignment_id, request.blob, request.size) is not None
-        if is_stored:
-            return Stored(request.size, True)
-        if is_program:
+    async def _put_program(self, assignment_id: int, request: Put, programs: Set[bytes]) -> Stored:
+        if not await self.has_program(ProgramId(Hash32(request.blob))):
             await self._make_room(assignment_id, request.size)
-        partial = self._partial(assignment_id, request)
-        data = await asyncio.to_thread(_receive, partial, request)
-        if isinstance(data, Stored):
-            return data
-        if is_program:
-            await asyncio.to_thread(self._keep_program, request.blob, data, programs)
-        else:
-            await asyncio.to_thread(self._store.put, data, holder=_holder(assignment_id))
-            await self._record_pin(assignment_id, inputs, request.blob, data)
-        await asyncio.to_thread(partial.unlink, missing_ok=True)
-        return Stored(len(data), True)
+            module = await asyncio.to_thread(self._partials.take, assignment_id, request)
+            if isinstance(module, Stored):
+                return module
+            await asyncio.to_thread(self._keep_program, request.blob, module, programs)
+        return Stored(request.size, True)
 
-    def _partial(self, assignment_id: int, request: Put) -> Path:
-        return self._partials / f"{assignment_id}-{request.blob.hex()}"
+    async def _put_input(self, assignment_id: int, inputs: AssignmentInputs, request: Put) -> Stored:
+        # Every upload has a request at offset 0, so the later pieces need not search the store.
+        if request.offset and request.blob not in inputs.sizes:
+            await self._make_room(assignment_id, request.size)
+        elif await self._hold(assignment_id, request.blob, request.size) is not None:
+            return Stored(request.size, True)
+        blob = await asyncio.to_thread(self._partials.receive, assignment_id, request)
+        if isinstance(blob, Stored):
+            return blob
+        await asyncio.to_thread(self._store.put_all, [blob], holder=_holder(assignment_id))
+        await self._record_pin(assignment_id, inputs, request.blob, blob.data)
+        return Stored(request.size, True)
 
     # ------------------------------------------------------------ quota
 
@@ -287,17 +294,7 @@ class UploadStore:
         if self.inputs(assignment_id) is not inputs:
             raise Declined("busy", "the assignment was reactivated during the request: try again")
         inputs.add(blob, len(data))
-        self._add_to_cache(blob, data)
-
-    def _add_to_cache(self, blob: bytes, data: bytes) -> None:
-        if blob in self._cache:
-            self._cache.move_to_end(blob)
-        elif len(data) <= CACHE_BYTES_MAX:
-            self._cache[blob] = data
-            self._cached_bytes += len(data)
-            while self._cached_bytes > CACHE_BYTES_MAX or len(self._cache) > CACHE_BLOBS_MAX:
-                _, oldest = self._cache.popitem(last=False)
-                self._cached_bytes -= len(oldest)
+        self._cache.add(blob, data)
 
     # ------------------------------------------------------------ folders
 
@@ -306,11 +303,9 @@ class UploadStore:
         if held is None:
             if request.size > MANIFEST_BYTES_MAX:
                 raise Declined(FOLDER_REFUSED, f"a manifest has at most {MANIFEST_BYTES_MAX} bytes")
-            partial = self._partial(assignment_id, request)
-            data = await asyncio.to_thread(_receive, partial, request)
+            data = await asyncio.to_thread(self._partials.take, assignment_id, request)
             if isinstance(data, Stored):
                 return data
-            await asyncio.to_thread(partial.unlink, missing_ok=True)
             held = await self._folders.add(assignment_id, data)
         await self._open(assignment_id, held)
         folder = held.source.folder
@@ -318,16 +313,26 @@ class UploadStore:
 
     async def _put_chunk(self, assignment_id: int, request: Put) -> Stored:
         folders = self._folders.of(assignment_id)
-        chunk = BlobId(Hash32(request.blob))
-        if chunk in folders.absent:
-            partial = self._partial(assignment_id, request)
-            data = await asyncio.to_thread(_receive, partial, request)
-            if isinstance(data, Stored):
-                return data
-            await folders.store(chunk, data)
-            if data is not request.data:
-                await asyncio.to_thread(partial.unlink, missing_ok=True)
+        if request.blob in folders.absent:
+            chunk = await asyncio.to_thread(self._partials.receive, assignment_id, request)
+            if isinstance(chunk, Stored):
+                return chunk
+            await folders.store([chunk])
         return Stored(request.size, True)
+
+    async def put_chunks(self, assignment_id: int, chunks: Sequence[bytes]) -> Stored:
+        """Store the whole chunks that an open folder lacks, and drop the others. Raises as `put` does."""
+        size = sum(map(len, chunks))
+        if size > PIECE_BYTES_MAX:
+            raise Declined("malformed", f"the chunks have {size} bytes: send at most {PIECE_BYTES_MAX}")
+
+        async def attempt() -> Stored:
+            async with self._turn(assignment_id):
+                hashed = (HashedBlob(blob_id(data), data) for data in chunks)
+                await self._folders.of(assignment_id).store(hashed)
+            return Stored(size, True)
+
+        return await self._with_room(attempt)
 
     async def open_folder(self, assignment_id: int, folder: bytes) -> HeldFolder:
         """Return a folder for new units, with all its chunks pinned. Use it before the next `await`.
@@ -401,24 +406,11 @@ class UploadStore:
 
     def cached(self, blob: bytes) -> bytes | None:
         """Return a blob's bytes if they are in memory."""
-        found = self._cache.get(blob)
-        if found is not None:
-            self._cache.move_to_end(blob)
-        return found
+        return self._cache.get(blob)
 
     async def load(self, blob: bytes) -> bytes:
-        """Return an input blob or a large output, from the cache if possible.
-
-        Raises
-        ------
-        BlobStoreError
-            If reading the blob fails.
-        """
-        found = self.cached(blob)
-        if found is None:
-            found = await asyncio.to_thread(self.read, BlobId(Hash32(blob)))
-            self._add_to_cache(blob, found)
-        return found
+        """Return an input blob or a large output, from memory if possible, or raise `BlobStoreError`."""
+        return await self._cache.load(blob)
 
     def read(self, blob: BlobId) -> bytes:
         """Read a blob from disk, blocking the calling thread.
@@ -471,6 +463,7 @@ class UploadStore:
         """Refuse further uploads for an assignment. Call it on the event loop before releasing the blobs."""
         self._inputs.pop(assignment_id, None)
         self._locks.pop(assignment_id, None)
+        self._early.wake_all(assignment_id)
         self._folders.deactivate(assignment_id)
 
     def release(self, assignment_id: int) -> None:
@@ -481,51 +474,11 @@ class UploadStore:
     def release_inputs(self, assignment_id: int) -> None:
         """Release an assignment's inputs and incomplete uploads. Thread-safe; writes to disk."""
         self._store.release(_holder(assignment_id))
-        for path in self._partials.glob(f"{assignment_id}-*"):
-            path.unlink(missing_ok=True)
+        self._partials.remove(assignment_id)
 
     def clean(self, assignment_ids: Iterable[int]) -> None:
         """Delete the incomplete uploads of all but the given assignments. Writes to disk."""
-        wanted = {str(assignment_id) for assignment_id in assignment_ids}
-        for path in self._partials.iterdir():
-            if path.name.partition("-")[0] not in wanted:
-                path.unlink(missing_ok=True)
-
-
-def _receive(partial: Path, request: Put) -> bytes | Stored:
-    """Take a piece, and return the verified blob if it is complete, otherwise the progress."""
-    if not request.offset and len(request.data) == request.size:
-        data = request.data
-    elif (have := _append(partial, request, partial.parent)) < request.size:
-        return Stored(have, False)
-    else:
-        data = _read(partial, request.size)
-    name = (program_id if request.kind == "program" else blob_id)(data)
-    if name != request.blob:
-        partial.unlink(missing_ok=True)
-        raise Declined("malformed", f"{len(data)} bytes hash to {name.hex()}, not {request.blob.hex()}")
-    return data
-
-
-def _append(partial: Path, request: Put, folder: Path) -> int:
-    """Append a piece if it starts at the end of the file; return the number of bytes stored."""
-    have = partial.stat().st_size if partial.exists() else 0
-    if request.offset != have or have + len(request.data) > request.size:
-        return min(have, request.size)
-    if not request.data and request.size:
-        return have
-    if not partial.exists():
-        others = [*folder.glob(f"{partial.name.partition('-')[0]}-*")]
-        if len(others) >= PARTIALS_MAX:
-            min(others, key=lambda path: path.stat().st_mtime).unlink(missing_ok=True)
-    with partial.open("ab") as file:
-        file.write(request.data[:PIECE_BYTES_MAX])
-    return have + len(request.data)
-
-
-def _read(partial: Path, size: int) -> bytes:
-    with partial.open("rb") as file:
-        return file.read(size)
+        self._partials.keep_only(assignment_ids)
 
 
 def _too_large(what: str, size: int, room: int) -> str:

@@ -1,0 +1,139 @@
+"""Joins the pieces of an upload, which may arrive in any order.
+
+A *partial* is a file with the first bytes of an upload, without gaps. Its length is thus the upload's whole
+state, which outlasts connections and restarts. An *early* piece begins beyond that length, and waits in
+memory for the pieces before it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from noria.market.messages import Put, Stored
+from noria.market.miner.admission import Declined
+from noria.work.blobs.files import HashedBlob
+from noria.work.units.ids import BlobId, blob_id, program_id
+
+PARTIALS_MAX: Final = 32
+"""Most incomplete uploads per assignment: one for each request that a peer may have open."""
+EARLY_SECONDS: Final = 15.0
+"""Longest wait of an early piece. Half of a request's time then remains for storing it."""
+EARLY_PIECES_MAX: Final = 24
+"""Most early pieces per assignment: a client's twelve, and as many from a connection that it has lost."""
+ALL_EARLY_BYTES_MAX: Final = 128 << 20
+"""Most bytes in the early pieces of all assignments. That is enough for ten clients at full speed."""
+
+
+class PartialUploads:
+    """The partials of all assignments, in one folder. Its methods block, and may raise `OSError`."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        folder.mkdir(parents=True, exist_ok=True)
+
+    def receive(self, assignment_id: int, piece: Put) -> HashedBlob | Stored:
+        """Take a piece, and return the verified upload if it is complete, otherwise the progress.
+
+        A complete partial stays until the caller moves or removes it, so a full store costs no second upload.
+
+        Raises
+        ------
+        Declined
+            ``malformed`` if the complete upload does not have its id.
+        """
+        # With the size in the name, no later piece can extend a file that has been verified.
+        path = self.folder / f"{assignment_id}-{piece.blob.hex()}-{piece.size}"
+        is_whole = not piece.offset and len(piece.data) == piece.size
+        if not is_whole and (have := self._append(assignment_id, path, piece)) < piece.size:
+            return Stored(have, False)
+        data = piece.data if is_whole else path.read_bytes()
+        name = (program_id if piece.kind == "program" else blob_id)(data)
+        if name != piece.blob:
+            path.unlink(missing_ok=True)
+            raise Declined("malformed", f"{len(data)} bytes hash to {name.hex()}, not {piece.blob.hex()}")
+        return HashedBlob(BlobId(name), data, None if is_whole else path)
+
+    def take(self, assignment_id: int, piece: Put) -> bytes | Stored:
+        """Like `receive`, but return only the bytes of a complete upload, and remove its partial."""
+        received = self.receive(assignment_id, piece)
+        if isinstance(received, Stored):
+            return received
+        if received.file is not None:
+            received.file.unlink(missing_ok=True)
+        return received.data
+
+    def _append(self, assignment_id: int, path: Path, piece: Put) -> int:
+        """Write a piece's new bytes unless that would leave a gap; return the number of bytes stored."""
+        try:
+            have = path.stat().st_size
+        except FileNotFoundError:
+            have = 0
+        end = piece.offset + len(piece.data)
+        if not piece.offset <= have < end <= piece.size:
+            return have
+        if not have and len(others := self._of(assignment_id)) >= PARTIALS_MAX:
+            min(others, key=lambda other: other.stat().st_mtime).unlink(missing_ok=True)
+        # The thread of a cancelled request may be writing the same bytes, which appending would double.
+        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+            file.seek(have)
+            file.write(memoryview(piece.data)[have - piece.offset :])
+        return end
+
+    def _of(self, assignment_id: int) -> list[Path]:
+        return list(self.folder.glob(f"{assignment_id}-*"))
+
+    def remove(self, assignment_id: int) -> None:
+        """Delete an assignment's partials."""
+        for path in self._of(assignment_id):
+            path.unlink(missing_ok=True)
+
+    def keep_only(self, assignment_ids: Iterable[int]) -> None:
+        """Delete the partials of all but the given assignments."""
+        wanted = {str(assignment_id) for assignment_id in assignment_ids}
+        for path in self.folder.iterdir():
+            if path.name.partition("-")[0] not in wanted:
+                path.unlink(missing_ok=True)
+
+
+class EarlyPieces:
+    """The early pieces of all assignments. Use it from one event loop."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[int, dict[asyncio.Event, Put]] = {}
+        self._bytes = 0
+
+    async def wait(self, assignment_id: int, piece: Put) -> bool:
+        """Wait until a piece is woken or its time is up. Return False at once if too many wait already."""
+        is_crowded = len(self._waiting.get(assignment_id, ())) >= EARLY_PIECES_MAX
+        if is_crowded or self._bytes + len(piece.data) > ALL_EARLY_BYTES_MAX:
+            return False
+        woken = asyncio.Event()
+        waiting = self._waiting.setdefault(assignment_id, {})
+        waiting[woken] = piece
+        self._bytes += len(piece.data)
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(EARLY_SECONDS):
+                    await woken.wait()
+        finally:
+            self._bytes -= len(piece.data)
+            del waiting[woken]
+            if not waiting:
+                del self._waiting[assignment_id]
+        return True
+
+    def wake(self, assignment_id: int, blob: bytes, offset_max: int) -> None:
+        """Wake the pieces of an upload that begin at or before an offset."""
+        for woken, piece in self._waiting.get(assignment_id, {}).items():
+            if piece.blob == blob and piece.offset <= offset_max:
+                woken.set()
+
+    def wake_all(self, assignment_id: int) -> None:
+        """Wake all of an assignment's pieces."""
+        for woken in self._waiting.get(assignment_id, {}):
+            woken.set()

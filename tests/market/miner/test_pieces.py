@@ -1,0 +1,112 @@
+"""Uploads whose pieces arrive at once, in any order."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from contextlib import closing
+from unittest.mock import Mock
+
+import pytest
+
+from noria.market.messages import Put, Stored
+from noria.market.miner.storage import pieces
+from noria.market.miner.storage.uploads import UploadStore
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units import ids
+from noria.work.units.ids import blob_id, program_id
+from tests.market.miner.world import declined
+
+DATA = random.Random(0).randbytes(1200)
+BLOB = blob_id(DATA)
+FOLDER = Folder([Entry("file", len(DATA), (BLOB,))])
+
+
+@pytest.fixture
+def uploads(tmp_path, monkeypatch):
+    # A piece that nothing wakes must fail its test.
+    monkeypatch.setattr(pieces, "EARLY_SECONDS", 3600)
+    made = UploadStore(tmp_path, quota_bytes=1 << 20, pinned={}, program_bytes_max=2000, durable=False)
+    made.begin(1)
+    made.begin(2)
+    with closing(made):
+        yield made
+
+
+def send(uploads, start, end, data=DATA, kind="input", *, job=1, blob=None) -> asyncio.Task[Stored]:
+    blob = blob or (program_id if kind == "program" else blob_id)(data)
+    piece = Put(job, 0, blob, kind, len(data), start, data[start:end])
+    return asyncio.create_task(asyncio.wait_for(uploads.put(job, piece, set()), 30))
+
+
+@pytest.mark.parametrize("what", ["input", "program", "folder", "chunk"])
+async def test_pieces_in_any_order_are_sent_once(uploads, what) -> None:
+    if what == "chunk":
+        await send(uploads, 0, None, FOLDER.manifest, "folder")
+    data = FOLDER.manifest if what == "folder" else DATA
+    kind = "input" if what == "chunk" else what
+    spans = [(len(data) * n // 12, len(data) * (n + 1) // 12) for n in random.Random(1).sample(range(12), 12)]
+    answers = await asyncio.gather(*(send(uploads, *span, data, kind) for span in spans))
+    assert [(each.have, each.complete) for each in answers] == [(end, end == len(data)) for _, end in spans]
+    assert (await send(uploads, 0, 0, data, kind)).complete
+    assert list(uploads._partials.folder.iterdir()) == []
+    if kind == "input":
+        assert uploads.read(BLOB) == DATA
+
+
+async def test_an_overlapping_piece_adds_its_new_bytes(uploads) -> None:
+    spans = (0, 500), (100, 300), (400, 700), (900, 900), (1, 1200)
+    assert [(await send(uploads, *span)).have for span in spans] == [500, 500, 700, 700, 1200]
+    assert uploads.read(BLOB) == DATA
+
+
+async def test_an_input_is_hashed_and_written_once(uploads, monkeypatch) -> None:
+    monkeypatch.setattr(ids, "blake3_of", Mock(wraps=ids.blake3_of))
+    await send(uploads, 0, 600, blob=BLOB)
+    [partial] = uploads._partials.folder.iterdir()
+    written = partial.stat().st_ino
+    await send(uploads, 600, None, blob=BLOB)
+    assert await uploads.load(BLOB) == DATA
+    assert (ids.blake3_of.call_count, uploads._store.path(BLOB).stat().st_ino) == (1, written)
+
+
+async def test_a_full_store_keeps_the_complete_upload(uploads) -> None:
+    other = uploads._store.put(bytes(1 << 20), holder="others")
+    await send(uploads, 0, 600)
+    assert await declined(send(uploads, 600, None)) == "busy"
+    uploads._store.unpin(other, "others")
+    assert (await send(uploads, 0, 0)).complete
+    assert uploads.read(BLOB) == DATA
+
+
+async def test_a_refusal_or_the_assignments_end_wakes_early_pieces(uploads) -> None:
+    early = send(uploads, 600, 700)
+    assert await declined(send(uploads, 0, None, DATA[::-1], blob=BLOB)) == "malformed"
+    assert await early == Stored(0, False)
+    early = send(uploads, 600, 700)
+    await send(uploads, 0, 0)
+    uploads.deactivate(1)
+    assert await declined(early) == "closed"
+
+
+async def test_a_blob_in_the_store_wakes_early_pieces(uploads) -> None:
+    await send(uploads, 0, None, job=2)
+    assert await asyncio.gather(send(uploads, 600, 700), send(uploads, 0, 100)) == [Stored(1200, True)] * 2
+
+
+async def test_early_pieces_are_bounded_and_hold_up_no_other_upload(uploads, monkeypatch) -> None:
+    monkeypatch.setattr(pieces, "ALL_EARLY_BYTES_MAX", pieces.EARLY_PIECES_MAX + 10)
+    early = [send(uploads, 1, 2) for _ in range(pieces.EARLY_PIECES_MAX)]
+    assert await send(uploads, 1, 2) == Stored(0, False)
+    early.append(send(uploads, 1, 11, job=2))
+    assert await send(uploads, 1, 2, job=2) == Stored(0, False)
+    assert (await send(uploads, 0, None, b"another")).complete
+    assert all(task.cancel() for task in early)
+    await asyncio.wait(early)
+    assert (uploads._early._waiting, uploads._early._bytes) == ({}, 0)
+
+
+async def test_the_number_of_partials_is_bounded(uploads) -> None:
+    for number in range(40):
+        await send(uploads, 0, 1, bytes([number, 0]))
+    assert len(list(uploads._partials.folder.iterdir())) == 32
