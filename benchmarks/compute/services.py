@@ -50,7 +50,6 @@ GROWTH_TARGET_MEBIBYTES: Final = 100
 TAKEOVER_TARGET_SECONDS: Final = 30
 FILE_BYTES: Final = 50_000_000
 SOCKETS: Final = 200
-REFILL_SECONDS: Final = WORK_LIMITS.connection_bytes.burst / WORK_LIMITS.connection_bytes.per_second
 NAME: Final = "bench"
 APP: Final = f"""
 import json, random, sqlite3, sys
@@ -212,7 +211,6 @@ def download(service: Service, quick: bool) -> Iterator[Row]:
     name = BlobName(BlobKind.BLOB, blob_id(data))
 
     def ours() -> float:
-        time.sleep(REFILL_SECONDS)
         begin = time.perf_counter()
         received = service.gateway.ask("/file")
         seconds = time.perf_counter() - begin

@@ -80,6 +80,7 @@ def test_lists_come_from_flags_files_and_the_environment(tmp_path: Path) -> None
         ("", {}, {"miner_address": "0x12"}, ["miner_address"]),
         ("", {}, {"miner_keystore": Path("k")}, ["miner_address", "missing"]),
         ("job_workers = 1025", {}, {}, ["node.toml", "job_workers", "1025", "0 to 1024"]),
+        ("read_mb_per_second = -1", {}, {}, ["node.toml", "read_mb_per_second", "0 to"]),
         ("work_storage_mb = -1", {}, {}, ["node.toml", "work_storage_mb", "64 to"]),
         ("job_storage_mb = 1", {}, {}, ["node.toml", "job_storage_mb", "64 to"]),
         ("", {"NORIA_MINE_JOBS": "2"}, {}, ["NORIA_MINE_JOBS", "mine_jobs", "neither true nor false"]),
@@ -163,3 +164,12 @@ def test_a_file_may_start_with_a_byte_order_mark(tmp_path: Path, encoding: str) 
     path = tmp_path / "node.toml"
     path.write_text("rpc_port = 8546\r\n", encoding)
     assert load_config(path, {}, {})[0].rpc_port == 8546
+
+
+@pytest.mark.parametrize(
+    ("setting", "private", "public"), [(None, 1e12, 16 << 20), (0, 1e12, 1e12), (40, 40 << 20, 40 << 20)]
+)
+def test_only_a_public_node_limits_its_read_rate_by_default(setting, private, public) -> None:
+    config = load_config(None, {}, {"read_mb_per_second": setting})[0]
+    rates = [config.transport_limits(is_public=each).connection_bytes.per_second for each in (False, True)]
+    assert rates == [private, public]

@@ -8,10 +8,18 @@ from noria.market.messages import MESSAGE_BYTES_MAX, WORK_SECONDS
 from noria.network.config import Budget, ProtocolSpec, TransportLimits
 from noria.primitives.types import Hash32
 
+UNLIMITED_BYTES: Final = Budget(1e12, 1e12)
+"""The highest read rate that the transport accepts. No line reaches it."""
 WORK_LIMITS: Final = TransportLimits(
-    peer_requests=Budget(1_000, 2_000), peer_requests_open=32, validation_seconds=10.0
+    connection_bytes=UNLIMITED_BYTES,
+    peer_requests=Budget(1_000, 2_000),
+    peer_requests_open=32,
+    validation_seconds=10.0,
 )
-"""Transport limits for miners and requesters. Polling for results needs more requests than chain sync."""
+"""Transport limits for miners and requesters. Polling for results needs more requests than chain sync.
+
+A requester reads only from peers that it has dialled. A node takes its read rate from its settings.
+"""
 OUTSTANDING_MAX: Final = 60
 """Most unreleased units that a job orders from an ordinary miner.
 

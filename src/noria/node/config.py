@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
 from noria.hosting.gateway.settings import GatewaySettings, InvalidGatewaySettings
 from noria.market.messages import GPU_CORES_MAX
+from noria.market.protocol import WORK_LIMITS
+from noria.network.config import Budget, TransportLimits
 from noria.node.errors import InvalidSetting
 from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
@@ -31,6 +33,11 @@ FAUCET_BONDS_MAX: Final = 1_000
 JOB_STORAGE_MB_MIN: Final = 64
 JOB_STORAGE_MB_MAX: Final = 1 << 24
 PUBLIC_WORK_STORAGE_MB: Final = 8_192
+PUBLIC_READ_MB_PER_SECOND: Final = 16
+"""Reading and storing a MiB takes about 10 ms, so a stranger's connection gets about a sixth of a core."""
+READ_MB_PER_SECOND_MAX: Final = 100_000
+READ_BURST_BYTES: Final = 32 << 20
+"""So much arrives at full speed under any limit, so that a low one does not delay a large block."""
 KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500
@@ -79,6 +86,9 @@ class NodeConfig:
         Target number of connections, 0 to 256. Below it, the node dials known peers.
     max_peers
         Limit on peers, 8 to 512. Three quarters may be inbound. Then each newcomer replaces one of them.
+    read_mb_per_second
+        Most MiB a second that the node reads from one connection, or 0 for no limit. By default, only a
+        public network has a limit.
     rpc_host, rpc_port
         The address that serves JSON-RPC, the web pages, metrics and health.
     rpc_own
@@ -264,6 +274,7 @@ class NodeConfig:
     work_storage_mb: int | None = None
     native_connect: tuple[str, ...] = ()
     native_proxy: str | None = field(default=None, repr=False)
+    read_mb_per_second: int | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.
@@ -280,6 +291,7 @@ class NodeConfig:
         _within("workers", self.workers, 1, WORKERS_MAX)
         _within("peers", self.peers, 0, PEERS_MAX)
         _within("max_peers", self.max_peers, MAX_PEERS_LEAST, MAX_PEERS_MOST)
+        _within("read_mb_per_second", self.read_mb_per_second or 0, 0, READ_MB_PER_SECOND_MAX)
         _within("job_workers", self.job_workers, 0, WORKERS_MAX)
         _within("job_storage_mb", self.job_storage_mb, JOB_STORAGE_MB_MIN, JOB_STORAGE_MB_MAX)
         if self.work_storage_mb:
@@ -393,6 +405,14 @@ class NodeConfig:
         default = PUBLIC_WORK_STORAGE_MB if is_public else 0
         mebibytes = default if self.work_storage_mb is None else self.work_storage_mb
         return mebibytes << 20 if mebibytes else None
+
+    def transport_limits(self, *, is_public: bool) -> TransportLimits:
+        """Return the limits for each peer on a chain of this kind."""
+        default = PUBLIC_READ_MB_PER_SECOND if is_public else 0
+        mebibytes = default if self.read_mb_per_second is None else self.read_mb_per_second
+        if not mebibytes:
+            return WORK_LIMITS
+        return replace(WORK_LIMITS, connection_bytes=Budget(mebibytes << 20, READ_BURST_BYTES))
 
     def gateway_settings(self) -> GatewaySettings:
         """Return how the gateway treats its visitors, or raise `InvalidSetting`."""

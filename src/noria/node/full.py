@@ -33,7 +33,7 @@ from noria.hosting.services.protocol import service_protocol
 from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
 from noria.market.miner.service import MinerService
-from noria.market.protocol import WORK_LIMITS, work_protocol
+from noria.market.protocol import work_protocol
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
@@ -317,6 +317,7 @@ class FullNode:
         genesis_root = chain_rules(self.spec, genesis, BLS).genesis_root
         self._topics = topics = chain_topics(genesis_root)
         bootstrap = await resolved(config.bootstrap)
+        limits = config.transport_limits(is_public=self.spec.is_public)
         self.transport = await Transport.start(
             self.folder.seed(),
             TransportConfig(
@@ -340,7 +341,7 @@ class FullNode:
                 mdns=config.mdns,
                 # The transport would dial any address that an inbound peer has advertised.
                 peers_wanted=0 if config.seeds and not config.mdns else config.peers_wanted,
-                limits=limits_with_room(WORK_LIMITS, config.max_peers),
+                limits=limits_with_room(limits, config.max_peers),
             ),
         )
         stack.push_async_callback(self.transport.close)

@@ -92,6 +92,14 @@ def test_the_quota_reaches_the_node(published, capsys, monkeypatch):
     assert started == [3]
 
 
+def test_the_read_rate_reaches_the_node(published, capsys, monkeypatch):
+    started = []
+    monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config.read_mb_per_second))
+    for rate, code in (("0", 0), ("100", 0), ("-1", 2)):
+        assert noria_here(capsys, "mine", "--network", "lab", "--read-mb-per-second", rate).returncode == code
+    assert started == [0, 100]
+
+
 def test_the_options_for_sharing_reach_the_node(published, capsys, monkeypatch, logind):  # noqa: F811
     started = []
     monkeypatch.setattr(MinerNode, "run", lambda node: started.append(node.config.share()))

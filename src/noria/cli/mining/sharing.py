@@ -10,7 +10,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from noria.cli.shared.quantities import parse_memory
-from noria.node.config import WORKERS_MAX
+from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.share import check_share
 
@@ -33,7 +33,7 @@ WhenIdleOption = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class SharingOptions:
-    """The options that give a node's ``job_memory_mb``, ``hours``, ``when_idle`` and quota."""
+    """The options that give a node's ``job_memory_mb``, ``hours``, ``when_idle`` and limits."""
 
     memory: Annotated[
         str | None, _option(metavar="SIZE", help="Memory for jobs, such as 16GiB.", show_default="auto")
@@ -43,6 +43,16 @@ class SharingOptions:
     cores_per_member: Annotated[
         int | None, _option(min=0, max=WORKERS_MAX, help="Most cores for one account's jobs; 0 for no limit.")
     ] = None
+    read_mb_per_second: Annotated[
+        int | None,
+        _option(
+            min=0,
+            max=READ_MB_PER_SECOND_MAX,
+            metavar="MIB",
+            help="Read rate per connection; 0 for no limit.",
+            show_default="16 on a public network",
+        ),
+    ] = None
 
     def settings(self, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Return the `saved` settings with these options, or raise `BadArgument` or `IdleUnknown`."""
@@ -50,6 +60,7 @@ class SharingOptions:
             "hours": self.hours,
             "when_idle": self.when_idle,
             "cores_per_member": self.cores_per_member,
+            "read_mb_per_second": self.read_mb_per_second,
         }
         memory_bytes = None if self.memory in (None, "auto") else parse_memory(str(self.memory))
         if self.memory is not None:
