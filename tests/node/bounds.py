@@ -23,9 +23,8 @@ from noria.market.miner import assignment, assignment_table, interval_set, self_
 from noria.market.miner import service as miner_service
 from noria.market.miner.payment import settlement
 from noria.market.miner.scheduling import turns
+from noria.market.miner.storage import blob_cache, journal, pieces
 from noria.market.miner.storage import folders as folder_store
-from noria.market.miner.storage import journal
-from noria.market.miner.storage import blob_cache, pieces
 from noria.market.miner.storage import uploads as upload_store
 from noria.market.miner.unit_scheduler import BURST_UNITS
 from noria.network import blobs, outbound, peer_exchange

@@ -23,7 +23,7 @@ from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.uploads import UploadStore
 from noria.work.blobs.store import BlobStore
 from noria.work.files.manifest import MANIFEST_BYTES_MAX, Entry, Folder
-from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.ids import blob_id
 from tests.market.miner.world import declined
 from tests.work.files.folders import INVALID
 

@@ -14,7 +14,7 @@ import pytest
 from noria.market.miner.storage.outputs import OutputStore
 from noria.work.blobs.errors import BlobCorrupt
 from noria.work.blobs.store import BlobStore
-from noria.work.units.ids import BlobId, ProgramId, blob_id, program_id
+from noria.work.units.ids import ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
 from tests.market.miner.working_units import COPIES, ENOUGH, LONG, LONG_TURNS, copying
 from tests.market.miner.world import a_miner

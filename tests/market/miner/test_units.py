@@ -291,7 +291,9 @@ async def test_the_poll_that_reveals_a_result_brings_it(
 # ---------------------------------------------------------------- blobs
 
 
-async def test_parts_of_inputs_are_put_once_and_used_often(miner: Miner, echo: ProgramId, monkeypatch) -> None:
+async def test_parts_of_inputs_are_put_once_and_used_often(
+    miner: Miner, echo: ProgramId, monkeypatch
+) -> None:
     requester = await working(miner, echo)
     shared = b"shared part " * 100
     name = blob_id(shared)

@@ -438,12 +438,13 @@ class UnitScheduler:
         def to_finished(outcome: Outcome) -> FinishedUnit:
             record = future.record
             assert record is not None
+            assert future.input_id is not None
             is_long = len(outcome.output) > INLINE_BYTES_MAX
             if is_long:
                 self._uploads.outputs.keep(assignment_id, generation, record.output_id, outcome.output)
             return FinishedUnit(
                 unit=record.unit_id,
-                input=blob_id(data),
+                input=future.input_id,
                 input_bytes=len(data),
                 status=outcome.status,
                 fuel=outcome.fuel,

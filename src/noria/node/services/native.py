@@ -107,6 +107,7 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         program_bytes_max=0,
         share_bytes=part,
         folder_bytes_max=FOLDER_BYTES_MAX,
+        syncs_inputs=False,
     )
     stack.callback(uploads.close)
     kept = KeptResults(folder / "kept", journal, part, time.time)

@@ -84,8 +84,8 @@ class UnitFuture(Future[T], Generic[T]):
 
     Attributes
     ----------
-    record
-        The unit's metadata, or None unless the unit has finished running.
+    record, input_id
+        The unit's metadata and its input's id, or None unless the unit has finished running.
     account
         Its requester, for a pool that limits each account.
     ticket
@@ -123,6 +123,7 @@ class UnitFuture(Future[T], Generic[T]):
         self.streamed_bytes = 0
         self.account = b""
         self.ticket: str | None = None
+        self.input_id: BlobId | None = None
         self.record: UnitRecord | None = None
         self.conclude: Callable[[Outcome], T] | None = conclude
         # The pool's lock guards the following fields.
@@ -172,8 +173,9 @@ class UnitFuture(Future[T], Generic[T]):
         program = self.program.id
         if self.folder is not None:
             program = folder_program(program, self.folder.folder.id)
+        self.input_id = blob_id(self.input)
         self.record = UnitRecord(
-            unit_id=unit_id(program, blob_id(self.input), self.fuel_limit),
+            unit_id=unit_id(program, self.input_id, self.fuel_limit),
             output_id=blob_id(outcome.output),
             status=outcome.status,
             fuel=outcome.fuel,

@@ -35,12 +35,13 @@ class InvalidFuelLimit(Error, ValueError):
 
 def program_id(module: bytes) -> ProgramId:
     """Return ``H("noria/program/1" ‖ module bytes)`` for a module as delivered, before instrumentation."""
-    return ProgramId(Hash32(blake3_of((PROGRAM_TAG, module))))
+    return ProgramId(blake3(PROGRAM_TAG + module))
 
 
 def blob_id(data: bytes) -> BlobId:
     """Return ``H("noria/blob/1" ‖ bytes)`` for data of any length."""
-    return BlobId(Hash32(blake3_of((BLOB_TAG, data))))
+    # The sum turns any other buffer into bytes, and does not copy bytes.
+    return BlobId(Hash32(blake3_of((BLOB_TAG, b"" + data))))
 
 
 def id_of_file(tag: bytes, path: Path) -> Hash32:

@@ -69,6 +69,8 @@ class UploadStore:
         Limit for the inputs, folders and large outputs of one assignment; by default a quarter of the quota.
     folder_bytes_max
         Size limit for one folder.
+    syncs_inputs
+        Whether an upload waits for the disk. Only a work certificate needs an input after a power failure.
     """
 
     def __init__(
@@ -81,7 +83,9 @@ class UploadStore:
         durable: bool = True,
         share_bytes: int | None = None,
         folder_bytes_max: int = FOLDER_BYTES_MAX,
+        syncs_inputs: bool = True,
     ) -> None:
+        self._syncs_inputs = syncs_inputs
         self._partials = PartialUploads(folder / "partial")
         self._early = EarlyPieces()
         self._programs = folder / "programs"
@@ -220,7 +224,9 @@ class UploadStore:
         blob = await asyncio.to_thread(self._partials.receive, assignment_id, request)
         if isinstance(blob, Stored):
             return blob
-        await asyncio.to_thread(self._store.put_all, [blob], holder=_holder(assignment_id))
+        await asyncio.to_thread(
+            self._store.put_all, [blob], holder=_holder(assignment_id), sync=self._syncs_inputs
+        )
         await self._record_pin(assignment_id, inputs, request.blob, blob.data)
         return Stored(request.size, True)
 
