@@ -1,9 +1,10 @@
-"""Stands in for libp2p: requests are late, answers get lost, and computers are cut off."""
+"""Stands in for libp2p: lines are slow, requests are late, answers get lost, and computers are cut off."""
 
 import asyncio
 import math
 import random
-from collections.abc import Collection, Iterable
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from types import SimpleNamespace
 
@@ -18,7 +19,9 @@ from noria.network.errors import (
     RequestTimeout,
 )
 from noria.network.transport import Handler, Request
+from tests.simulation.kernel.lines import Line, Route
 from tests.simulation.kernel.processes import Computer, current, report_crash
+from tests.simulation.kernel.time_limit import TimeLimit
 from tests.simulation.kernel.trace import now, say
 
 LATENCY_SECONDS = 0.001, 0.03
@@ -52,6 +55,27 @@ class Network:
         self.transports: dict[str, SimulatedTransport] = {}
         self._dice = dice
         self._faults: list[_Fault] = []
+        self._lines: dict[Computer, Line] = defaultdict(Line)
+        self._routes: dict[tuple[Computer, Computer], Route] = {}
+
+    def line(self, computer: Computer) -> Line:
+        """Return a computer's line, which counts its bytes. Those to and from the chain do not use it."""
+        return self._lines[computer]
+
+    def shape(self, computer: Computer, up_mbit: float, down_mbit: float) -> Line:
+        """Limit a computer's line to some Mbit/s. A slow line is no fault, so `heal` leaves it."""
+        say(f"{computer.name} has a line of {up_mbit:g} Mbit/s up and {down_mbit:g} down")
+        line = self.line(computer)
+        line.up.bytes_per_second = up_mbit * 1e6 / 8
+        line.down.bytes_per_second = down_mbit * 1e6 / 8
+        return line
+
+    def route(self, sender: Computer, receiver: Computer) -> Route:
+        if sender is receiver:
+            return Route(Line(), Line())
+        if (sender, receiver) not in self._routes:
+            self._routes[sender, receiver] = Route(self.line(sender), self.line(receiver))
+        return self._routes[sender, receiver]
 
     def cut(self, computer: Computer, seconds=math.inf, others=None) -> None:
         """Close the connections."""
@@ -102,6 +126,7 @@ class SimulatedTransport:
         self.process = current()
         self._protocols = {each.name: each for each in protocols}
         self._handlers: dict[str, Handler] = {}
+        self._open_bulk: dict[str, list[TimeLimit]] = defaultdict(list)
         network.transports[peer_id] = self
 
     def serve(self, protocol: str, handler: Handler) -> None:
@@ -133,9 +158,11 @@ class SimulatedTransport:
         if len(data) > spec.request_bytes_max:
             raise MessageTooLong(f"the request has {len(data)} bytes")
         self.process.step("request")
+        seconds = min(timeout_seconds or math.inf, spec.timeout_seconds)
+        limit = TimeLimit(seconds, self._open_bulk[peer] if spec.is_bulk else None)
         try:
-            async with asyncio.timeout(min(timeout_seconds or math.inf, spec.timeout_seconds)):
-                answer = await self._exchange(peer, Request(protocol, self.peer_id, data))
+            async with limit.running():
+                answer = await self._exchange(peer, Request(protocol, self.peer_id, data), limit.count)
         except TimeoutError:
             raise RequestTimeout("the request has timed out") from None
         self.process.step("answer")
@@ -149,20 +176,29 @@ class SimulatedTransport:
             return None
         return None if self.network.is_cut(self.process.computer, other.process.computer) else other
 
-    async def _exchange(self, peer: str, request: Request) -> bytes | Exception:
+    async def _exchange(self, peer: str, request: Request, on_bytes: Callable) -> bytes | Exception:
         await self.network.carry_request()
         if (other := self._reach(peer)) is None:
             raise PeerNotConnected("the peer is not connected")
+        here, there = self.process.computer, other.process.computer
+
+        def is_connected() -> bool:
+            return not self.process.is_dead and self._reach(peer) is other
+
+        if not await self.network.route(here, there).carry(len(request.data), is_connected, on_bytes):
+            raise PeerNotConnected("the connection has closed")
         # The handler is the other process's task, so it goes on if this one gives up or dies.
         handling = other.process.spawn(other._answer(request))
         while not handling.done() and self._reach(peer) is other:
             await asyncio.wait([handling], timeout=NOTICE_SECONDS)
         is_answered = handling.done() and not handling.cancelled() and handling.exception() is None
-        if not (
-            is_answered and await self.network.carry_answer(self.process.computer, other.process.computer)
-        ):
-            raise PeerNotConnected("the connection has closed")
-        return handling.result()
+        if is_answered:
+            answer = handling.result()
+            size = 0 if isinstance(answer, Exception) else len(answer)
+            has_passed = await self.network.route(there, here).carry(size, is_connected, on_bytes)
+            if has_passed and await self.network.carry_answer(here, there):
+                return answer
+        raise PeerNotConnected("the connection has closed")
 
     async def _answer(self, request: Request) -> bytes | Exception:
         if request.protocol not in self._protocols:
