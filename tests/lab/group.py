@@ -19,9 +19,11 @@ def add_workstations(lab: Lab, count: int) -> list[Machine]:
     return [lab.add(f"ws{number}", f"10.77.0.{10 + number}") for number in range(1, count + 1)]
 
 
-def start_founding(machines: Sequence[Machine], options: str = "") -> tuple[str, list[Command]]:
+def start_founding(
+    machines: Sequence[Machine], options: str = "", *, cores: int = 1
+) -> tuple[str, list[Command]]:
     """Start `create` on the first machine and `join` on the others. Return the invitation and commands."""
-    options += " --cores 1"
+    options += f" --cores {cores}"
     create = machines[0].noria(f"network create uni --machines {len(machines)} {options}")
     line = invitation_of(create)
     return line, [create, *(machine.noria(f"network join {line} {options}") for machine in machines[1:])]

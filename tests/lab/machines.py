@@ -34,11 +34,11 @@ sys.stdin.read()
 """
 
 
-def wait_for(what: str, find: Callable[[], T | None], pause: float = 0.2) -> T:
+def wait_for(what: str, find: Callable[[], T | None], pause: float = 0.2, seconds: float = WAIT_SECONDS) -> T:
     """Return the first true result of `find`."""
-    end = time.monotonic() + WAIT_SECONDS
+    end = time.monotonic() + seconds
     while not (found := find()):
-        assert time.monotonic() < end, f"waited {WAIT_SECONDS:g} s for {what}"
+        assert time.monotonic() < end, f"waited {seconds:g} s for {what}"
         time.sleep(pause)
     return found
 
@@ -68,7 +68,7 @@ class Command:
         os.kill(int(child), signal.SIGINT)
         return self.finish()
 
-    def line_with(self, text: str) -> str:
+    def line_with(self, text: str, seconds: float = WAIT_SECONDS) -> str:
         """Wait for a complete line of output that contains `text`."""
 
         def find() -> str | None:
@@ -77,7 +77,7 @@ class Command:
             assert line or is_running, f"ended without {text!r}: {self}"
             return line
 
-        return wait_for(f"{text!r} from {self.title}", find, 0.05)
+        return wait_for(f"{text!r} from {self.title}", find, 0.05, seconds)
 
 
 class Machine:
@@ -120,7 +120,7 @@ class Machine:
     def administer(self, *command: str, text: str = "") -> str:
         """Run one of the host's tools on this machine, with `text` as its input."""
         done = subprocess.run(
-            self._inside(*command), input=text, capture_output=True, text=True, timeout=WAIT_SECONDS
+            self.inside(*command), input=text, capture_output=True, text=True, timeout=WAIT_SECONDS
         )
         assert done.returncode == 0, f"{command} {text!r} failed on {self.name}: {done.stderr}"
         return done.stdout
@@ -145,7 +145,7 @@ class Machine:
         variables = [f"{name}={value}" for name, value in self.environment.items()]
         with log.open("wb") as output:
             process = subprocess.Popen(
-                self._inside("env", "-i", "-C", str(self.home), *variables, *command),
+                self.inside("env", "-i", "-C", str(self.home), *variables, *command),
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -183,7 +183,8 @@ class Machine:
         created.settimeout(WAIT_SECONDS)
         return created
 
-    def _inside(self, *command: str) -> list[str]:
+    def inside(self, *command: str) -> list[str]:
+        """Return the words that run a command on this machine."""
         assert self._init.poll() is None, f"{self.name} is closed"
         processes = f"--pid=/proc/{self.pid}/ns/pid_for_children"
         return ["nsenter", f"--target={self.pid}", "--net", "--uts", "--mount", processes, *command]

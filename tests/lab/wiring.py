@@ -6,12 +6,13 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from enum import Enum
 from pathlib import Path
 from typing import Final, Self
 
 from noria.work.folders import CACHE_VARIABLE
+from tests.lab.links import Link, Meter, splice
 from tests.lab.machines import UNSHARE, Machine
 
 ROUTER: Final = "10.77.0.1"
@@ -42,14 +43,15 @@ class Router(Enum):
     """Keeps the machine's port and answers strangers with a reset."""
 
 
-def missing_requirement(*, firewalls: bool = True) -> str | None:
-    """Return why the lab cannot run here, or None if it can. Routers need `firewalls` too."""
+def missing_requirement(*, firewalls: bool = True, links: bool = False) -> str | None:
+    """Return why the lab cannot run here, or None. Routers need `firewalls`, and shaping needs `links`."""
     if os.geteuid() != 0:
         return "the lab needs root to create network namespaces"
     tools = ["ip", "unshare", "nsenter"] + ["nft"] * firewalls
     if missing := [tool for tool in tools if shutil.which(tool) is None]:
         return f"the lab needs {', '.join(missing)}: install iproute2, nftables and util-linux"
     trial = "ip link add type bridge && ip link add type veth" + ' && nft "$0"' * firewalls
+    trial += " && ip tuntap add mode tap" * links
     done = subprocess.run([*UNSHARE, "sh", "-c", trial, _NAT], capture_output=True, text=True, timeout=60)
     return f"this system does not permit the lab: {done.stderr.strip()}" if done.returncode else None
 
@@ -127,6 +129,10 @@ class Lab:
         machine.nft(f"table ip firewall {{ chain outgoing {{ {rule} }}; }}")
         yield
         machine.nft("delete table ip firewall")
+
+    def shaped(self, machine: Machine, link: Link) -> AbstractContextManager[Meter]:
+        """Give a machine on the switch a slow link, and count its bytes."""
+        return splice(self._switch, machine, link)
 
     def transcript(self) -> str:
         """Return every command with its output."""
