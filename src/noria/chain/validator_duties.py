@@ -47,6 +47,7 @@ from noria.consensus.voting import (
 )
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
+from noria.execution.gas_limit import next_gas_limit
 from noria.primitives.types import Address, BlsSignature, Hash32
 from noria.work.units.ids import blob_id
 
@@ -388,7 +389,7 @@ class ValidatorDuties:
             fee_recipient=self._fee_recipient,
             prev_randao=plan.start.prev_randao,
             parent_beacon_block_root=head.root,
-            gas_limit=chain.execution.spec.gas_limit,
+            gas_limit=next_gas_limit(chain.execution.pool_head.gas_limit, chain.execution.spec.gas_limit),
             extra_data=self._extra_data,
             system_calls=plan.start.calls(),
         )
