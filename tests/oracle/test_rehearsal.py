@@ -6,6 +6,7 @@ import time
 from contextlib import suppress
 
 import pytest
+from structlog.testing import capture_logs
 
 from noria.oracle import rehearsal
 from noria.oracle.fetching.page import Page
@@ -47,7 +48,9 @@ def serve(site, behaviour):  # noqa: F811
 
 
 @pytest.mark.parametrize("name", SITES)
-async def test_the_stand_in_and_a_trial(dev, site, name):  # noqa: F811
+async def test_the_stand_in_and_a_trial(dev, site, name, monkeypatch):  # noqa: F811
+    # The test's site stands for a public one.
+    monkeypatch.setattr("noria.node.dev.oracle.StandIn._has_mapped_host", lambda *_: False)
     is_text, behaviour, callback, concerns = SITES[name]
     source = NAME if is_text else RAIN
     serve(site, behaviour)
@@ -58,6 +61,24 @@ async def test_the_stand_in_and_a_trial(dev, site, name):  # noqa: F811
     with suppress(SourceFailed):
         found = [each.concern for each in (await run_trial(source, b"city=Leeds", site.settings())).warnings]
     assert found == concerns
+
+
+@pytest.mark.parametrize(
+    ("name", "first"),
+    [
+        ("counting text", b"wet 0"),
+        ("number beyond the spread", number(100)),
+        ("half of the members fail", number(7)),
+    ],
+    ids=["text", "number", "error"],
+)
+async def test_a_mapped_host_that_changes_gives_its_first_value(dev, site, name, first):  # noqa: F811
+    is_text, behaviour, _, _ = SITES[name]
+    serve(site, behaviour)
+    with capture_logs() as logs:
+        await dev.ask(source=NAME if is_text else RAIN)
+        assert await dev.results() == [(first, b"")]
+    assert "first_value_used" in [each["event"] for each in logs]
 
 
 async def test_a_site_that_allows_this_machine_one_request_still_gives_its_value(dev, site):  # noqa: F811

@@ -70,11 +70,11 @@ def test_only_the_consent_to_a_secret_publishes_it(oracle, site, monkeypatch):
         assert (is_public(KEY), is_public("winner")) == (True, True)
 
 
-def test_three_pages_of_team_ids_stop_a_trial(oracle, site):
+def test_three_pages_of_team_ids_bring_a_warning(oracle, site):
     Source(*[site.url("/match")] * 3, path="$.winner", decimals=0).save("winner.json")
     tried = oracle("try", "winner.json")
-    assert (tried.returncode, '"int256"' in tried.stderr) == (1, True)
-    assert oracle("try", "winner.json", "--accept", "average").returncode == 0
+    assert (tried.returncode, '"int256"' in tried.stderr) == (0, True)
+    assert "warning" not in oracle("try", "winner.json", "--accept", "average").stderr
     with pytest.warns(SourceWarning, match=r'accept=\["average"\]'):
         Source.load("winner.json").try_here()
     assert Source.load("winner.json", accept=["average"]).try_here() == 133604
@@ -99,14 +99,14 @@ def guard_with_time(pages, time):
 
 
 @pytest.mark.long
-def test_a_guard_with_the_clock_stops_a_trial(oracle, site):
+def test_a_guard_with_the_clock_brings_a_warning(oracle, site):
     python_runtime()
     Source(site.url("/match"), function=guard_with_clock).save("clock.json")
     Source(site.url("/match"), function=guard_with_time).save("time.json")
     tried = oracle("try", "clock.json")
-    assert (tried.returncode, "parameter `time`" in tried.stderr) == (1, True)
+    assert (tried.returncode, "parameter `time`" in tried.stderr) == (0, True)
     assert "2,026,001" in tried.stdout
-    assert oracle("try", "time.json").returncode == 0
+    assert "--accept clock" not in oracle("try", "time.json").stderr
 
 
 @pytest.mark.parametrize(

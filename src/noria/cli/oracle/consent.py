@@ -17,8 +17,6 @@ from noria.primitives.system.keyboard import ask_yes_or_no
 class SourceUse(Enum):
     """What a command does with a source after its checks."""
 
-    TRY = auto()
-    """It only judges the source, so every warning but a guess makes it fail."""
     KEEP = auto()
     """The source stays on this machine."""
     ASK = auto()
@@ -32,7 +30,7 @@ async def heed(
 ) -> None:
     """Print the warnings that ``--accept`` does not cover. Raise `OperationError` if the command must end."""
     doubts = show_doubts(doubts, options)
-    stopping = [doubt for doubt in doubts if doubt.stops(is_trial=purpose is SourceUse.TRY)]
+    stopping = [doubt for doubt in doubts if doubt.stops()]
     if stopping and not options.force:
         raise OperationError(
             f"{count_of(len(stopping), 'warning')}: correct the source, or accept each warning with the "

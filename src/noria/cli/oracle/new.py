@@ -134,4 +134,4 @@ async def try_source(
         facts |= source.result_type.fields(answer)
     text = format_data(answer) if as_hex else "\n".join(describe(source, reading))
     CliOutput(text, facts).print(as_json=json_output)
-    await heed(trial.warnings, options, SourceUse.TRY)
+    await heed(trial.warnings, options, SourceUse.KEEP)

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import msgspec
 import structlog
@@ -230,7 +231,9 @@ class StandIn:
             source = parse_published(published.terms, published.document)
             seen = await self._panel.round(source, asked.args, request.time)
             if seen.quorum_warning is not None:
-                raise CannotObserve(str(seen.quorum_warning))
+                if not self._has_mapped_host(source.urls(asked.args, request.time)):
+                    raise CannotObserve(str(seen.quorum_warning))
+                _log.warning("first_value_used", request=request.id, reason=str(seen.quorum_warning))
         except (CannotObserve, InvalidSource) as error:
             _log.warning("request_failed", request=request.id, error="expired", reason=str(error))
             return _SILENCE
@@ -241,6 +244,10 @@ class StandIn:
             )
         text = reading.error or reading.text or b""
         return Result(reading.value, text, reading.error is not None, reading.record_id)
+
+    def _has_mapped_host(self, urls: Collection[str]) -> bool:
+        """Return whether a page comes from the user's mock, whose changes say nothing about the real site."""
+        return any(urlsplit(url).hostname in self._config.fetching.hosts for url in urls)
 
     async def _reach(self, time: int) -> int:
         """Move the next block to at least this time if that does no harm, and return its time."""

@@ -33,7 +33,7 @@ class Concern(StrEnum):
 
 
 ADVISORY: Final = frozenset({Concern.CLOCK, Concern.AVERAGE, Concern.QUORUM, Concern.SLOW})
-"""These stop only a trial or a user at a terminal, because scripts for release 0.4.0 cannot accept them."""
+"""These stop only a user at a terminal, because scripts for release 0.4.0 cannot accept them."""
 
 
 class SourceDoubt(str):
@@ -53,6 +53,6 @@ class SourceDoubt(str):
         doubt.is_guess = is_guess
         return doubt
 
-    def stops(self, *, is_trial: bool = False) -> bool:
-        """Return whether a command ends at this warning without asking. `is_trial` means ``oracle try``."""
-        return not self.is_guess and (is_trial or self.concern not in ADVISORY)
+    def stops(self) -> bool:
+        """Return whether a command ends at this warning without asking."""
+        return not self.is_guess and self.concern not in ADVISORY
