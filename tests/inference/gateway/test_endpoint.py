@@ -65,12 +65,13 @@ async def test_models_completions_and_the_stream_helper(serve, honest):
 
 
 @pytest.mark.long
-async def test_legacy_functions_get_text_and_one_notice(serve, honest):
+async def test_legacy_functions_and_hints_get_text_and_one_notice_each(serve, honest):
     served = await serve(honest)
     for _ in range(2):
-        reply = await served.ask(functions=[{"name": "now"}])
+        reply = await served.ask(functions=[{"name": "now"}], verbosity="low")
         assert reply.choices[0].message.content == served.truth
     assert sum("offers tools" in line for line in served.lines) == 1
+    assert sum("`verbosity`" in line for line in served.lines) == 1
 
 
 async def test_bad_requests_reach_no_miner(serve, monkeypatch):

@@ -14,7 +14,7 @@ from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.errors import ApiError, api_error
 from noria.inference.gateway.openai_requests import _CompletionBody, parse_order
 from noria.inference.gateway.standing_job import Abilities
-from noria.inference.gateway.unsupported_fields import NEUTRAL_VALUES
+from noria.inference.gateway.unsupported_fields import HINTS, NEUTRAL_VALUES
 
 BODY = {"model": "tiny", "messages": [{"role": "user", "content": "Hi"}], "seed": 1}
 REFUSALS = ApiError, InvalidRequest
@@ -38,7 +38,9 @@ def parse(tiny_model):
     [
         {"n": 1, "frequency_penalty": 0.0, "presence_penalty": 0, "logprobs": False, "logit_bias": {}},
         {"tools": [], "tool_choice": "auto", "response_format": {"type": "text"}, "stop": []},
-        dict.fromkeys([*NEUTRAL_VALUES, "stop", "temperature", "top_p", "max_tokens", "stream", "model"]),
+        dict.fromkeys(
+            [*NEUTRAL_VALUES, *HINTS, "stop", "temperature", "top_p", "max_tokens", "stream", "model"]
+        ),
         {"user": "me", "metadata": {"a": "b"}, "store": False, "a_future_field": 1, "model": "Tiny"},
         {"messages": [{"role": "user", "name": "me", "content": [{"type": "text", "text": "Hi"}]}]},
         {"messages": [{"role": "user", "content": "Hi", "tool_calls": None, "refusal": None}]},
@@ -107,12 +109,7 @@ def test_options_reach_the_request(parse):
         ("chat_template_kwargs", {"continue_final_message": True}),
         ("guided_choice", ["yes", "no"]),
         ("structured_outputs", {"regex": "a+"}),
-        ("min_tokens", 5),
         ("truncate_prompt_tokens", 5),
-        ("stop_token_ids", [100]),
-        ("mirostat", 2),
-        ("samplers", ["temperature", "top_k", "top_p"]),
-        ("verbosity", "low"),
         ("top_k", -2),
         ("repetition_penalty", 0),
         ("presence_penalty", 2.5),
@@ -138,17 +135,36 @@ def test_a_refusal_names_its_field(parse, field, value):
     assert (error.status, error.field) == (400, field)
 
 
-def test_a_field_is_refused_only_where_it_would_act(parse, tiny_model, monkeypatch):
-    ends = list(LanguageModel.open(tiny_model).tokeniser.settings.ends)
+def test_a_hint_is_named_only_where_it_would_act_and_is_never_refused(parse, tiny_model, monkeypatch):
+    model = LanguageModel.open(tiny_model)
     monkeypatch.setattr(LanguageModel, "can_think", True)
+
+    def ignored(body):
+        data = json.dumps(BODY | body).encode()
+        return parse_order(data, model, ["tiny"], Abilities(), is_chat=True, max_tokens=99).ignored_hints
+
     for field, value, condition in (
+        ("min_tokens", 1, {}),
+        ("verbosity", "low", {}),
+        ("mirostat", 2, {}),
+        ("samplers", ["temperature", "top_k", "top_p"], {}),
         ("repeat_last_n", 8, {"repeat_penalty": 1.1}),
-        ("stop_token_ids", ends, {"ignore_eos": True}),
+        ("stop_token_ids", list(model.tokeniser.settings.ends), {"ignore_eos": True}),
         ("thinking_token_budget", 8, {"reasoning_effort": "low"}),
     ):
         assert parse({field: value}) == parse({})
-        with pytest.raises(ApiError, match=f"`{field}` is not supported"):
-            parse({field: value, **condition})
+        assert ignored({field: value}) == (() if condition else (field,))
+        assert ignored({field: value, **condition}) == (field,)
+    with pytest.raises(ApiError, match="`include_reasoning` is not supported"):
+        parse({"include_reasoning": False, "reasoning_effort": "low"})
+
+
+def test_truncation_is_refused_only_if_it_would_shorten_a_prompt(parse):
+    body = {"prompt": [[1, 2, 3], [4]]}
+    for limit in (-1, 3, 4000):
+        assert parse(body | {"truncate_prompt_tokens": limit}) == parse(body)
+    with pytest.raises(ApiError, match="has 3 tokens"):
+        parse(body | {"truncate_prompt_tokens": 2})
 
 
 def test_penalties_and_several_prompts(parse):
@@ -267,7 +283,9 @@ VALUES = st.recursive(
 
 @pytest.mark.long
 @given(
-    st.sampled_from([*_CompletionBody.__struct_fields__, *NEUTRAL_VALUES, "samplers", "stop_token_ids"]),
+    st.sampled_from(
+        [*_CompletionBody.__struct_fields__, *NEUTRAL_VALUES, *HINTS, "samplers", "stop_token_ids"]
+    ),
     VALUES,
 )
 def test_any_value_gives_a_request_that_fits_or_a_refusal(parse, field, value):

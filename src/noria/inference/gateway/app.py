@@ -131,6 +131,7 @@ class GatewayApp:
         )
         if order.has_unused_tools:
             self._gateway.note_unused_tools()
+        self._gateway.note_ignored_hints(order.ignored_hints)
         choices = self._gateway.start(order.requests, order.form, is_streamed=order.is_streamed)
         reply = Reply(order, choices, *self._names)
         watcher = asyncio.create_task(_cancel_on_disconnect(request, choices))

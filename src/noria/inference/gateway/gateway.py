@@ -54,6 +54,7 @@ class Gateway:
         self._turns = asyncio.Semaphore(settings.concurrency)
         self._tasks = BackgroundTasks("gateway")
         self._is_stopping = self._has_noted_tools = False
+        self._noted_hints: set[str] = set()
 
     @property
     def abilities(self) -> Abilities:
@@ -88,6 +89,13 @@ class Gateway:
                 "a client offers tools that the model never sees: calls need functions in a chat's `tools`, "
                 "current miners and no `ignore_eos`"
             )
+
+    def note_ignored_hints(self, names: Sequence[str]) -> None:
+        """Tell the user once of each hint or limit that a client sends in vain."""
+        for name in names:
+            if name not in self._noted_hints:
+                self._noted_hints.add(name)
+                self._notify(f"a client sends `{name}`, which miners cannot obey, so answers ignore it")
 
     async def stop(self) -> None:
         """Fail all requests in progress, and refuse new ones."""

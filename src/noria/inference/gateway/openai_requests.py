@@ -1,6 +1,6 @@
 """Request bodies of OpenAI's interface.
 
-A known field that would change the answer is obeyed here, or refused in `unsupported_fields`. Others are
+A known field that would change the answer is obeyed here, or listed in `unsupported_fields`. Others are
 ignored, because clients add new ones often.
 """
 
@@ -30,7 +30,7 @@ from noria.inference.gateway.openai_chat import (
     read_tools,
 )
 from noria.inference.gateway.standing_job import Abilities
-from noria.inference.gateway.unsupported_fields import refuse_unsupported
+from noria.inference.gateway.unsupported_fields import ignored_hints, refuse_truncation, refuse_unsupported
 from noria.inference.structured.form import AnswerForm
 from noria.primitives.json_limits import is_deep
 
@@ -94,6 +94,7 @@ class Order:
     is_streamed: bool
     streams_usage: bool
     has_unused_tools: bool
+    ignored_hints: tuple[str, ...] = ()
 
 
 def parse_order(
@@ -109,7 +110,8 @@ def parse_order(
     fields, body = _decode(data)
     if body.model:
         require_model(body.model, names)
-    refuse_unsupported(fields, model, is_chat=is_chat, thinks=is_chat and _thinks(body, model))
+    thinks = is_chat and _thinks(body, model)
+    refuse_unsupported(fields, model, is_chat=is_chat, thinks=thinks)
     offered = body.tools or []
     can_call = is_chat and abilities.is_guided and model.tokeniser.settings.ends and not body.ignore_eos
     if not (can_call or demands_call(body.tool_choice)):
@@ -118,6 +120,7 @@ def parse_order(
         prompts, form = _chat_prompts(body, model) if is_chat else (_text_prompts(body, model), None)
     except RecursionError:
         raise InvalidRequest("body", "a schema is nested too deeply: simplify it") from None
+    refuse_truncation(fields, max(map(len, prompts)))
     copies = _first(body.n_cmpl, default=1) if body.n is None else body.n
     most = CHOICES_MAX // len(prompts)
     if not 1 <= copies <= most:
@@ -153,6 +156,7 @@ def parse_order(
         is_streamed=bool(body.stream),
         streams_usage=bool(body.stream_options and body.stream_options.include_usage),
         has_unused_tools=bool(body.functions) or any(not (can_call and each.function) for each in offered),
+        ignored_hints=tuple(ignored_hints(fields, model, thinks=thinks)),
     )
 
 

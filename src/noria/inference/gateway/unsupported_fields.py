@@ -1,8 +1,9 @@
 """The request fields of OpenAI, vLLM and llama.cpp that would change an answer, and that no miner can obey.
 
-The gateway refuses them, because a client would otherwise pay for the answer to another request. Many clients
-send all their settings, so a value passes if it asks for nothing. A field such as ``mirostat_tau`` needs no
-entry, because it acts only together with a refused one.
+The gateway refuses those that change the prompt or the answer's form, because a client would otherwise pay
+for the answer to another request. It only warns of hints and limits, without which the answer is still valid.
+Many clients send all their settings, so a value passes if it asks for nothing. A field such as
+``mirostat_tau`` needs no entry, because it acts only together with a listed one.
 """
 
 from __future__ import annotations
@@ -27,7 +28,6 @@ _OPENAI: Final[NeutralValues] = {
     "moderation": (),
     "suffix": ("",),
     "top_logprobs": (0,),
-    "verbosity": ("medium",),
     "web_search_options": (),
 }
 _TEMPLATE: Final[NeutralValues] = {
@@ -43,52 +43,56 @@ _VLLM: Final[NeutralValues] = {
     "guided_grammar": ("",),
     "guided_json": ("",),
     "guided_regex": ("",),
-    "guided_whitespace_pattern": (),
     "include_stop_str_in_output": (False,),
     "logits_processors": ([],),
     "logprob_token_ids": (),
     "min_p": (0,),
-    "min_tokens": (0,),
     "prompt_embeds": (),
     "prompt_logprobs": (),
-    "repetition_detection": ({},),
     "return_prompt_text": (False,),
     "return_token_ids": (False,),
     "skip_special_tokens": (True,),
     "structural_tag": (),
     "structured_outputs": ({},),
-    "truncate_prompt_tokens": (),
-    "use_beam_search": (False,),
-    "vllm_xargs": ({},),
     "watermarking": (False,),
 }
 _LLAMA_CPP: Final[NeutralValues] = {
-    "adaptive_target": (-1,),
-    "dry_multiplier": (0,),
-    "dynatemp_range": (0,),
     "grammar": ("",),
     "json_schema": (),
     "lora": ([],),
-    "min_keep": (0, 1),
-    "mirostat": (0,),
-    "n_indent": (0,),
     "n_probs": (0,),
     "response_fields": ([],),
     "return_tokens": (False,),
+}
+NEUTRAL_VALUES: Final[NeutralValues] = {**_OPENAI, **_TEMPLATE, **_VLLM, **_LLAMA_CPP}
+
+HINTS: Final[NeutralValues] = {
+    "adaptive_target": (-1,),
+    "dry_multiplier": (0,),
+    "dynatemp_range": (0,),
+    "guided_whitespace_pattern": (),
+    "min_keep": (0, 1),
+    "min_tokens": (0,),
+    "mirostat": (0,),
+    "n_indent": (0,),
+    "repetition_detection": ({},),
     "t_max_predict_ms": (0, -1),
     "tfs_z": (1,),
     "top_n_sigma": (0, -1),
     "typical_p": (1,),
+    "use_beam_search": (False,),
+    "verbosity": ("medium",),
+    "vllm_xargs": ({},),
     "xtc_probability": (0,),
 }
-NEUTRAL_VALUES: Final[NeutralValues] = {**_OPENAI, **_TEMPLATE, **_VLLM, **_LLAMA_CPP}
-
-_WHILE_THINKING: Final[NeutralValues] = {
-    "include_reasoning": (True,),
+_THINKING_LIMITS: Final[NeutralValues] = {
     "reasoning_budget_tokens": (-1,),
-    "reasoning_format": ("auto", "deepseek"),
     "thinking_budget_tokens": (-1,),
     "thinking_token_budget": (-1,),
+}
+_WHILE_THINKING: Final[NeutralValues] = {
+    "include_reasoning": (True,),
+    "reasoning_format": ("auto", "deepseek"),
 }
 _LLAMA_TEMPLATE: Final[NeutralValues] = {
     "builtin_tools": (),
@@ -111,7 +115,6 @@ _REMEDIES: Final = {
     "function_call": "use `tools` and `tool_choice`",
     "guided_json": "use `response_format`",
     "json_schema": "use `response_format`",
-    "stop_token_ids": "use `stop`",
     "structured_outputs": "use `response_format`",
 }
 
@@ -137,15 +140,31 @@ def _unsupported(
         yield "logprobs"
     if thinks:
         yield from _asking(fields, _WHILE_THINKING)
-    if _asking(fields, _NO_PENALTY):
-        yield from _asking(fields, _PENALTY_WINDOW)
     if settings.start is not None:
         # The only special token is the start, which a chat's template has added already.
         yield from _asking(fields, {"add_special_tokens": (not is_chat,)})
     template = {**_TEMPLATE, **_LLAMA_TEMPLATE} if settings.llama_chat else _TEMPLATE
     for name in _asking(fields.get("chat_template_kwargs") or {}, template):
         yield f"chat_template_kwargs.{name}"
-    ends = () if fields.get("ignore_eos") else settings.ends
+
+
+def refuse_truncation(fields: Mapping[str, Any], prompt_tokens: int) -> None:
+    """Raise `ApiError` if a request asks to shorten a prompt of this length. -1 means the whole context."""
+    name = "truncate_prompt_tokens"
+    limit = fields.get(name)
+    if isinstance(limit, int | float) and 0 <= limit < prompt_tokens:
+        message = f"`{name}` is not supported, and the prompt has {prompt_tokens:,} tokens: shorten it"
+        raise ApiError(400, "unsupported_parameter", message, name)
+
+
+def ignored_hints(fields: Mapping[str, Any], model: LanguageModel, *, thinks: bool) -> Iterator[str]:
+    """Name the hints and limits of a request that its answer will not follow."""
+    yield from _asking(fields, HINTS)
+    if thinks:
+        yield from _asking(fields, _THINKING_LIMITS)
+    if _asking(fields, _NO_PENALTY):
+        yield from _asking(fields, _PENALTY_WINDOW)
+    ends = () if fields.get("ignore_eos") else model.tokeniser.settings.ends
     stops = fields.get("stop_token_ids") or []
     if not isinstance(stops, list) or any(token not in ends for token in stops):
         yield "stop_token_ids"
