@@ -268,7 +268,7 @@ def _runner(
             raise InvalidSetting(f"an executor has its own settings: remove {extra}")
         executor._dispatcher.calls.refuse_resume("joblib, which groups its tasks differently in each run")
         if isinstance(executor, Executor):
-            _refuse_audit(executor.choice.audit)
+            executor._job.lend_to("joblib")
         if isinstance(executor, NativeExecutor):
             return _NativeRunner(executor, is_borrowed=True)
         return BatchRunner(executor, is_borrowed=True)
@@ -285,13 +285,9 @@ def _runner(
         return _NativeRunner(NativeExecutor(**settings))
     if local:
         return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
-    _refuse_audit(settings.get("audit"))
-    return BatchRunner(Executor(**settings))
-
-
-def _refuse_audit(audit: object) -> None:
-    if audit:
+    if settings.get("audit"):
         raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
+    return BatchRunner(Executor(**settings))
 
 
 def _closing(unregister: Callable[[Any], None]) -> Callable[[Any], None]:

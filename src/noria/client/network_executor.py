@@ -426,6 +426,11 @@ class Executor(futures.Executor):
             Cancel the calls not yet sent to a miner.
         stop_running
             Also stop running calls. Miners do not charge for unfinished calls.
+
+        Raises
+        ------
+        ResultsCorrected
+            If Dask or joblib has used the executor, and an audit has corrected a result.
         """
         if (view := self._dispatcher.view) is not None:
             view.shutdown(wait=wait, cancel_futures=cancel_futures, stop_running=stop_running)

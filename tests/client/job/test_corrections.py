@@ -8,9 +8,10 @@ from dataclasses import replace
 import joblib
 import pytest
 
-import noria.joblib
+import noria.joblib  # noqa: F401 - registers the backend
 from noria import Pool
 from noria.batch.results import FileResults
+from noria.client.job.exit import _finish_all
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import MachineTrouble, NotCovered, ResultsCorrected
 from noria.client.maps.chunks import ChunkSizer
@@ -332,19 +333,53 @@ def test_a_rewritten_file_stays_locked(tmp_path):
             FileResults(tmp_path / "out")
 
 
-def test_libraries_that_cannot_take_back_a_result_refuse_audits(monkeypatch, tmp_path):
+def test_a_pool_refuses_audits(monkeypatch, tmp_path):
+    with world(monkeypatch, tmp_path, miners(None)) as network, executor(audit=0.05) as made:
+        for options in ({"executor": made}, {"executor": made.options(fuel_limit=10**9)}, {"audit": 0.05}):
+            with pytest.raises(InvalidOption, match="with a pool"):
+                Pool(**options)
+    assert network.chain.calls == []
+
+
+def through_dask(made):
     import dask
 
-    with world(monkeypatch, tmp_path, miners(None)) as network, executor(audit=0.05) as made:
-        for audited in (made, made.options(fuel_limit=10**9)):
-            with pytest.raises(InvalidOption, match=r"with Dask, .* remove audit"):
-                dask.delayed(abs)(1).compute(scheduler=audited)
-            with dask.config.set(pool=audited), pytest.raises(InvalidOption, match="with Dask"):
-                dask.delayed(abs)(1).compute(scheduler="threads")
-            with pytest.raises(InvalidOption, match="with a pool"):
-                Pool(executor=audited)
-            with pytest.raises(noria.joblib.InvalidSetting, match="remove audit"):
-                joblib.parallel_config(backend="noria", executor=audited)
-        with pytest.raises(InvalidOption, match="with a pool"):
-            Pool(audit=0.05)
-    assert network.chain.calls == []
+    return dask.delayed(abs)(-7).compute(scheduler=made)
+
+
+def through_joblib(made):
+    with joblib.parallel_config(backend="noria", executor=made):
+        return joblib.Parallel(n_jobs=2)([joblib.delayed(abs)(-7)])[0]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compute", [through_dask, through_joblib])
+def test_a_library_gets_honest_results_under_audits_with_a_warning(monkeypatch, tmp_path, compute):
+    with world(monkeypatch, tmp_path, miners(None)), executor(audit=0.05) as made:
+        view = made.options()
+        with pytest.warns(RuntimeWarning, match="cannot take back"):
+            assert compute(view) == 7
+
+
+def with_eight(value):
+    if isinstance(value, list | tuple):
+        return type(value)(map(with_eight, value))
+    return 8 if value == 7 else value
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_at_exit", [False, True])
+def test_a_correction_that_a_library_misses_is_an_error(monkeypatch, tmp_path, dice, capsys, is_at_exit):
+    behaviour = miners(changing(with_eight))
+    with world(monkeypatch, tmp_path, behaviour), executor(audit=0.05) as made:
+        with pytest.warns(RuntimeWarning, match="cannot take back"):
+            assert through_joblib(made) == 8
+        catch(made, behaviour, dice)
+        if is_at_exit:
+            monkeypatch.setattr("noria.client.job.exit._EXECUTORS", [made._job])
+            monkeypatch.setattr("noria.client.job.thread.open_job_threads", list)
+            _finish_all(stop=False)
+            assert "from joblib may be wrong" in capsys.readouterr().err
+        else:
+            with pytest.raises(ResultsCorrected, match="from joblib may be wrong"):
+                made.shutdown()

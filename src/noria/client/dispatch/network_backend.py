@@ -16,7 +16,7 @@ from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.attempts import UnitOptions
-from noria.client.job.corrections import Origin, refuse_audit
+from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
@@ -72,7 +72,7 @@ class NetworkBackend:
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
         if is_dask_task(fn):
-            refuse_audit("Dask", self._job.thread.settings.choice.audit)
+            self._job.lend_to("Dask")
 
         def start(function: PreparedFunction, arguments: Arguments) -> AnyNetworkFuture:
             files.catch_up(has_folder=self.sandbox.files.has_folder(function.kind))

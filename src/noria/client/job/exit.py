@@ -10,6 +10,7 @@ import threading
 import weakref
 from typing import Final, Protocol
 
+from noria.client.job.warnings import ResultsCorrected
 from noria.primitives.concurrency.interpreter_exit import interruptible
 
 
@@ -33,7 +34,11 @@ def _finish_all(*, stop: bool) -> None:
     for executor in list(_EXECUTORS):
         # A forked process has only a copy.
         if executor.owner == os.getpid():
-            executor.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
+            try:
+                executor.shutdown(wait=True, cancel_futures=stop, stop_running=stop)
+            except ResultsCorrected as error:
+                # No caller is left to catch it, and the other jobs must still close.
+                print(f"noria: {error}", file=sys.stderr)
     # The first executor imports this module. Without one, no job is open.
     for job_thread in getattr(sys.modules.get("noria.client.job.thread"), "open_job_threads", list)():
         job_thread.close(wait=True, cancel_queued=stop, stop_running=stop)

@@ -17,7 +17,7 @@ from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.limit_warnings import LimitWarnings
 from noria.client.job.settings import JobThreadSettings
-from noria.client.job.warnings import ResultsCorrected, SimulatedEnclaves
+from noria.client.job.warnings import ResultsCorrected, SimulatedEnclaves, warn_of_job
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.confidential.sealed_units import SealedFolders, seal_input
 from noria.market.requester.units import Part
@@ -84,11 +84,22 @@ class VerifiedJob:
         self.corrections = Corrections()
         self.handle = JobHandle(self.thread, self.corrections, self.calls.graph)
         self._is_concluded = False
+        self._borrowers: set[str] = set()
         self.first_limit: int = settings.fuel_limit or self.thread.facts.number("unit_fuel_max")
         self.long_limit: int | None = None if settings.fuel_limit else FUEL_LIMIT_LONG
         self.warnings = LimitWarnings(self.thread)
         self.check_open = self._lifetime.check_open
         finish_at_exit(self)
+
+    def lend_to(self, library: str) -> None:
+        """Note that a library gets results, and warn if audits may correct them without its knowledge."""
+        if self.thread.settings.choice.audit and library not in self._borrowers:
+            self._borrowers.add(library)
+            warn_of_job(
+                f"{library} cannot take back a result that an audit corrects later, so use its values only "
+                "after the executor's shutdown, which then raises ResultsCorrected, or remove audit",
+                RuntimeWarning,
+            )
 
     def start(
         self, future: AnyNetworkFuture, parts: tuple[Part, ...], options: UnitOptions
@@ -142,7 +153,15 @@ class VerifiedJob:
         """Deal with the invalid results of a closed job."""
         if self.handle.disputes_at_shutdown:
             self.handle.dispute(is_interrupted=is_interrupted)
-        if count := len(self.handle.corrections):
+        count = len(self.handle.corrections)
+        # An error must not take the place of an interrupt.
+        if count and self._borrowers and not is_interrupted:
+            libraries = " and ".join(sorted(self._borrowers))
+            raise ResultsCorrected(
+                f"a miner was caught, which voids {count:,} of the returned results, so the values from "
+                f"{libraries} may be wrong: compute them again without audit"
+            )
+        if count:
             warnings.warn(
                 f"a miner was caught, which voids {count:,} of the returned results: replace them from "
                 "executor.job.corrections",
