@@ -2,6 +2,7 @@
 
 import multiprocessing
 import os
+import shutil
 import threading
 import warnings
 from os import getpid
@@ -65,20 +66,22 @@ def test_equal_ids_that_only_libraries_and_the_jail_read_bring_none(equal_ids):
 
 
 @pytest.mark.long
-def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_path, monkeypatch):
+def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_path, monkeypatch, capsys):
     def constant():
         return os.urandom(8)
 
+    size = 8
+
     def seeded():
-        return os.getpid()
+        return os.getpid(), os.urandom(size)
 
     def as_released(identity, *arguments):
         parts = dict(present(identity, *arguments).parts)
         parts.pop("the ids of the workers", None)
         return Fingerprint(parts | {NORIA: b"another bootstrap"})
 
-    def run(function):
-        with NativeExecutor.local(memory="256 MiB", resume=tmp_path / "run") as executor:
+    def run(function, folder="run", **options):
+        with NativeExecutor.local(memory="256 MiB", resume=tmp_path / folder, **options) as executor:
             return executor.submit(function).result()
 
     require_jail()
@@ -87,7 +90,15 @@ def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_
     with monkeypatch.context() as patch:
         patch.setattr(NativeIdentities, "fingerprint", as_released)
         saved = run(constant)
-        run(seeded)
+        former = run(seeded)
     assert run(constant) == saved
-    with pytest.raises(RunChanged, match="the ids of the workers"):
+    size = 9
+    with pytest.raises(RunChanged):
         run(seeded)
+    size = 8
+    shutil.copytree(tmp_path / "run", tmp_path / "copy")
+    assert run(seeded, "copy", changed="keep") == former
+    assert (new := run(seeded)) != former
+    assert "1 result ran again because of process ids" in capsys.readouterr().err
+    assert run(seeded) == new
+    assert "ran again" not in capsys.readouterr().err

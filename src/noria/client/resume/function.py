@@ -9,7 +9,7 @@ from typing import Any
 from noria.client.files.renaming import Renaming
 from noria.client.graph.dependant import DependantFuture
 from noria.client.resume.future import ReusedFuture
-from noria.client.resume.identity.fingerprint import Fingerprint, FunctionIdentity
+from noria.client.resume.identity.fingerprint import NORIA, Fingerprint, FunctionIdentity
 from noria.client.resume.identity.released import BootstrapIdentity
 from noria.client.resume.numbered_paths import numbered_arguments, numbered_folder
 from noria.client.resume.reader import StoredResultDecoder
@@ -93,4 +93,9 @@ def _identity_in(tables: ResumeTables, tier: ResumeTier, fn: object) -> Function
         identity = BootstrapIdentity(released, digest)
         if tables.has_version(identity.call((), {})[1]):
             return identity
+    # Calls that may read their worker's id run again, but only their old form shows that they are unchanged.
+    if released is not present and not tables.has_version(present.call((), {})[1]):
+        for former in tables.with_equal_ids(released.call((), {})[1]):
+            if tables.has_version(former):
+                return BootstrapIdentity(released, former.parts[NORIA])
     return present

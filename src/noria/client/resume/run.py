@@ -45,6 +45,11 @@ NUMBERED_NOTICE: Final = (
     "calls with absolute or outside paths run again, and so do those that use their results: the release "
     "that saved them gave different files one name, so their results may be wrong"
 )
+EQUAL_IDS: Final = "process ids that an older release repeated"
+EQUAL_IDS_NOTICE: Final = (
+    "calls whose code may read its process id run again: the release that saved them gave all workers one "
+    'id, so their random numbers may repeat. If no seed comes from that id, pass changed="keep"'
+)
 
 
 class ResumeSession:
@@ -184,6 +189,10 @@ class ResumeSession:
         call.earlier = next(filter(self._is_progress, rows), None)
         if call.earlier is None or (self.changed == "keep" and not self.tables.has_variants(call.function)):
             return
+        unchanged = {former.digest for former in self.tables.with_equal_ids(call.fingerprint)}
+        if any(row.fingerprint in unchanged for row in rows):
+            self._replace_equal_ids(call)
+            return
         message = self._change(name, call.function, call.fingerprint, call.earlier.fingerprint)
         raise self.refusal(call, message)
 
@@ -234,6 +243,15 @@ class ResumeSession:
             self.report.add(AGAIN.format(NUMBERED_PATHS))
         if self.outputs is not None:
             self.outputs.inherit(call.key, call.numbered_key)
+
+    def _replace_equal_ids(self, call: KeyedCall) -> None:
+        """Let an unchanged call of release 0.4.0 run again, and tell why."""
+        call.earlier = None
+        self.report.announce(EQUAL_IDS_NOTICE)
+        self.report.add(AGAIN.format(EQUAL_IDS))
+        if self.outputs is not None:
+            # Calls that use the new result get new keys, and must be able to replace their files.
+            self.outputs.replaces_all = True
 
     def _is_progress(self, row: CallRow) -> bool:
         """Return whether a row stands for a result, a prepayment or a checkpoint.

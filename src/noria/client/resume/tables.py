@@ -18,7 +18,7 @@ from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.client.resume.checks import VerificationRecord
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
-from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, Fingerprint
+from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
 from noria.client.resume.legends import SymbolTable
 from noria.client.resume.stored import StoredResult, pack, unpack
 from noria.primitives.disk.databases import run_script
@@ -170,6 +170,8 @@ class ResumeTables:
         versions = self.query("select fingerprint from versions where function = ? order by rowid", function)
         if not versions or (fingerprint.digest,) in versions:
             return None
+        if any((former.digest,) in versions for former in self.with_equal_ids(fingerprint)):
+            return None
         paid = self.query("select 1 from calls where function = ? and is_paid = 1 limit 1", function)
         return bytes(versions[-1][0]) if paid else None
 
@@ -179,6 +181,13 @@ class ResumeTables:
         rows = self.query("select fingerprint from versions group by fingerprint order by max(rowid) desc")
         stored = (self.fingerprint(digest).parts for (digest,) in rows)
         return list(dict.fromkeys(each[NORIA] for each in stored if PYTHON_VERSION in each and NORIA in each))
+
+    def with_equal_ids(self, fingerprint: Fingerprint) -> list[Fingerprint]:
+        """Return the fingerprints that release 0.4.0 gave the same code, if it may read its worker's id."""
+        if WORKER_IDS not in fingerprint.parts:
+            return []
+        parts = {name: digest for name, digest in fingerprint.parts.items() if name != WORKER_IDS}
+        return [Fingerprint(parts | {NORIA: digest}) for digest in self.bootstraps]
 
     def has_version(self, fingerprint: Fingerprint) -> bool:
         """Return whether a function has been used with this fingerprint."""

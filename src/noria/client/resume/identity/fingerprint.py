@@ -19,6 +19,7 @@ STATE: Final = "the imports or the settings of libraries"
 STRUCTURE: Final = "the choice or the order of the functions and classes"
 LINES: Final = "the text or the line numbers of the source, which the code reads"
 FILES: Final = "the path of a module, which the code reads"
+WORKER_IDS: Final = "the ids of the workers"
 CONSEQUENCES: Final[tuple[str, ...]] = (STATE, LINES, NORIA, STRUCTURE)
 """Parts that change as a side effect of many edits. One is reported only if no other part explains it."""
 

@@ -14,6 +14,7 @@ from noria.client.resume.identity.fingerprint import (
     INITIALIZER,
     PYTHON_VERSION,
     STRUCTURE,
+    WORKER_IDS,
     Fingerprint,
     FingerprintBuilder,
     digest_of,
@@ -39,7 +40,7 @@ REMEMBERED_MAX: Final = 256
 CORE_READERS: Final = frozenset({"cpu_count", "process_cpu_count", "sched_getaffinity"})
 """The names with which code learns its number of cores. Only then does that number enter its fingerprint."""
 WORKER_READERS: Final = frozenset({"getpid", "get_native_id", "current_process"})
-OWN_WORKER_IDS: Final = Fingerprint({"the ids of the workers": b""})
+OWN_WORKER_IDS: Final = Fingerprint({WORKER_IDS: b""})
 """In release 0.4.0 all workers had one id and one name, so its results may repeat their random numbers."""
 
 
@@ -245,7 +246,7 @@ def _environment_fingerprint(native: NativeCalls) -> Fingerprint:
     """Hash the variables and destinations. An unused option adds no part, so older folders stay valid."""
     secret_names = native.setup.secret_names
     options = {
-        ENV: tuple((name, value) for name, value in native.limits.env if name not in secret_names),
+        ENV: tuple((name, value) for name, value in native.setup.env if name not in secret_names),
         # A renewed token must not discard finished calls.
         "the names of the secrets": tuple(sorted(secret_names)),
         # A call may have caught a refusal, and returned a fallback.

@@ -14,7 +14,7 @@ from noria.client.job.warnings import warn_of_job
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.record import ResultRecord
-from noria.client.resume.run import NUMBERED_PATHS
+from noria.client.resume.run import EQUAL_IDS, NUMBERED_PATHS
 from noria.client.resume.tables import KeyedCall
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -189,7 +189,8 @@ class ResumedUnit:
         self._has_other_files = bool(others)
         numbered = {call.numbered_key for call in calls if call.numbered_key}
         if run.changed != "rerun":
-            for keys, cause in ((others, OTHER_FILES), (numbered, NUMBERED_PATHS)):
+            reading_ids = {call.key for call in calls if run.tables.with_equal_ids(call.fingerprint)}
+            for keys, cause in ((others, OTHER_FILES), (numbered, NUMBERED_PATHS), (reading_ids, EQUAL_IDS)):
                 if self._prepaid_seeds(keys):
                     self._warn_of_obsolete(cause)
             return
