@@ -5,6 +5,7 @@ import os
 import shutil
 import threading
 import warnings
+from dataclasses import replace
 from os import getpid
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from noria import NativeExecutor, RepeatedRandomNumbers, RunChanged
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint
 from noria.native.client.identity.calls import NativeIdentities
+from noria.native.client.limits import NativeCallOptions
 from noria.native.jail.process import Jail
 from tests.native.jails import require_jail
 
@@ -39,6 +41,18 @@ def test_workers_differ_in_all_that_differs_in_a_pool():
     results, warned = in_two_workers(lambda: (os.getpid(), threading.get_native_id(), *name_and_number()))
     assert all(one != other for one, other in zip(*results, strict=True))
     assert not warned
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("read", [lambda: (os.getpid(), threading.get_native_id()), name_and_number])
+def test_the_workers_of_replicas_agree_and_bring_a_warning(monkeypatch, read):
+    header_with = NativeCallOptions.header_with
+    monkeypatch.setattr(
+        NativeCallOptions, "header_with", lambda options, env: header_with(replace(options, replicas=2), env)
+    )
+    (one, other), (warning,) = in_two_workers(read)
+    assert one == other
+    assert "several replicas" in warning
 
 
 @pytest.fixture

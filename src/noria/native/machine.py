@@ -17,6 +17,7 @@ from typing import Final, Protocol
 
 from noria._core import MachineFailure
 from noria.market.messages import GPU_CORES
+from noria.native.bootstrap.processes import REPLICATED_VARIABLE
 from noria.native.calls import MEMORY_BYTES_MIN, Call
 from noria.native.connections.call_relay import CallRelay
 from noria.native.connections.destinations import AllowList
@@ -408,7 +409,9 @@ class Machine:
         jail.on_stuck = keep_gpus
         stack.callback(self._storage.forget, jail)
         stack.callback(jail.close)
-        jail.move_process_ids(self.view.own.program, (self._first_position + number * GOLDEN_RATIO) % 1)
+        if REPLICATED_VARIABLE not in dict(order.call.env):
+            position = (self._first_position + number * GOLDEN_RATIO) % 1
+            jail.move_process_ids(self.view.own.program, position)
         return jail
 
     def _next_order(self, lane: _JailThread, watch: Watch) -> _QueuedCall | None:

@@ -2,6 +2,8 @@
 
 A miner gives each jail other process ids. Those of two miners can still be equal, and on miners of 0.4.0
 they always are. So a call reports the id that its code reads, and the client warns if one repeats.
+
+Replicas must agree on a result that includes an id, so all their workers have the same id, name and number.
 """
 
 from __future__ import annotations
@@ -21,6 +23,8 @@ from noria.native.bootstrap import misses
 
 NUMBER_BITS: Final = 30
 """Two workers rarely draw one number, and a seed that adds to it still fits NumPy's 32 bits."""
+REPLICATED_VARIABLE: Final = "NORIA_REPLICATED"
+"""The client sets it for calls with several replicas. Released miners would refuse a new field instead."""
 JAILS_SCRIPT: Final = "/noria/worker.py"
 """It reads the id too, and is called ``__main__`` like the user's script."""
 
@@ -29,12 +33,32 @@ def identify_worker() -> None:
     """Give this process a name and a number like a pool's worker, and watch who reads its id."""
     number = 1 + int.from_bytes(os.urandom(4)) % 2**NUMBER_BITS
     process = multiprocessing.current_process()
-    process.name = f"ForkPoolWorker-{number}"
-    vars(process)["_identity"] = (number,)
+    shown = number
+    if REPLICATED_VARIABLE in os.environ:
+        shown = 1
+        for name, key in ("name", "_name"), ("_identity", "_identity"):
+            setattr(type(process), name, _watched_attribute(key, number))
+    process.name = f"ForkPoolWorker-{shown}"
+    vars(process)["_identity"] = (shown,)
     for name, modules in ("getpid", (os, posix)), ("get_native_id", (threading, _thread)):
         watched = _WatchedId(vars(modules[0])[name], number)
         for module in modules:
             vars(module)[name] = watched
+
+
+def _watched_attribute(key: str, worker: int) -> property:
+    """Return a property of a process that reports the user's reads, because a seed from it would repeat."""
+
+    def read(process: object) -> object:
+        found = vars(process)[key]
+        if misses.is_users(sys._getframe(1)):
+            misses.note(misses.PROCESS_ID, str(found), str(worker))
+        return found
+
+    def write(process: object, value: object) -> None:
+        vars(process)[key] = value
+
+    return property(read, write)
 
 
 class _WatchedId:

@@ -76,7 +76,7 @@ class NativeCalls:
         self.trusts = trust_results
         check_env(setup.env)
         self.options = options
-        self.limits = msgspec.structs.replace(options.header(), env=setup.env)
+        self.limits = options.header_with(setup.env)
         self.streams = RandomStreams(seed)
         self._builder = ImageBuilder(origins, setup, is_seeded=self.streams.is_seeded)
         self.files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
@@ -95,7 +95,7 @@ class NativeCalls:
         setup = self.setup.with_variables(env, secrets)
         check_env(setup.env)
         other.options = options
-        other.limits = msgspec.structs.replace(options.header(), env=setup.env)
+        other.limits = options.header_with(setup.env)
         if setup.env != self.setup.env:
             other._builder = ImageBuilder(self._builder.origins, setup, is_seeded=self.streams.is_seeded)
             # The initializer's arguments stay as they were when the executor copied them.
