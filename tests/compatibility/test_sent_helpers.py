@@ -6,11 +6,12 @@ import pytest
 
 from noria.client import remote, runtime_choice
 from noria.client.calls import CALL_EACH
+from noria.client.dispatch.sandbox import POOL_CALL_EACH
 from noria.client.graph.arguments import CALL_WITH
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
 from noria.client.maps.isolation import CALL_ISOLATED
-from noria.work.capture import class_recipes, graph, libraries, pickled, recipes
+from noria.work.capture import class_recipes, graph, libraries, pickled, pickling_hooks, recipes
 from noria.work.functions import capture
 from noria.work.preludes import file_setup, objects, patch_code, streams
 from noria.work.preludes.results_text import results_text
@@ -39,6 +40,9 @@ from noria.work.preludes.results_text import results_text
         (remote.CALL_METHOD, "72e7446aa7729d9e"),
         (recipes.guest_function(remote._reflected), "3710ccd825691d8b"),
         (runtime_choice.MOUNT, "8e328748bdc67cd4"),
+        (POOL_CALL_EACH, "77b0eba395307b63"),
+        (pickling_hooks.CALL, "f02ef30b63311fda"),
+        (pickling_hooks.NAME_HOOKED, "0de15e6943f676ef"),
     ],
 )
 def test_a_helper_keeps_its_bytes_wherever_its_source_moves(helper, digest):

@@ -21,7 +21,13 @@ from tests.compatibility.stored import FORMATS, NETWORK, USER
 from tests.node.served import served
 
 ARCHIVES = Path(__file__).with_name("archives")
-RELEASES = {"0.1.0": "stored", "0.2.0": "stored-2", "0.3.0": "stored-3", "0.4.0": "stored-4"}
+RELEASES = {
+    "0.1.0": "stored",
+    "0.2.0": "stored-2",
+    "0.3.0": "stored-3",
+    "0.4.0": "stored-4",
+    "0.5.0": "stored-5",
+}
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -87,7 +93,7 @@ def test_the_output_of_a_call_is_its_result(found: dict[str, Any], name: str) ->
         assert decode_result(output, classes) == function(*positional, **named)
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"], indirect=True)
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"], indirect=True)
 @pytest.mark.parametrize("name", CALLS)
 def test_a_call_keeps_its_unit_id(stored: Path, name: str) -> None:
     function, positional, named = CALLS[name]

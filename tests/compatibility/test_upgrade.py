@@ -173,8 +173,9 @@ def test_the_third_network_keeps_its_application_and_child_and_retires_a_founder
         assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)
 
 
-def test_the_service_of_the_fourth_network_answers_with_its_three_visits(tmp_path: Path) -> None:
-    with tarfile.open(require_released("state-4.tar.gz")) as archive:
+@pytest.mark.parametrize("name", [pytest.param("state-4", marks=pytest.mark.soak), "state-5"])
+def test_the_service_of_a_stored_network_answers_with_its_three_visits(tmp_path: Path, name: str) -> None:
+    with tarfile.open(require_released(f"{name}.tar.gz")) as archive:
         archive.extractall(tmp_path, filter="tar")
     require_jail()
     python_runtime()

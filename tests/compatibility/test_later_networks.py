@@ -1,4 +1,4 @@
-"""A network of release 0.4.0 with three jobs, a data set and a service."""
+"""The networks of releases 0.4.0 and 0.5.0, each with three jobs, a data set and a service."""
 
 import asyncio
 import json
@@ -14,6 +14,7 @@ from noria.datasets.client.purchases import Purchases
 from noria.datasets.hub.views import read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
+from noria.datasets.tabulation.budget import TableBudget, spent_questions
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.events import Record
 from noria.hosting.host.records import claim_store
@@ -22,6 +23,7 @@ from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.views import read_app
 from noria.hosting.messages import decode
 from noria.hosting.services.settings import ServiceSettings
+from noria.operate.miner.folder import MineFolder
 from tests.compatibility import stored as reading
 from tests.compatibility.data_sets import asked_again
 from tests.compatibility.networks import served_alone, unpack
@@ -29,11 +31,15 @@ from tests.compatibility.networks import served_alone, unpack
 pytestmark = pytest.mark.slow
 
 ANSWER = {"patients": 1453, "percent": 20.7}
+NOISY_INTEGERS = [819931, -173478, 526374, -28238, 651256, 15597, -3703, -3227]
+HEIGHTS = {"state-4": 113, "state-5": 224}
+only_fourth = pytest.mark.parametrize("stored", ["state-4"], indirect=True)
+only_fifth = pytest.mark.parametrize("stored", ["state-5"], indirect=True)
 
 
-@pytest.fixture(scope="module")
-def stored(tmp_path_factory):
-    return unpack("state-4", tmp_path_factory.mktemp("fourth"))
+@pytest.fixture(scope="module", params=HEIGHTS)
+def stored(request, tmp_path_factory):
+    return unpack(request.param, tmp_path_factory.mktemp("stored") / request.param)
 
 
 @pytest.fixture
@@ -47,7 +53,7 @@ def test_the_whole_chain_is_executed_again(stored):
     blocks, state = reading.blocks(stored), reading.state(stored)
     height, _, state_root, _ = blocks["blocks"][-1]
     assert [height, state_root] == [state["head"][0], state["head"][2]]
-    assert height >= 113
+    assert height >= HEIGHTS[stored.name]
 
 
 def test_the_jobs_fit_the_chain(stored):
@@ -63,6 +69,7 @@ def test_a_node_opens_its_keys_journals_and_work(stored):
 
 
 @pytest.mark.long
+@only_fourth
 async def test_the_data_set_opens_with_its_rules_and_its_answer(stored, access, tmp_path, monkeypatch):
     [path] = (stored / reading.USER / "datasets").glob("*/cardio")
     folder = PrivateFolder.open(shutil.copytree(path, tmp_path / "cardio"))
@@ -84,6 +91,7 @@ async def test_the_data_set_opens_with_its_rules_and_its_answer(stored, access, 
 
 
 @pytest.mark.long
+@only_fourth
 async def test_the_data_set_answers_checked_and_unread_as_its_old_rules_say(stored, tmp_path):
     [path] = (stored / reading.USER / "datasets").glob("*/cardio")
     folder = PrivateFolder.open(shutil.copytree(path, tmp_path / "cardio"))
@@ -105,7 +113,41 @@ async def test_the_services_backup_has_its_visits_and_fits_the_chain_and_the_hos
     head = backup.certificate.head
     app = await read_app(access, app_id("counter"))
     assert (head.lease, set(head.members)) == (app.lease, set(app.hosts))
-    [path] = (stored / reading.NETWORK / "node-2" / "apps").glob("*.sqlite")
+    [path] = (stored / reading.NETWORK / "node-1" / "apps").glob("*.sqlite")
     with closing(AppStore(path)) as store:
         assert decode(store.record("member"), Record).confirmed.head.roots == head.roots
         assert (claim_store(store, app.hosts[0]), claim_store(store, app.owner)) == (False, True)
+
+
+@pytest.mark.long
+@only_fifth
+async def test_the_tables_keep_their_approval_their_budget_and_their_noise(
+    stored, access, tmp_path, monkeypatch
+):
+    [path] = (stored / reading.USER / "datasets").glob("*/cardio-tables")
+    folder = PrivateFolder.open(shutil.copytree(path, tmp_path / "tables"))
+    listing = read_listing(stored / "tables" / "cardio-tables.dataset")
+    assert folder.listing() == listing
+    assert listing.check(access.genesis_root, await read_set(access, folder.set)).requests == 1
+    researcher = await asyncio.to_thread(open_wallet, stored / "researcher", create=False)
+    with closing(folder.database()) as database:
+        [spent] = spent_questions(database)
+        budget = TableBudget(database, listing.tables)
+        approval = budget.approval(researcher.address)
+        assert (approval.used, approval.runs, listing.tables.questions) == (1, 2, 4)
+        assert json.loads(budget.answer(researcher.address, spent.question)) == NOISY_INTEGERS
+
+    monkeypatch.setenv("XDG_DATA_HOME", str(stored / "home" / ".local" / "share"))
+    purchases = Purchases(access.genesis_root, researcher.address)
+    [question] = purchases.paths()
+    outcome = await Buyer(access, researcher.key, print).look(purchases.load(question))
+    assert [cell["count"] for cell in json.loads(outcome.text)["cells"]] == [820, 526, 651, -4]
+
+
+@pytest.mark.long
+@only_fifth
+async def test_a_miner_that_joined_later_finds_its_keys_its_peers_and_its_bond(stored, access):
+    with MineFolder(stored / "noria-miner") as folder:
+        identity = await asyncio.to_thread(folder.identity)
+        assert (identity.is_new, len(folder.settings().bootstrap)) == (False, 4)
+    assert (await reading.contracts.read_miner_terms(access, identity.account.address)).bond > 0
