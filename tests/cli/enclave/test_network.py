@@ -89,7 +89,7 @@ def assert_absent(secret: str, folder: Path) -> None:
     assert {"journal.sqlite", "node-2.log", "node.log"} <= searched
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.filterwarnings("ignore::UserWarning")  # the notice, and slow or absent miners
 @pytest.mark.timeout(1_800)
 def test_confidential_jobs_survive_crashes_and_leave_no_plaintext(

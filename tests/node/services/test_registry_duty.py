@@ -204,6 +204,7 @@ async def test_the_earlier_default_becomes_the_whole_cover_once_the_fork_begins(
     assert world.capacities()[0] == SPEED
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(300)
 async def test_real_nodes_cross_the_fork_suspend_a_founder_and_take_it_back(tmp_path: Path) -> None:
     python_runtime()
