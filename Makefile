@@ -203,6 +203,8 @@ conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/i
 	@$(BIN)/python -m pytest -q -m conformance tests/client/confidential/test_confidential_files.py
 	$(call say,A miner of release 0.4.0 beside one that allows connections)
 	@$(BIN)/python -m pytest -q -m conformance tests/compatibility/test_fourth_miner.py
+	$(call say,Large data between release 0.5.0 and this version)
+	@$(BIN)/python -m pytest -q -m conformance tests/compatibility/test_fifth_transfers.py
 	$(call say,The examples in a hundred processes)
 	@$(BIN)/python -m pytest -q -m 'conformance or not conformance' tests/examples/test_everywhere.py
 	@$(MAKE) real-clusters

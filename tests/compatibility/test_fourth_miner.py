@@ -1,17 +1,13 @@
 """A real miner of release 0.4.0 beside one of today, under jobs with and without a list of destinations."""
 
-import io
 import os
 import subprocess
-import tarfile
 from concurrent.futures import Future
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from noria import _core
 from noria.client.job.settings import settings_of
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.units import WorkUnit, make_part
@@ -23,6 +19,7 @@ from noria.node.devnet.processes import stop_nodes
 from noria.primitives.addresses import parse_address
 from tests.cli.command import NORIA, noria
 from tests.client.runtime import python_runtime
+from tests.compatibility.released_code import unpack_release
 from tests.hosting.rules.released import COMMIT_4
 from tests.native.jails import require_jail
 
@@ -31,20 +28,6 @@ pytestmark = [pytest.mark.conformance, pytest.mark.timeout(1200)]
 WAIT_SECONDS = 400
 HUB = ("eu.hub.noria.test:443",)
 CALL = Call(1, 256 << 20, 60, b"", ("echo", "served"))
-
-
-def unpack_release(folder):
-    """Return the folder with the release's Python code, which runs on today's extension."""
-    command = ["git", "archive", COMMIT_4, "src/noria"]
-    try:
-        archive = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(f"this copy lacks the commit {COMMIT_4}")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="tar")
-    extension = Path(_core.__file__)
-    (folder / "src/noria" / extension.name).symlink_to(extension)
-    return folder / "src"
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +40,7 @@ def miners(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
             patch.setenv(name, str(home / name))
-        released = {**os.environ, "PYTHONPATH": str(unpack_release(home))}
+        released = {**os.environ, "PYTHONPATH": str(unpack_release(COMMIT_4, home))}
         command = [*NORIA, "network", "up", "--native", "--nodes", "2", "--units", "1", "--dir", folder]
         try:
             up = subprocess.run(command, env=released, capture_output=True, text=True, timeout=WAIT_SECONDS)
