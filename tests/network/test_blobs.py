@@ -164,7 +164,7 @@ async def test_several_peers_share_the_work(tmp_path: Path) -> None:
     def counting(number: int) -> Callable[[Request], object]:
         async def answer(request: Request) -> bytes:
             served[number] = served.get(number, 0) + 1
-            if served[number] > 1:  # A fast peer must not finish before a slow one has sent its list.
+            if served[number] > 2:  # A fast peer must not finish before a slow one has sent its list.
                 await eventually(all_have_work)
             return await server.answer(request)
 

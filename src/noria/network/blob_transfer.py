@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NoReturn
 
 from noria._core import blake3_root
 from noria.network.blobs import (
@@ -36,7 +36,7 @@ from noria.network.errors import RequestFailed, RequestRefused, TransportBusy
 from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.transport import TransportProtocol
-from noria.primitives.concurrency.background import race, stop_tasks
+from noria.primitives.concurrency.background import loop_time, race, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import HASH_BYTES
@@ -53,6 +53,10 @@ PIECES_AT_ONCE: Final = 2
 """Concurrent piece requests per peer. This bounds the memory of a transfer."""
 SLOW_SECONDS: Final = 3.0
 """Time after which an idle peer is also asked for a piece that is still outstanding."""
+SLOW_REQUESTS_MAX: Final = 12
+"""Concurrent requests to peers that have not proved quick. At 1 Mbit/s, each stays above the floor."""
+IDLE_SECONDS: Final = 120.0
+"""Time without a new piece after which a transfer fails. At the floor, a piece needs 32 s."""
 
 
 class BlobUnavailable(Error):
@@ -75,6 +79,8 @@ async def fetch(
     *,
     bytes_max: int,
     progress: Callable[[int, int], None] | None = None,
+    idle_seconds: float = IDLE_SECONDS,
+    connect: Callable[[PeerId], Awaitable[None]] | None = None,
 ) -> None:
     """Download a blob and verify it. The file appears at `path` only when it is complete.
 
@@ -88,13 +94,17 @@ async def fetch(
     name
         Kind and ID of the blob.
     peers
-        Connected peers to download from.
+        The peers to download from. Without `connect`, they must be connected.
     path
         Destination file. Its folder must exist, and no other transfer may use the same path.
     bytes_max
         Maximum size of the blob in bytes.
     progress
-        Called after each piece with the number of received pieces and the total.
+        Called after each new piece with the stored bytes and the total, both rounded up to whole pieces.
+    idle_seconds
+        How long to wait for a new piece.
+    connect
+        Dials a peer that is not connected, also after a lost connection, or raises `RequestFailed`.
 
     Raises
     ------
@@ -108,8 +118,10 @@ async def fetch(
     partial = path.with_name(path.name + ".partial")
     file = await asyncio.to_thread(_open_partial, partial)
     try:
-        transfer = _Transfer(name, file, min(bytes_max, BLOB_BYTES_MAX), progress)
-        errors = await _fetch_from_all(transport, transfer, peers)
+        transfer = _Transfer(name, file, min(bytes_max, BLOB_BYTES_MAX), progress, connect)
+        errors = await race(
+            _fetch_from_all(transport, transfer, peers), _fail_if_idle(transfer, idle_seconds)
+        )
         if not transfer.complete.is_set():
             if any(isinstance(error, BlobTooLong) for error in errors.values()):
                 raise BlobTooLong(f"blob {name.id.hex()} is longer than {transfer.bytes_max} bytes")
@@ -125,13 +137,18 @@ class _Transfer:
     """The state of one blob's download, which the tasks of all its peers share.
 
     `leaves` is the list of the pieces' hashes. `requested` says which peers were asked for a piece, and when.
-    `end` is the blob's size, once its last piece has arrived.
+    `end` is the blob's size, once its last piece has arrived. `piece_seconds` has the time that each peer
+    took for its last piece.
     """
 
     name: BlobName
     file: BinaryIO
     bytes_max: int
     progress: Callable[[int, int], None] | None = None
+    connect: Callable[[PeerId], Awaitable[None]] | None = None
+    piece_seconds: dict[PeerId, float] = field(default_factory=dict)
+    slow_places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(SLOW_REQUESTS_MAX))
+    advanced_at: float = field(default_factory=loop_time)
     leaves: bytes = b""
     missing: set[int] = field(default_factory=set)
     requested: dict[int, dict[PeerId, float]] = field(default_factory=dict)
@@ -154,22 +171,21 @@ class _Transfer:
         self.missing.discard(index)
         if index == self.count - 1:
             self.end = span(index, self.name.kind)[0] + size
-        if self.progress is not None:
-            self.progress(self.count - len(self.missing), self.count)
+        self.advanced_at = loop_time()
         if not self.missing:
             self.complete.set()
 
     def reserve(self, peer: PeerId) -> int | None:
         """Pick the next piece for a peer: an unrequested one, or one that another peer is slow to send."""
-        now = asyncio.get_running_loop().time()
+        now = loop_time()
+        # If this peer is no quicker, the own line is slow, and a second request would only burden it.
+        patience = max(SLOW_SECONDS, 2 * self.piece_seconds.get(peer, 0))
         free = next((index for index in self.missing if index not in self.requested), None)
         if free is None:
             slow = (
                 index
                 for index, sources in self.requested.items()
-                if index in self.missing
-                and peer not in sources
-                and max(sources.values()) + SLOW_SECONDS < now
+                if index in self.missing and peer not in sources and max(sources.values()) + patience < now
             )
             free = min(slow, default=None)
         if free is not None:
@@ -191,6 +207,12 @@ def _finish(file: BinaryIO, size: int, partial: Path, path: Path) -> None:
     os.ftruncate(file.fileno(), size)
     sync_descriptor(file.fileno())
     partial.replace(path)
+
+
+async def _fail_if_idle(transfer: _Transfer, seconds: float) -> NoReturn:
+    while (left := transfer.advanced_at + seconds - loop_time()) > 0:
+        await asyncio.sleep(max(left, PAUSE_SECONDS))
+    raise BlobUnavailable(f"blob {transfer.name.id.hex()} is unavailable: no data received for {seconds:g} s")
 
 
 async def _fetch_from_all(
@@ -223,6 +245,8 @@ async def _fetch_from(transport: TransportProtocol, transfer: _Transfer, peer: P
 
 async def _download(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
     await _check_leaves(transfer, await _request_leaves(transport, transfer, peer))
+    # The first piece comes alone, so that a silent peer takes only one place from the others.
+    await _download_next(transport, transfer, peer)
     workers = [
         asyncio.create_task(_download_pieces(transport, transfer, peer)) for _ in range(PIECES_AT_ONCE)
     ]
@@ -234,14 +258,14 @@ async def _download(transport: TransportProtocol, transfer: _Transfer, peer: Pee
 
 async def _request_leaves(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> bytes:
     try:
-        return await _request(transport, transfer.name, peer, LIST)
+        return await _request(transport, transfer, peer, LIST)
     except RequestRefused:
         # A server refuses the whole list of a large blob, and sends it only in pages.
         if transfer.bytes_max <= UNPAGED_BYTES_MAX:
             raise
     pages = []
     for index in range(piece_count(transfer.bytes_max, transfer.name.kind) // PAGE_LEAVES + 1):
-        pages.append(await _request(transport, transfer.name, peer, PAGE, index))
+        pages.append(await _request(transport, transfer, peer, PAGE, index))
         if len(pages[-1]) != PAGE_LEAVES * HASH_BYTES:
             return b"".join(pages)
     raise BlobTooLong(f"more than {transfer.bytes_max} bytes")
@@ -281,36 +305,55 @@ async def _resume(transfer: _Transfer) -> None:
 
 async def _download_pieces(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
     while not transfer.complete.is_set():
-        if (index := transfer.reserve(peer)) is None:
-            # All missing pieces are requested. Wait in case one of those requests fails.
-            await asyncio.sleep(PAUSE_SECONDS)
-            continue
-        leaves = transfer.leaves
-        try:
-            piece = await _request(transport, transfer.name, peer, PIECE, index)
-            matches = await asyncio.to_thread(transfer.matches, index, piece)
-            # Another peer has replaced a false list meanwhile, so this comparison proves nothing.
-            if transfer.leaves is not leaves:
-                continue
-            if not matches:
-                raise _InvalidData(f"piece {index} does not match its hash")
-            end = span(index, transfer.name.kind)[0] + len(piece)
-            if end > transfer.bytes_max:
-                raise BlobTooLong(f"{end} bytes")
-            if index in transfer.missing:
-                await asyncio.to_thread(transfer.write, index, piece)
-                transfer.done(index, len(piece))
-        finally:
-            transfer.release(index, peer)
+        await _download_next(transport, transfer, peer)
+
+
+async def _download_next(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
+    # A quick peer needs no place, so slow ones cannot hold it up.
+    is_quick = transfer.piece_seconds.get(peer, SLOW_SECONDS) < SLOW_SECONDS
+    async with nullcontext() if is_quick else transfer.slow_places:
+        if (index := transfer.reserve(peer)) is not None:
+            try:
+                return await _download_piece(transport, transfer, peer, index)
+            finally:
+                transfer.release(index, peer)
+    # All missing pieces are requested. Wait in case one of those requests fails.
+    await asyncio.sleep(PAUSE_SECONDS)
+
+
+async def _download_piece(
+    transport: TransportProtocol, transfer: _Transfer, peer: PeerId, index: int
+) -> None:
+    leaves = transfer.leaves
+    began = loop_time()
+    piece = await _request(transport, transfer, peer, PIECE, index)
+    transfer.piece_seconds[peer] = loop_time() - began
+    matches = await asyncio.to_thread(transfer.matches, index, piece)
+    # Another peer has replaced a false list meanwhile, so this comparison proves nothing.
+    if transfer.leaves is not leaves:
+        return
+    if not matches:
+        raise _InvalidData(f"piece {index} does not match its hash")
+    end = span(index, transfer.name.kind)[0] + len(piece)
+    if end > transfer.bytes_max:
+        raise BlobTooLong(f"{end} bytes")
+    if index in transfer.missing:
+        await asyncio.to_thread(transfer.write, index, piece)
+        transfer.done(index, len(piece))
+        if transfer.progress is not None:
+            stored = transfer.count - len(transfer.missing)
+            transfer.progress(stored * PIECE_BYTES, transfer.count * PIECE_BYTES)
 
 
 async def _request(
-    transport: TransportProtocol, name: BlobName, peer: PeerId, part: int, index: int = 0
+    transport: TransportProtocol, transfer: _Transfer, peer: PeerId, part: int, index: int = 0
 ) -> bytes:
     """Request a part of a blob, with a bounded number of retries."""
-    data = REQUEST.pack(name.kind.value, part, name.id, index)
+    data = REQUEST.pack(transfer.name.kind.value, part, transfer.name.id, index)
     failures = 0
     while True:
+        if transfer.connect is not None and not transport.is_connected(peer):
+            await transfer.connect(peer)
         try:
             return await request_with_retry(transport, peer, PROTOCOL.name, data, pauses_max=PAUSES_MAX)
         except RequestRefused:

@@ -25,7 +25,7 @@ from noria.primitives.types import HASH_BYTES
 from noria.work.units.ids import BLOB_TAG, PROGRAM_TAG
 
 PIECE_BYTES: Final = BLAKE3_LEAF_BYTES
-PROTOCOL: Final = ProtocolSpec("/noria/blob/1", 64, PIECE_BYTES, 20.0)
+PROTOCOL: Final = ProtocolSpec("/noria/blob/1", 64, PIECE_BYTES, 20.0, is_bulk=True)
 BLOB_BYTES_MAX: Final = 8 << 30
 UNPAGED_BYTES_MAX: Final = PIECE_BYTES // HASH_BYTES * PIECE_BYTES - len(PROGRAM_TAG)
 """Size of the largest blob whose leaf list fits in one response, about 2 GiB."""

@@ -101,5 +101,5 @@ async def test_a_download_returns_to_a_full_miner_that_has_dropped_it(
     miner.disconnect(requester.peer_id)
     await eventually(lambda: not requester.peers())
     name = BlobName(BlobKind.PROGRAM, PROGRAM)
-    await runtime_download._from_peer(requester, contact, name, tmp_path / "program.wasm", Mock())
+    await runtime_download._from_miners(requester, [contact], name, tmp_path / "program.wasm", Mock())
     assert (tmp_path / "program.wasm").read_bytes() == MODULE

@@ -103,8 +103,8 @@ def test_a_changed_file_is_refused_and_deleted(hub, store, ending):
 @pytest.mark.long
 def test_a_missing_file_and_a_slow_or_silent_hub_are_named(hub, store, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("noria.inference.models.download.LIMIT_SECONDS", -1)
-        with pytest.raises(HubUnreachable, match="took more than"):
+        patch.setattr("noria.inference.models.download.TRICKLE_SECONDS", -1)
+        with pytest.raises(HubUnreachable, match="less than 8 KiB/s"):
             resolve_model("small", store)
     del hub.files[WEIGHTS]
     with pytest.raises(HubUnreachable, match=f"{WEIGHTS} .* 404"):
@@ -113,6 +113,15 @@ def test_a_missing_file_and_a_slow_or_silent_hub_are_named(hub, store, monkeypat
     monkeypatch.setenv("HF_HUB_DOWNLOAD_TIMEOUT", "0.05")
     with pytest.raises(HubUnreachable, match="timed out"):
         resolve_model("small", store)
+
+
+@pytest.mark.parametrize("has_ranges", [True, False])
+def test_a_download_reconnects_only_while_new_bytes_arrive(hub, monkeypatch, has_ranges):
+    monkeypatch.setattr("noria.inference.models.download.RESUME_BYTES_MIN", 1)
+    hub.breaks_at, hub.has_ranges = 100_000, has_ranges
+    with pytest.raises(HubUnreachable, match="connection broke"):
+        download(BUILT_IN["small"])
+    assert [offset for name, offset in hub.requests if name == WEIGHTS] == [0, 100_000]
 
 
 def test_built_in_models_name_commits():

@@ -18,11 +18,10 @@ from noria.market.requester.errors import first_of, plain_text
 from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import PROTOCOL, BlobKind, BlobName
 from noria.network.config import TransportConfig
-from noria.network.errors import TransportError
+from noria.network.errors import PeerNotConnected, TransportError
+from noria.network.pacing import RateCaption
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
-from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.types import Address
 from noria.work.runtimes import (
     DownloadFailed,
     Progress,
@@ -37,9 +36,6 @@ from noria.work.units.ids import ProgramId
 
 SOURCES_MAX: Final = 8
 """Most miners that are asked for the runtime."""
-IDLE_SECONDS: Final = 15.0
-"""Time without a piece after which the next miner continues the download."""
-DOWNLOAD_SECONDS: Final = 600.0
 STAGE: Final = "fetching the python runtime from the network's miners (first use only)"
 CONSEQUENCE: Final = "this machine cannot re-execute units to check miners"
 
@@ -90,74 +86,55 @@ async def download_program(access: ChainAccess, program: ProgramId, path: Path, 
         access.genesis_root.hex(), "noria-requester", protocols=(PROTOCOL,), listen=(), peers_wanted=0
     )
     try:
-        async with (
-            asyncio.timeout(DOWNLOAD_SECONDS),
-            await Transport.start(secrets.token_bytes(32), config) as transport,
-        ):
-            await _from_any(access, transport, BlobName(BlobKind.PROGRAM, program), path, progress)
-    except TimeoutError:
-        raise DownloadFailed(f"the download did not end within {DOWNLOAD_SECONDS:g} s") from None
+        contacts = await _sources(access)
+        async with await Transport.start(secrets.token_bytes(32), config) as transport:
+            await _from_miners(transport, contacts, BlobName(BlobKind.PROGRAM, program), path, progress)
     except (ChainAccessError, TransportError) as error:
         raise DownloadFailed(str(error)) from error
 
 
-async def _from_any(
-    access: ChainAccess, transport: Transport, name: BlobName, path: Path, progress: Progress
-) -> None:
-    """Ask the miners one by one, in the order in which they accept the connection."""
-
-    async def dial(miner: Address) -> MinerContact:
-        if (contact := await access.contact(miner)) is None:
-            raise NotReachable("a miner is no longer registered")
-        await dial_miner(transport, contact)
-        return contact
-
+async def _sources(access: ChainAccess) -> list[MinerContact]:
+    """Return the contacts of random miners. A failed lookup matters only if none succeeds."""
     miners = await read_miner_addresses(access, PAGE)
     secrets.SystemRandom().shuffle(miners)
-    dials = BackgroundTasks("runtime", expected=(NotReachable, ChainAccessError))
-    unreachable: set[str] = set()
-    failure = ""
-    try:
-        for dialled in asyncio.as_completed([dials.spawn(dial(miner)) for miner in miners[:SOURCES_MAX]]):
-            try:
-                return await _from_peer(transport, await dialled, name, path, progress)
-            except NotReachable as error:
-                unreachable.add(str(error))
-            except (BlobUnavailable, BlobTooLong, ChainAccessError) as error:
-                failure = plain_text(str(error), 300)
-            except TimeoutError:
-                failure = f"a miner sent no data for {IDLE_SECONDS:g} s"
-    finally:
-        await dials.stop()
-    if failure:
-        raise DownloadFailed(failure)
-    raise NoSource(first_of(unreachable) or "no miner is registered")
+    found = await asyncio.gather(*map(access.contact, miners[:SOURCES_MAX]), return_exceptions=True)
+    contacts = [each for each in found if isinstance(each, MinerContact)]
+    errors = [each for each in found if isinstance(each, BaseException)]
+    if errors and not contacts:
+        raise errors[0]
+    return contacts
 
 
-async def _from_peer(
-    transport: Transport, contact: MinerContact, name: BlobName, path: Path, progress: Progress
+async def _from_miners(
+    transport: Transport, contacts: list[MinerContact], name: BlobName, path: Path, progress: Progress
 ) -> None:
-    """Download from one miner, over further connections for as long as each brings new pieces.
+    """Download from all miners at once, so that one that trickles delays nothing.
 
-    A relay cuts its circuits, and a full miner drops peers, also those that wait for their turn here.
+    A relay cuts its circuits, and a full miner drops peers, so a lost miner is dialled again.
     """
-    peer = PeerId(contact.peer)
-    received = 0
-    async with asyncio.timeout(IDLE_SECONDS) as idle:
+    by_peer = {PeerId(contact.peer): contact for contact in contacts}
+    dialling = {peer: asyncio.Lock() for peer in by_peer}
+    unreachable: set[str] = set()
+    reached: set[PeerId] = set()
+    caption = RateCaption(STAGE)
 
-        def on_piece(pieces: int, count: int) -> None:
-            nonlocal received
-            received = max(received, pieces)
-            if not idle.expired():
-                idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS)
-            progress(STAGE, pieces / count)
+    async def connect(peer: PeerId) -> None:
+        try:
+            async with dialling[peer]:
+                reached.add(await dial_miner(transport, by_peer[peer]))
+        except NotReachable as error:
+            unreachable.add(str(error))
+            raise PeerNotConnected(str(error)) from error
 
-        while True:
-            with suppress(NotReachable):  # The fetch reports it.
-                await dial_miner(transport, contact)
-            before = received
-            try:
-                return await fetch(transport, name, [peer], path, bytes_max=MODULE_MAX, progress=on_piece)
-            except BlobUnavailable:
-                if received == before:
-                    raise
+    def on_piece(done_bytes: int, total_bytes: int) -> None:
+        caption.update(done_bytes, total_bytes)
+        progress(caption.text, done_bytes / total_bytes)
+
+    try:
+        await fetch(
+            transport, name, [*by_peer], path, bytes_max=MODULE_MAX, progress=on_piece, connect=connect
+        )
+    except (BlobUnavailable, BlobTooLong) as error:
+        if reached:
+            raise DownloadFailed(plain_text(str(error), 300)) from error
+        raise NoSource(first_of(unreachable) or "no miner is registered") from error

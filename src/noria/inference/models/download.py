@@ -19,6 +19,8 @@ from urllib.parse import urlsplit
 
 from noria.inference.models.errors import DownloadFailed, HubUnreachable, shown
 from noria.inference.models.machine import megabytes, require_disk, writing
+from noria.network.config import FLOOR_BYTES_PER_SECOND
+from noria.network.pacing import RateCaption
 from noria.primitives.disk.files import sha256_of
 from noria.primitives.retry_after import retry_after_seconds
 from noria.primitives.system.certificates import certificate_remedy, tls_context
@@ -29,8 +31,10 @@ HUB_VARIABLE: Final = "HF_ENDPOINT"
 HUB: Final = "https://huggingface.co"
 SILENCE_VARIABLE: Final = "HF_HUB_DOWNLOAD_TIMEOUT"
 SILENCE_SECONDS: Final = 30
-LIMIT_SECONDS: Final = 3000
-"""The time for one file. The next attempt continues where this one ended."""
+TRICKLE_SECONDS: Final = 300
+"""How far a download may fall behind the transport's floor. It outlasts a passing congestion."""
+RESUME_BYTES_MIN: Final = 1 << 20
+"""A broken connection is replaced if it has brought so many new bytes, which bounds the attempts."""
 TOKEN_VARIABLE: Final = "HF_TOKEN"
 PAUSES_MAX: Final = 5
 PAUSE_SECONDS_MAX: Final = 310
@@ -99,17 +103,18 @@ def _download_file(model: BuiltIn, file: PinnedFile, progress: Progress | None) 
     path = model.folder / file.name
     total = sum(each.size_bytes for each in model.files)
     earlier = sum(each.size_bytes for each in model.files[: model.files.index(file)])
-    stage = f"downloading {model.repository} ({megabytes(total)}, {model.licence})"
+    caption = RateCaption(f"downloading {model.repository} ({megabytes(total)}, {model.licence})")
     if progress:
-        progress(stage, earlier / total)
+        progress(caption.text, earlier / total)
     with path.open("ab") as output:
         start = output.tell() if output.tell() < file.size_bytes else 0
-        for offset, piece in _pieces(model, file, start, progress):
+        for offset, piece in _resumed_pieces(model, file, start, progress):
             if offset == 0:
                 output.truncate(0)
             output.write(piece)
+            caption.update(earlier + offset, total)
             if progress:
-                progress(stage, (earlier + offset) / total)
+                progress(caption.text, (earlier + offset) / total)
     if not _matches(path, file):
         path.unlink()
         raise DownloadFailed(
@@ -118,25 +123,43 @@ def _download_file(model: BuiltIn, file: PinnedFile, progress: Progress | None) 
         )
 
 
+def _resumed_pieces(
+    model: BuiltIn, file: PinnedFile, start: int, progress: Progress | None
+) -> Iterator[tuple[int, bytes]]:
+    """Yield what `_pieces` yields, over further connections for as long as each brings new bytes."""
+    while True:
+        end = start
+        try:
+            for offset, piece in _pieces(model, file, start, progress):
+                yield offset, piece
+                end = offset + len(piece)
+            return
+        except HubUnreachable:
+            if end < start + RESUME_BYTES_MIN:
+                raise
+        start = end
+
+
 def _pieces(
     model: BuiltIn, file: PinnedFile, offset: int, progress: Progress | None
 ) -> Iterator[tuple[int, bytes]]:
     """Yield offsets and data from `offset` on, or from the start if the server ignores ranges."""
     hub = (os.environ.get(HUB_VARIABLE) or HUB).rstrip("/")
     headers = {"User-Agent": "noria"} | ({"Range": f"bytes={offset}-"} if offset else {})
-    ends = time.monotonic() + LIMIT_SECONDS
     try:
         url = f"{hub}/{model.repository}/resolve/{model.revision}/{file.name}"
         with _open(urllib.request.Request(url, None, headers), progress) as response:
             if response.status != HTTPStatus.PARTIAL_CONTENT:
                 offset = 0
+            ends = time.monotonic() + TRICKLE_SECONDS
             while offset < file.size_bytes and (
                 piece := response.read1(min(1 << 20, file.size_bytes - offset))
             ):
                 yield offset, piece
                 offset += len(piece)
+                ends = min(ends + len(piece) / FLOOR_BYTES_PER_SECOND, time.monotonic() + TRICKLE_SECONDS)
                 if time.monotonic() > ends:
-                    raise TimeoutError(f"it took more than {LIMIT_SECONDS // 60} minutes")
+                    raise TimeoutError(f"it came at less than {FLOOR_BYTES_PER_SECOND >> 10} KiB/s")
             if offset < file.size_bytes and response.length != 0:
                 raise ConnectionError("the connection broke")
     except (OSError, HTTPException, ValueError) as error:

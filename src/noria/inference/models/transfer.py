@@ -12,9 +12,10 @@ from typing import BinaryIO, Final
 
 from noria.inference.models.errors import DownloadFailed
 from noria.inference.models.store import InstalledModel, ModelStore
-from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
+from noria.network.blob_transfer import IDLE_SECONDS, BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import PROTOCOL, BlobKind, BlobName, BlobServer, BlobSource
 from noria.network.errors import Refusal, TransportError
+from noria.network.pacing import RateCaption
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
@@ -24,8 +25,6 @@ from noria.work.runtimes.progress import Progress
 from noria.work.units.ids import ProgramId
 
 MODULE_BYTES_MAX: Final = 4 << 20
-IDLE_SECONDS: Final = 60.0
-"""How long a download waits for the next piece."""
 HASH_BYTES_PER_SECOND: Final = 2 * 10**7
 """The first piece takes longer, because a peer hashes the whole file before it."""
 STAGE: Final = "fetching the model from peers"
@@ -138,15 +137,18 @@ async def _download(
     path: Path,
     progress: Progress | None,
 ) -> None:
-    def on_piece(pieces: int, count: int) -> None:
-        if not idle.expired():
-            idle.reschedule(asyncio.get_running_loop().time() + IDLE_SECONDS)
-        if progress is not None:
-            progress(STAGE, pieces / count)
+    caption = RateCaption(STAGE)
 
+    def on_piece(done_bytes: int, total_bytes: int) -> None:
+        caption.update(done_bytes, total_bytes)
+        if progress is not None:
+            progress(caption.text, done_bytes / total_bytes)
+
+    seconds = IDLE_SECONDS + bytes_max // HASH_BYTES_PER_SECOND
     try:
-        async with asyncio.timeout(IDLE_SECONDS + bytes_max // HASH_BYTES_PER_SECOND) as idle:
-            await fetch(transport, name, peers, path, bytes_max=bytes_max, progress=on_piece)
-    except (BlobUnavailable, BlobTooLong, TransportError, TimeoutError) as error:
-        reason = mask_unprintable(str(error)[:300]) or f"no data for {IDLE_SECONDS:g} s"
+        await fetch(
+            transport, name, peers, path, bytes_max=bytes_max, progress=on_piece, idle_seconds=seconds
+        )
+    except (BlobUnavailable, BlobTooLong, TransportError) as error:
+        reason = mask_unprintable(str(error)[:300])
         raise DownloadFailed(f"no peer delivered the model ({reason}): try again later") from error

@@ -14,8 +14,9 @@ from typing import BinaryIO, Final
 import structlog
 
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.network.blob_transfer import BlobTooLong, BlobUnavailable, fetch
+from noria.network.blob_transfer import IDLE_SECONDS, BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import BlobKind, BlobName
+from noria.network.pacing import RateCaption
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.errors import NodeError
@@ -29,12 +30,8 @@ from noria.work.units.ids import ProgramId, program_id
 PACKAGED: Final = Path(__file__).resolve().parent / "pinned"
 """The folder of the modules bundled with the package."""
 FILES_MAX: Final = 256
-IDLE_SECONDS: Final = 120.0
-"""How long a download waits for the next piece before it fails."""
 PAUSE_SECONDS: Final = 1.0
 """Delay between download attempts."""
-LOG_INTERVAL_SECONDS: Final = 5.0
-"""Minimum interval between progress lines in the log."""
 
 _log = structlog.get_logger(__name__)
 
@@ -187,27 +184,31 @@ async def _download(
     name = BlobName(BlobKind.PROGRAM, program)
     shown = format_data(program)
     reason = "no peer is connected"
-    since = logged_at = loop_time()
+    since = loop_time()
+    caption = RateCaption("fetching a program from peers")
 
-    def on_piece(pieces: int, count: int) -> None:
-        nonlocal since, logged_at
+    def on_piece(done_bytes: int, total_bytes: int) -> None:
+        nonlocal since
         since = loop_time()
-        limit.reschedule(since + idle_seconds)
-        if since >= logged_at + LOG_INTERVAL_SECONDS:
-            logged_at = since
-            _log.info("program_fetching", program=shown, percent=100 * pieces // count)
-            progress(f"fetching a program from peers: {pieces} of {count} pieces")
+        if caption.update(done_bytes, total_bytes):
+            _log.info("program_fetching", program=shown, percent=100 * done_bytes // total_bytes)
+            progress(caption.text)
 
     _log.info("program_wanted", program=shown)
     while loop_time() < since + idle_seconds:
         if peers := [info.peer for info in transport.peers() if info.agent and not info.relayed]:
             try:
-                async with asyncio.timeout(idle_seconds) as limit:
-                    await fetch(transport, name, peers, path, bytes_max=MODULE_MAX, progress=on_piece)
+                await fetch(
+                    transport,
+                    name,
+                    peers,
+                    path,
+                    bytes_max=MODULE_MAX,
+                    progress=on_piece,
+                    idle_seconds=idle_seconds,
+                )
             except (BlobUnavailable, BlobTooLong) as error:
                 reason = str(error)
-            except TimeoutError:
-                reason = f"no data received for {idle_seconds:g} s"
             else:
                 _log.info("program_fetched", program=shown, file=str(path))
                 return

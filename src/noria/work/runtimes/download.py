@@ -15,8 +15,8 @@ from typing import Final
 from noria.work.runtimes.catalogue import RuntimePin
 from noria.work.runtimes.errors import DownloadFailed, InsufficientSpace
 
-LIMIT_SECONDS: Final = 1800
-"""Enough for 100 MB over a slow connection."""
+LIMIT_SECONDS: Final = 4 * 3600
+"""Enough for 100 MB at 8 KiB/s, so it ends only a trickle. pip itself gives up on a silent registry."""
 PIP_DEFAULTS: Final = {"PIP_RETRIES": "1"}
 """Applies unless the user sets `retries`. With its usual five, pip needs 100 seconds to give up."""
 SETTINGS_SECONDS: Final = 120
