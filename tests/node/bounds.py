@@ -14,6 +14,7 @@ from noria.bindings.execution_access import LOGS_MAX
 from noria.chain import certificate_checker, operation_pool, recovery, slasher, vote_pool, work_archive
 from noria.chain.blocks import batch_verification, import_queue, intake, tree
 from noria.consensus import alarms
+from noria.consensus.certificate import CHUNKS_MAX
 from noria.consensus.vote_leader import FREEZE_SLOTS
 from noria.execution import call_cache, consensus_state
 from noria.execution.mempool import admission
@@ -165,6 +166,7 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "PeerHeads._peers": lambda owner, target: connected_lately(target),
     "PeerClocks._clocks": connections_and(1),
     "InputTransfer._senders": of(input_transfer, "SENDERS_MAX", more=LIMITS.connections),
+    "InputTransfer._unfinished": at_most(CHUNKS_MAX),
     "BlockLookup._missing": of(block_lookup, "MISSING_MAX"),
     "Sync._tasks": lambda owner, target: (
         3

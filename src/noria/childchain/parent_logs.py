@@ -17,12 +17,14 @@ from noria.bindings.access import ChainAccessError, EventLog, Head, HistoryAcces
 from noria.childchain.hub.events import child_topic
 from noria.childchain.parent_tables import HubTables, ParentChanged
 from noria.execution.system_contracts import CHAIN_HUB
+from noria.network.pacing import BatchPace
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.disk.databases import transaction
 from noria.primitives.hashes import keccak256
 
 PAGE_BLOCKS: Final = 4_096
 PAGE_BYTES: Final = 2 << 20
-"""Pages shrink while their logs are larger than this."""
+"""Pages shrink while their logs are larger than this, or than the line carries in a few seconds."""
 RECENT_BLOCKS: Final = 256
 """Of the confirmed marks that are older than this, one remains for each `PAGE_BLOCKS`."""
 ATTEMPTS_MAX: Final = 5
@@ -55,6 +57,7 @@ class LogMirror:
         self._tables = HubTables(database)
         self._topics = [None, [child_topic(child)]]
         self._span = PAGE_BLOCKS
+        self._pace = BatchPace(PAGE_BYTES, PAGE_BYTES)
         database.execute(
             "CREATE TABLE IF NOT EXISTS marks "
             "(number INTEGER PRIMARY KEY, hash BLOB, digest BLOB, is_confirmed INTEGER, is_kept INTEGER)"
@@ -108,16 +111,20 @@ class LogMirror:
         """Return the logs of as many blocks as the node serves at once, and the last of these blocks."""
         while True:
             last = min(first + self._span - 1, limit)
+            began = loop_time()
             try:
                 logs = await self._access.logs([CHAIN_HUB], self._topics, first, last)
             except ChainAccessError:
                 if last == first:
                     raise
-                # Nodes word their limits in different ways. If this node answers at all, ask for less.
-                await self._access.head()
+                # Nodes word their limits in different ways, so any failure shrinks the page. That comes
+                # first, because on a slow line the next call waits behind this page, and fails too.
                 self._span = max((last - first + 1) // 4, 1)
+                await self._access.head()
                 continue
-            if sum(len(log.data) for log in logs) > PAGE_BYTES:
+            size = sum(len(log.data) for log in logs)
+            self._pace.record(size, loop_time() - began)
+            if size > self._pace.size_bytes:
                 self._span = max((last - first + 1) // 2, 1)
             else:
                 self._span = min(self._span + self._span // 2 + 1, PAGE_BLOCKS)

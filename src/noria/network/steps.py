@@ -37,7 +37,7 @@ BUDGET_PAUSES_SECONDS: Final = (0.25, 1.0, 4.0)
 def steps_protocol(genesis_root: Hash32) -> ProtocolSpec:
     """Return the protocol that serves anchors and steps."""
     name = f"/noria/{genesis_root.hex()[:16]}/steps/1"
-    return ProtocolSpec(name, step_messages.REQUEST_BYTES_MAX, step_messages.ANSWER_BYTES_MAX)
+    return ProtocolSpec(name, step_messages.REQUEST_BYTES_MAX, step_messages.ANSWER_BYTES_MAX, is_bulk=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -126,13 +126,14 @@ def protocol_specs(topics: Topics, parameters: ChainParameters) -> tuple[Protoco
         ProtocolSpec(topics.status, STATUS_BYTES_MAX, STATUS_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.status_2, STATUS_2_BYTES_MAX, STATUS_2_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.spec, 1, SPEC_BYTES_MAX, REQUEST_SECONDS),
-        ProtocolSpec(topics.range, RANGE_BYTES, answer, REQUEST_SECONDS),
+        ProtocolSpec(topics.range, RANGE_BYTES, answer, REQUEST_SECONDS, is_bulk=True),
+        # Tricklers could keep all lookups open. Range sync fetches a block that takes longer than this.
         ProtocolSpec(topics.roots, ROOTS_BYTES_MAX, answer, REQUEST_SECONDS),
         ProtocolSpec(topics.peers, REQUEST_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.cards, PAGE_REQUEST_BYTES_MAX, PAGE_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.announce, CARD_BYTES_MAX, 1, REQUEST_SECONDS),
         ProtocolSpec(topics.dial_back, DIAL_BACK_BYTES_MAX, DIAL_BACK_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.key_proof, KEY_PROOF_BYTES_MAX, KEY_PROOF_BYTES_MAX, REQUEST_SECONDS),
-        ProtocolSpec(topics.chunk, HASH_BYTES, CHUNK_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(topics.chunk, HASH_BYTES, CHUNK_BYTES_MAX, REQUEST_SECONDS, is_bulk=True),
         blobs.PROTOCOL,
     )

@@ -32,6 +32,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from tests.chain.harness import PARAMETERS
 from tests.network.memory import MemoryNetwork
+from tests.network.slow_line import MEGABIT, SlowLine
 from tests.node.networked import TOPICS
 from tests.virtual_time import run_virtually
 
@@ -257,11 +258,11 @@ def test_a_response_cut_at_the_size_limit_is_not_penalised(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def story() -> None:
-        monkeypatch.setattr(ranges, "ANSWER_BYTES", 100)
+        monkeypatch.setattr(ranges, "ANSWER_BYTES", 350)
         world = World(Chain([], final=0))
         peers = [world.peer(TRUNK[:300]) for _ in range(2)]
         for peer in peers:
-            peer.part = lambda first, count: TRUNK[:300][first - 1 :][:5]
+            peer.part = lambda first, count: TRUNK[:300][first - 1 :][: min(count, 5)]
         await world.start()
         assert await world.run(60, until=300) < 30
         assert not world.transport.scores
@@ -812,6 +813,49 @@ def test_a_peer_that_reorganises_meanwhile_is_asked_again_later() -> None:
         assert await world.run(200, until=600) < 2 * BACKOFF_SECONDS
         assert world.chain.head.root == root_of(peer.chain[-1])
         assert not world.transport.scores
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+# ------------------------------------------------------------ slow lines
+
+
+@pytest.mark.parametrize("count", [1, 8])
+def test_large_blocks_cross_a_slow_line_and_nobody_is_blamed(count: int) -> None:
+    async def story() -> None:
+        blocks = line(1, 200, GENESIS, "x" * 100_000)
+        world = World(Chain([], final=0))
+        slow = SlowLine(world.transport, MEGABIT)
+        for _ in range(count):
+            world.peer(blocks)
+        await world.start()
+        assert await world.run(600, until=200) < 1.3 * 20e6 / MEGABIT
+        assert slow.bytes < 1.2 * 20e6
+        assert not world.transport.scores
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("lure", ["height", "fork", "chosen"])
+def test_tricklers_hold_a_node_up_once_each(count: int, lure: str) -> None:
+    def endless(first: int, blocks: int) -> Sequence[bytes]:
+        return unlinked(first, blocks) if lure == "fork" and first > FINAL + 1 else [bytes(100_000)] * blocks
+
+    async def story() -> None:
+        world = World(Chain(TRUNK[:150]))
+        for _ in range(count):
+            world.peer(TRUNK, claim=10**6).part = endless
+        tricklers = [peer.name for peer in world.peers]
+        SlowLine(world.transport, tricklers=tricklers)
+        world.peer(TRUNK)
+        if lure == "chosen":
+            policy = SimpleNamespace(seeds=tricklers, is_chosen=lambda info: info.peer in tricklers)
+            world.sync.use_policy(cast(OutboundPolicy, policy))
+        await world.start()
+        assert await world.run(400, until=1_000) < 25 * count
         await world.sync.stop()
 
     run_virtually(story())

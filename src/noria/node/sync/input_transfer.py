@@ -3,6 +3,9 @@
 A withheld input keeps its download open until the time limit. Downloads therefore share no quota that a
 proposer could fill: the lottery limits those of new blocks, each sender has one for older blocks, and range
 sync has its own. An honest peer sends only blocks whose input it holds, so its download never sticks.
+
+A block from gossip is urgent, so its download asks many peers and has a fixed time. If the line is too slow
+for that, range sync brings the block again. Its download lasts while chunks arrive, and resumes.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import asyncio
 import math
 import random
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
@@ -22,6 +25,7 @@ from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.validity import InputMissing
 from noria.network.blob_transfer import INVALID_DATA_PENALTY
 from noria.network.errors import Refusal, TransportError
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND, progress_limit
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.node.sync.peer_penalties import PeerPenalties
@@ -30,6 +34,7 @@ from noria.primitives.types import Hash32
 from noria.work.units.ids import BlobId, blob_id
 
 DOWNLOAD_SECONDS: Final = 20.0
+"""The limit on the whole download of a block from gossip, and on silence in range sync."""
 PEERS_AT_ONCE: Final = 4
 """A download tries no further peers while this many deliver."""
 REQUESTS_PER_PEER: Final = 4
@@ -56,6 +61,8 @@ class InputTransfer:
         self._chain = chain
         self._penalties = penalties
         self._senders: dict[str, asyncio.Timeout] = {}
+        self._unfinished: dict[BlobId, bytes] = {}
+        """The chunks that the last download of range sync has received, if it has failed."""
 
     async def answer(self, request: Request) -> bytes:
         """Return the chunk with the requested id, or raise `Refusal`."""
@@ -72,26 +79,50 @@ class InputTransfer:
         InputMissing
             If they do not arrive in time, or the sender already has a download.
         """
-        ids = received.chunk_ids
-        store = self._chain.store
         try:
+            if received.is_from_range:
+                return await self._fetch_patiently(received)
             async with asyncio.timeout(DOWNLOAD_SECONDS) as limit:
                 with self._admitted(received, limit):
-                    found = await asyncio.to_thread(
-                        lambda: {name: chunk for name in ids if (chunk := store.chunk(name)) is not None}
-                    )
-                    if missing := [name for name in ids if name not in found]:
-                        download = _Download(self._transport, self._protocol, self._penalties, missing)
-                        found |= await download.run(PeerId(received.source))
+                    return await self._complete(received, {}, lambda size: None)
         except TimeoutError:
             _log.warning("input_unavailable", block=received.root.hex(), source=received.source)
             raise InputMissing(f"no peer delivered the input within {DOWNLOAD_SECONDS:g} s") from None
+
+    async def _fetch_patiently(self, received: ReceivedBlock) -> tuple[bytes, ...]:
+        found = {name: chunk for name, chunk in self._unfinished.items() if name in received.chunk_ids}
+        self._unfinished = found
+        # Range sync waits for this, so a sender below the rate of a slow line must give way to the next.
+        async with progress_limit(DOWNLOAD_SECONDS) as earn:
+            chunks = await self._complete(
+                received, found, lambda size: earn(size / SLOW_LINE_BYTES_PER_SECOND)
+            )
+        self._unfinished = {}
+        return chunks
+
+    async def _complete(
+        self, received: ReceivedBlock, found: dict[BlobId, bytes], on_bytes: Callable[[int], None]
+    ) -> tuple[bytes, ...]:
+        """Add a block's other chunks to `found`, from the store or from peers, and return all in order."""
+        ids = received.chunk_ids
+        store = self._chain.store
+        found |= await asyncio.to_thread(
+            lambda: {name: chunk for name in ids if (chunk := store.chunk(name)) is not None}
+        )
+
+        def keep(name: BlobId, chunk: bytes) -> None:
+            found[name] = chunk
+            on_bytes(len(chunk))
+
+        if missing := [name for name in ids if name not in found]:
+            download = _Download(self._transport, self._protocol, self._penalties, missing, keep)
+            await download.run(PeerId(received.source), is_urgent=not received.is_from_range)
         return tuple(found[name] for name in ids)
 
     @contextmanager
     def _admitted(self, received: ReceivedBlock, limit: asyncio.Timeout) -> Iterator[None]:
-        # These downloads need no limit per sender: range sync runs one, and the lottery bounds new blocks.
-        if received.is_from_range or received.block.header.slot >= self._chain.slot - 1:
+        # These downloads need no limit per sender: the lottery bounds new blocks.
+        if received.block.header.slot >= self._chain.slot - 1:
             yield
             return
         if received.source in self._senders:
@@ -116,27 +147,34 @@ class _Download:
     """
 
     def __init__(
-        self, transport: TransportProtocol, protocol: str, penalties: PeerPenalties, ids: Sequence[BlobId]
+        self,
+        transport: TransportProtocol,
+        protocol: str,
+        penalties: PeerPenalties,
+        ids: Sequence[BlobId],
+        keep: Callable[[BlobId, bytes], None],
     ) -> None:
         self._transport = transport
         self._protocol = protocol
         self._penalties = penalties
         self._due = dict.fromkeys(ids, -math.inf)  # The time from which each missing chunk may be requested.
-        self._found: dict[BlobId, bytes] = {}
+        self._keep = keep
         self._next: deque[PeerId] = deque()
         self._asking: dict[PeerId, float] = {}  # The time of each peer's last delivery.
         self._complete = asyncio.Event()
         self._now = asyncio.get_running_loop().time
 
-    async def run(self, sender: PeerId) -> dict[BlobId, bytes]:
+    async def run(self, sender: PeerId, *, is_urgent: bool) -> None:
         tasks = BackgroundTasks("input")
         try:
-            tasks.spawn(self._use(sender, is_sender=True))
+            from_sender = tasks.spawn(self._use(sender, is_sender=True))
+            if not is_urgent:
+                # On a slow line, the other peers' copies would only delay the sender's.
+                await from_sender
             tasks.spawn(self._search(tasks))
             await self._complete.wait()
         finally:
             await tasks.stop()
-        return self._found
 
     async def _search(self, tasks: BackgroundTasks) -> None:
         while True:
@@ -185,8 +223,9 @@ class _Download:
         if blob_id(chunk) != name:
             self._penalties.apply(peer, INVALID_DATA_PENALTY, f"its chunk does not match {name.hex()}")
             return False
-        self._found[name], self._asking[peer] = chunk, self._now()
-        self._due.pop(name, None)
+        self._asking[peer] = self._now()
+        if self._due.pop(name, None) is not None:
+            self._keep(name, chunk)
         if not self._due:
             self._complete.set()
         return True

@@ -37,6 +37,8 @@ class _PeerSyncState:
     """The peer's oldest block if it refused the last range as pruned, otherwise 1."""
     is_chosen: bool = False
     """Whether this node has chosen the peer, so that it is less likely to be an attacker's."""
+    is_slow: bool = False
+    """Whether its last range took long. It may be honest, so that costs it only its turn."""
 
     @property
     def is_preferred(self) -> bool:
@@ -134,6 +136,11 @@ class PeerHeads:
         if peer in self._peers:
             self._peers[peer].first_height = height
 
+    def set_slow(self, peer: PeerId, is_slow: bool) -> None:
+        """Record whether a peer's range has taken long."""
+        if peer in self._peers:
+            self._peers[peer].is_slow = is_slow
+
     def reset_failures(self, peer: PeerId) -> None:
         """Reset a peer's failure count after its blocks advanced the head."""
         if peer in self._peers:
@@ -149,14 +156,25 @@ class PeerHeads:
 
     def heights(self) -> dict[PeerId, int]:
         """Return the heights of peers that have an unknown head and are not in backoff, in request order."""
+        found = self._available()
+        preferred = {peer: height for peer, height in found.items() if self._peers[peer].is_preferred}
+        return found if self.believes_inbound else preferred or found
+
+    def stand_ins(self, height: int) -> list[PeerId]:
+        """Return the peers, chosen or not, that could replace a late one at a height. Slow ones come last."""
+        return sorted((peer for peer, at in self._available().items() if at >= height), key=self.is_slow)
+
+    def is_slow(self, peer: PeerId) -> bool:
+        """Return whether a connected peer's last range has taken long."""
+        return self._peers[peer].is_slow
+
+    def _available(self) -> dict[PeerId, int]:
         now = loop_time()
-        found = {
+        return {
             peer: known.status.head_height
             for peer, known in self._in_order()
             if known.backoff_until <= now and self._has_unknown_head(known.status)
         }
-        preferred = {peer: height for peer, height in found.items() if self._peers[peer].is_preferred}
-        return found if self.believes_inbound else preferred or found
 
     def best_height(self) -> int:
         """Return the greatest of `heights`, or 0."""

@@ -23,21 +23,22 @@ from noria.network.messages import (
     decode_blocks,
     encode_range,
 )
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND
 from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
-from noria.network.topics import Topics
+from noria.network.topics import REQUEST_SECONDS, Topics
 from noria.network.transport import TransportProtocol
 from noria.node.sync.block_server import first_height_in
 from noria.node.sync.peer_heads import PeerHeads
 from noria.node.sync.peer_penalties import INVALID_PENALTY, UNDELIVERED_PENALTY, PeerPenalties
-from noria.primitives.concurrency.background import BackgroundTasks
+from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.errors import Error
 from noria.primitives.types import Hash32
 
 CHUNK: Final = 32
-"""Number of blocks per range request."""
+"""Maximum number of blocks per range request."""
 CHUNKS_AHEAD: Final = 4
-"""Maximum number of range requests in flight."""
+"""Maximum number of whole chunks in flight."""
 SEGMENT_BLOCKS: Final = 4
 SEGMENT_BYTES: Final = 1 << 20
 """Limits of one imported segment. Other imports wait while a segment holds the chain's lock.
@@ -47,6 +48,8 @@ it would not keep up with longer segments.
 """
 PAUSE_SECONDS: Final = 1.0
 """Delay after a failed round."""
+LATE_SECONDS: Final = REQUEST_SECONDS + 1
+"""A silent peer has failed by then, so an open request is one that moves slowly."""
 
 _log = structlog.get_logger(__name__)
 
@@ -102,6 +105,8 @@ class RangeSync:
         self._penalties = PeerPenalties(transport, heads)
         self._behind = asyncio.Event()
         self._flush_deferred = False
+        self._block_bytes = 0
+        """The mean size of the last imported chunk's blocks, or 0 before the first."""
 
     def wake(self) -> None:
         """Make `run` check whether a peer has blocks to fetch."""
@@ -200,11 +205,14 @@ class RangeSync:
         if only_peer is not None:
             heights = {peer: at for peer, at in heights.items() if peer == only_peer}
         best = max(heights.values(), default=0)
+        # A single block would start no further round, so this one takes it along.
+        if best > first + self._round_blocks():
+            best = first + self._round_blocks() - 1
         tasks = []
         used: dict[PeerId, int] = {}
-        for start in range(first, best + 1, CHUNK)[:CHUNKS_AHEAD]:
+        for start in range(first, best + 1, CHUNK):
             able = [peer for peer, height in heights.items() if height >= start]
-            peer = min(able, key=lambda peer: used.get(peer, 0))
+            peer = min(able, key=lambda peer: (self._heads.is_slow(peer), used.get(peer, 0)))
             used[peer] = used.get(peer, 0) + 1
             last = min(start + CHUNK - 1, best)
             asking = self._spawn(self._ask_range(peer, start, last, min(last, heights[peer])))
@@ -216,8 +224,9 @@ class RangeSync:
         verifier = self._chain.batch_verifier()
         checking = self._spawn(verifier.run())
         try:
-            for number, (peer, start, last, task) in enumerate(tasks):
-                blocks = self._decode(peer, await task)
+            for number, (asked, start, last, task) in enumerate(tasks):
+                peer, encoded = await self._first_answer(asked, task, start, best - start + 1)
+                blocks = self._decode(peer, encoded)
                 verifier.add(blocks)
                 # A second chunk shows that the node is far behind, and many more blocks will follow.
                 if number == 1:
@@ -225,13 +234,18 @@ class RangeSync:
                 try:
                     await self._import_chunk(peer, blocks, verifier)
                 except _Unlinked:
-                    if only_peer is None and number == 0:
+                    if peer != asked or (only_peer is None and number == 0):
                         # This node may be on a fork: fetch the peer's branch from the final block.
                         return self._from_final(peer)
                     self._heads.back_off(peer)
                     raise
                 found = _Branch(peer, blocks[-1].root, start + len(blocks) - 1)
                 self._require_height(peer, found)
+                self._block_bytes = sum(map(len, encoded)) // len(encoded)
+                if peer != asked:
+                    # This waits for the import, so that a false block cannot displace an honest slow peer.
+                    self._heads.back_off(asked)
+                    break
                 if found.height < last:
                     # A short response leaves a gap before the next chunk. Ask this peer last next time.
                     self._heads.ask_last(peer)
@@ -241,6 +255,40 @@ class RangeSync:
             for _, _, _, task in tasks:
                 task.cancel()
         return found
+
+    def _round_blocks(self) -> int:
+        """Return how many blocks to request. An answer that is cut short would waste all later ones."""
+        if not self._block_bytes:
+            return CHUNK
+        return min(max(ANSWER_BYTES // self._block_bytes, 1), CHUNK * CHUNKS_AHEAD)
+
+    async def _first_answer(
+        self, peer: PeerId, asking: asyncio.Task[tuple[bytes, ...]], first: int, blocks_due: int
+    ) -> tuple[PeerId, tuple[bytes, ...]]:
+        """Return a chunk with its sender. If it is late, another peer's first block may come in its place.
+
+        The transport lets a peer trickle for minutes. The others are asked for only one block, because the
+        cause may also be this node's own line. That line still has to carry `blocks_due` blocks.
+        """
+        block_seconds = self._block_bytes / SLOW_LINE_BYTES_PER_SECOND
+        await asyncio.wait([asking], timeout=LATE_SECONDS + blocks_due * block_seconds)
+        attempts = {peer: asking}
+        try:
+            while not asking.done():
+                for other, task in attempts.items():
+                    if task.done() and task.exception() is None:
+                        return other, task.result()
+                    self._heads.set_slow(other, True)
+                if others := [each for each in self._heads.stand_ins(first) if each not in attempts]:
+                    attempts[others[0]] = self._spawn(self._ask_range(others[0], first, first, first))
+                pending = [task for task in attempts.values() if not task.done()]
+                await asyncio.wait(
+                    pending, timeout=LATE_SECONDS + block_seconds, return_when=asyncio.FIRST_COMPLETED
+                )
+            return peer, asking.result()
+        finally:
+            for task in attempts.values():
+                task.cancel()
 
     def _require_height(self, peer: PeerId, found: _Branch) -> None:
         """Reject a chunk that ends at the wrong height. A peer could otherwise resend old blocks for ever."""
@@ -255,6 +303,7 @@ class RangeSync:
     async def _ask_range(self, peer: PeerId, first: int, last: int, promised: int) -> tuple[bytes, ...]:
         """Request a range of blocks. The peer has advertised height ``promised``, and may now have more."""
         count = last - first + 1
+        began = loop_time()
         try:
             request = encode_range(RangeRequest(first, count))
             answer = await request_with_retry(self._transport, peer, self._topics.range, request)
@@ -276,6 +325,7 @@ class RangeSync:
             )
             raise ChunkFailed("the response has no blocks or too many")
         self._heads.set_first_height(peer, 1)
+        self._heads.set_slow(peer, loop_time() - began > LATE_SECONDS)
         # The peer has sent fewer blocks than it advertised, although the answer had room for more.
         if first + len(blocks) <= promised and len(answer) <= ANSWER_BYTES:
             self._heads.back_off(peer)

@@ -52,8 +52,10 @@ def protocol_specs(genesis_root: Hash32, parameters: ChainParameters) -> tuple[P
     """Return the protocols with their limits."""
     names = protocols(genesis_root)
     return (
-        ProtocolSpec(names.snapshots, HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS),
-        ProtocolSpec(names.history, HASH_BYTES + 1, blocks_bytes_max(parameters), REQUEST_SECONDS),
+        ProtocolSpec(names.snapshots, HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True),
+        ProtocolSpec(
+            names.history, HASH_BYTES + 1, blocks_bytes_max(parameters), REQUEST_SECONDS, is_bulk=True
+        ),
     )
 
 

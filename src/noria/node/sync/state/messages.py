@@ -53,10 +53,16 @@ def protocol_specs(genesis_root: Hash32) -> tuple[ProtocolSpec, ...]:
     names = protocols(genesis_root)
     return (
         ProtocolSpec(
-            names.state, HASH_BYTES + PARTS_MAX * PART_NAME_BYTES_MAX, PARTS_BYTES_MAX, REQUEST_SECONDS
+            names.state,
+            HASH_BYTES + PARTS_MAX * PART_NAME_BYTES_MAX,
+            PARTS_BYTES_MAX,
+            REQUEST_SECONDS,
+            is_bulk=True,
         ),
-        ProtocolSpec(names.ancestors, HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS),
-        ProtocolSpec(names.receipts, BLOCKS_MAX * HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS),
+        ProtocolSpec(names.ancestors, HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True),
+        ProtocolSpec(
+            names.receipts, BLOCKS_MAX * HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True
+        ),
     )
 
 

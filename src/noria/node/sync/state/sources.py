@@ -16,6 +16,7 @@ from noria.network.errors import (
     RequestRefused,
     TransportBusy,
 )
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND
 from noria.network.peers import PeerId, penalise
 from noria.network.transport import TransportProtocol
 from noria.node.sync.state.errors import StateUnavailable
@@ -31,6 +32,11 @@ QUICK_SECONDS: Final = 1.0
 """Only a peer that answers within this time gets two requests at once. No request stalls sooner."""
 STALL_FACTOR: Final = 3
 """A request that takes this many times longer than usual also goes to another peer."""
+SLOW_ANSWER_SECONDS: Final = 20.0
+"""Twice the time of 1 MiB at 1 Mbit/s. Slow peers can make no more seem usual for each open request."""
+CROWD: Final = 8
+"""With so many open requests, the own line may be what stalls them. Further ones then leave
+`SLOW_ANSWER_SECONDS` apart, unless their peer has proved quick."""
 REST_SECONDS: Final = 0.5
 REST_SECONDS_MAX: Final = 8.0
 """The pause for a peer after a failure. It doubles with each further one."""
@@ -54,7 +60,8 @@ class _StateSourcePeer:
     @property
     def rank(self) -> tuple[float, float, float]:
         """Sorts by throughput, so that quick but tiny answers earn nothing. Peers that failed come last."""
-        return self.rest_seconds, -self.bytes_per_second, self.ready_at
+        # An untried peer comes before those that trickle, or they could keep all requests among themselves.
+        return self.rest_seconds, -(self.bytes_per_second or SLOW_LINE_BYTES_PER_SECOND), self.ready_at
 
     def rest(self, problem: str) -> None:
         self.rest_seconds = min(max(2 * self.rest_seconds, REST_SECONDS), REST_SECONDS_MAX)
@@ -77,7 +84,7 @@ class Sources:
     peers
         Returns the peers that may be asked now.
     patience_seconds
-        Time without any valid answer after which a request fails.
+        Time without any valid answer after which a request fails. Answers under way may still arrive.
     """
 
     def __init__(
@@ -89,6 +96,7 @@ class Sources:
         self._sources: dict[PeerId, _StateSourcePeer] = {}
         self._subject = ""
         self._usual_seconds = self._answered_at = 0.0
+        self._open_since: dict[asyncio.Task[bytes | None], float] = {}
 
     def turn_to(self, subject: str) -> None:
         """Name the data of the next requests. Peers that lacked the previous data may have this."""
@@ -108,17 +116,20 @@ class Sources:
             If every peer lacks the data, or no peer has answered for too long.
         """
         attempts: dict[asyncio.Task[bytes | None], tuple[PeerId, _StateSourcePeer]] = {}
-        stalls_at = 0.0
+        asked_at = 0.0
         try:
             while True:
                 self._refresh()
                 asked = [peer for peer, _ in attempts.values()]
-                if (not asked or loop_time() >= stalls_at) and (peer := self._choose(asked)):
+                is_stalled = loop_time() >= asked_at + self._stall_seconds()
+                if (not asked or is_stalled) and (peer := self._choose(asked)):
                     source = self._sources[peer]
                     source.open = source.open + 1
                     source.ready_at = loop_time() + PACE_SECONDS
-                    attempts[asyncio.create_task(self._ask(peer, source, protocol, request))] = peer, source
-                    stalls_at = loop_time() + max(QUICK_SECONDS, STALL_FACTOR * self._usual_seconds)
+                    task = asyncio.create_task(self._ask(peer, source, protocol, request))
+                    attempts[task] = peer, source
+                    self._open_since[task] = loop_time()
+                    asked_at = loop_time()
                 if not attempts:
                     await asyncio.sleep(PACE_SECONDS / 2)
                     continue
@@ -127,6 +138,7 @@ class Sources:
                     peer, source = attempts.pop(task)
                     source.open -= 1
                     if (answer := task.result()) is None:
+                        del self._open_since[task]
                         continue
                     try:
                         stored = await asyncio.to_thread(store, answer)
@@ -137,19 +149,28 @@ class Sources:
                     else:
                         self._answered_at = loop_time()
                         return stored
+                    finally:
+                        del self._open_since[task]
         finally:
             for task, (_, source) in attempts.items():
                 source.open -= 1
+                del self._open_since[task]
                 if task.cancel():
                     source.rest("silent")
             await asyncio.gather(*attempts, return_exceptions=True)
+
+    def _stall_seconds(self) -> float:
+        most = SLOW_ANSWER_SECONDS * len(self._open_since)
+        return max(QUICK_SECONDS, min(STALL_FACTOR * self._usual_seconds, most))
 
     def _refresh(self) -> None:
         """Follow the connected peers, and fail if they will not deliver."""
         self._sources = {peer: self._sources.get(peer) or _StateSourcePeer() for peer in self._peers()}
         sources = self._sources.values()
         exhausted = bool(sources) and all(source.excluded for source in sources)
-        if exhausted or loop_time() - self._answered_at > self._patience_seconds:
+        # The transport ends a silent request, so one that began in time and is still open is moving.
+        waited_seconds = min(self._open_since.values(), default=loop_time()) - self._answered_at
+        if exhausted or waited_seconds > self._patience_seconds:
             problems = Counter(source.problem for source in sources)
             found = ", ".join(f"{count} {problem}" for problem, count in problems.items()) or "none connected"
             raise StateUnavailable(f"no peer serves {self._subject} (peers: {found}): connect to other peers")
@@ -163,6 +184,9 @@ class Sources:
             for peer, each in usable.items()
             if each.open < each.open_max and each.ready_at <= loop_time()
         ]
+        began = self._open_since.values()
+        if asked and len(began) >= CROWD and loop_time() < max(began) + SLOW_ANSWER_SECONDS:
+            free = [peer for peer in free if usable[peer].open_max > 1]
         return min(free, key=lambda peer: usable[peer].rank, default=None)
 
     async def _ask(
@@ -182,7 +206,7 @@ class Sources:
             return None
         seconds = loop_time() - began
         source.bytes_per_second += (len(answer) / max(seconds, PACE_SECONDS) - source.bytes_per_second) / 4
-        self._usual_seconds += (seconds - self._usual_seconds) / 4
+        self._usual_seconds += (seconds - self._usual_seconds) / (4 if self._usual_seconds else 1)
         source.rest_seconds = 0.0
         source.open_max = 2 if seconds < QUICK_SECONDS else 1
         return answer
