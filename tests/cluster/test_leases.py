@@ -309,3 +309,29 @@ async def test_a_model_that_fits_no_machine_for_ten_minutes_fails_unless_a_batch
     for unit in units:
         assert unit.done() != has_batch
         assert has_batch or "no machine that fits" in str(unit.exception())
+
+
+async def test_only_new_pieces_extend_an_attempt(miner):
+    name = bytes(200 << 10)
+    unit = miner.run(name)
+    agent = await miner.join()
+    await agent.take()
+
+    async def fetch(numbers):
+        for number in numbers:
+            await miner.wait(20, agent)
+            await agent.ask(Get(agent.session, agent.held[name].lease, b"model", number * len(name)))
+
+    await fetch(range(60))
+    await fetch([0] * 50)
+    assert not unit.done()
+    await fetch([0])
+    assert "no result within 1000 seconds" in str(unit.exception())
+
+
+async def test_an_answer_has_only_what_the_agent_has_room_for(miner):
+    miner.run(b"first")
+    miner.run(b"second")
+    agent = await miner.join(cores=2)
+    [order] = (await agent.ask(Take(agent.session, 1, frozenset(), frozenset(), room=1))).start
+    assert await agent.ask(Get(agent.session, order.lease, b"", 0, room=3)) == Done(b"fir")

@@ -1,9 +1,11 @@
 """An agent's files are checked, bounded and its own."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.cluster.agent.link import LeaseEnded
 from noria.cluster.agent.sandbox import agent_cache
 from noria.cluster.agent.store import AgentFileStore, private_folder
 from noria.work.folders import compiled_folder
@@ -35,6 +37,20 @@ async def test_files_in_use_stay_and_others_make_room(tmp_path):
     assert {path.read_bytes()[:1] for path in tmp_path.iterdir()} == {b"a", b"c"}
     with pytest.raises(MachineFailure, match="no room for 15,000"):
         await store.pin({bytes(32): 3 * SIZE})
+
+
+async def test_the_next_task_continues_an_interrupted_file(tmp_path):
+    store = AgentFileStore(tmp_path, SIZE)
+    get = AsyncMock(side_effect=[b"a" * 2000, LeaseEnded(), b"a" * 2000, LeaseEnded()])
+    name = blob_id(b"a" * SIZE)
+    for _ in range(2):
+        await store.pin({name: SIZE})
+        with pytest.raises(LeaseEnded):
+            await store.fill(name, SIZE, BLOB_TAG, get)
+        store.unpin([name])
+    assert [call.args[1] for call in get.mock_calls] == [0, 2000, 2000, 4000]
+    other = await fetch(store, b"b")
+    assert list(tmp_path.iterdir()) == [store.path(other)]
 
 
 async def test_a_damaged_file_is_not_kept_and_is_fetched_again(tmp_path):

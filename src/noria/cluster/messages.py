@@ -39,6 +39,7 @@ TEXT_CHARACTERS_MAX: Final = 2000
 
 Count: TypeAlias = Annotated[int, Meta(ge=0)]
 Size: TypeAlias = Annotated[int, Meta(ge=0, le=1 << 50)]
+Room: TypeAlias = Annotated[int, Meta(ge=1, le=PIECE_BYTES)]
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, le=1e10)]
 Name: TypeAlias = Annotated[str, Meta(max_length=300)]
 Text: TypeAlias = Annotated[str, Meta(max_length=TEXT_CHARACTERS_MAX)]
@@ -155,15 +156,18 @@ class Take(_AgentMessage, frozen=True):
     number: Count
     held: LeaseIds
     stopping: LeaseIds
+    room: Room = PIECE_BYTES
+    """The bytes of orders that the answer may have. One order always fits."""
 
 
 class Get(_AgentMessage, frozen=True):
-    """Asks for a piece of one of a lease's files."""
+    """Asks for up to `room` bytes of one of a lease's files."""
 
     session: Bytes32
     lease: Count
     name: Annotated[bytes, Meta(max_length=4096)]
     offset: Size
+    room: Room = PIECE_BYTES
 
 
 class Put(_AgentMessage, frozen=True):
@@ -334,7 +338,9 @@ def transport_config(listen: tuple[str, ...] = ()) -> TransportConfig:
     return TransportConfig(
         network="fleet",
         agent="noria",
-        protocols=(ProtocolSpec(PROTOCOL, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, LEASE_SECONDS),),
+        protocols=(
+            ProtocolSpec(PROTOCOL, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX, LEASE_SECONDS, is_bulk=True),
+        ),
         listen=listen,
         peers_wanted=0,
         limits=limits,

@@ -1,9 +1,11 @@
 """Recorded stories. Each ends with the calm weather and the audit of all stories, and adds its own checks."""
 
+import math
+
 import pytest
 
 from noria.cluster.agent.link import AgentRefused
-from tests.simulation.agents.lab import Cluster
+from tests.simulation.agents.lab import LONG_BYTES, Cluster
 from tests.simulation.agents.scenario import play
 from tests.simulation.agents.shared_stories import KILLED_WHILE_LEAVING, check, times_of
 from tests.simulation.agents.steps import KillAgent, Revoke, StartAgent, StopAgent
@@ -78,3 +80,15 @@ async def the_next_agent_deletes_the_files_of_one_that_was_killed_while_leaving(
 )
 def test_that(story):
     check(story)
+
+
+async def agents_that_share_a_slow_line_send_each_output_once(world):
+    line = world.network.shape(world.computer("miner0"), math.inf, 1)
+    lab = await play(world, [Cluster("native", seconds=(1,) * 6, cores=(2, 2, 2), long=(*range(6),)), Wait()])
+    assert 6 * LONG_BYTES < line.down.bytes < 1.2 * 6 * LONG_BYTES
+    assert len(times_of("Joined the miner")) == 3
+    assert not lab.programs[0].errors
+
+
+def test_agents_that_share_a_slow_line_send_each_output_once():
+    check(agents_that_share_a_slow_line_send_each_output_once)

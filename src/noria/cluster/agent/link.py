@@ -10,6 +10,7 @@ from typing import Final, TypeVar
 
 from noria.cluster.messages import (
     ANSWERS,
+    PIECE_BYTES,
     PROTOCOL,
     AgentRequest,
     Answer,
@@ -25,8 +26,10 @@ from noria.cluster.messages import (
 from noria.cluster.tickets import Ticket
 from noria.network.errors import DialFailed, MessageTooLong, TransportError
 from noria.network.names import resolve
+from noria.network.pacing import BatchPace
 from noria.network.peers import PeerId
 from noria.network.transport import Transport
+from noria.primitives.concurrency.background import loop_time
 from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
@@ -34,6 +37,8 @@ RETRY_SECONDS_MIN: Final = 0.05
 RETRY_SECONDS_MAX: Final = 2.0
 TRANSFERS_MAX: Final = 8
 """Leaves room for polls and reports within the miner's limit on open requests."""
+FIRST_PIECE_BYTES: Final = 32 << 10
+"""`TRANSFERS_MAX` such pieces take two seconds at 1 Mbit/s."""
 
 _Answer = TypeVar("_Answer", bound=Answer)
 
@@ -57,10 +62,14 @@ class MinerLink:
     ----------
     problem
         Why the latest request had to be repeated.
+    sending, receiving
+        The size of a message in each direction. On a slow line it is small, so that polls still pass.
     """
 
     def __init__(self, transport: Transport, ticket: Ticket) -> None:
         self.problem = ""
+        self.sending = BatchPace(FIRST_PIECE_BYTES, PIECE_BYTES)
+        self.receiving = BatchPace(FIRST_PIECE_BYTES, PIECE_BYTES)
         self._transport = transport
         self._addresses = list(ticket.addresses)
         self._miner = PeerId(ticket.peer_id)
@@ -73,7 +82,7 @@ class MinerLink:
         kind: type[_Answer],
         seconds: float | None = None,
     ) -> _Answer:
-        """Repeat a request until it has an answer. `seconds` limits each try; the caller limits the whole.
+        """Repeat a request until it has an answer. `seconds` limits silence; the caller limits the whole.
 
         A function makes the request anew for each try.
 
@@ -105,14 +114,17 @@ class MinerLink:
                 if not self._transport.is_connected(self._miner):
                     await self._dial()
             async with self._transfers if isinstance(request, Get | Put) else nullcontext():
-                answer = await self._transport.request(
-                    self._miner, PROTOCOL, encode(request), timeout_seconds=seconds
-                )
+                data = encode(request)
+                began = loop_time()
+                answer = await self._transport.request(self._miner, PROTOCOL, data, timeout_seconds=seconds)
         # Unlike the other errors of the transport, this one would recur at each try.
         except MessageTooLong:
             raise
         except TransportError as error:
             return Wait(str(error))
+        seconds_taken = loop_time() - began
+        self.sending.record(len(data), seconds_taken)
+        self.receiving.record(len(answer), seconds_taken)
         return decode(ANSWERS, answer)
 
     async def _dial(self) -> None:

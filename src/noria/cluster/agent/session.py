@@ -16,7 +16,6 @@ from noria.cluster.agent.task import AgentTask, AgentTaskRunner
 from noria.cluster.messages import (
     BODY_BYTES_MAX,
     ITEM_BYTES,
-    PIECE_BYTES,
     POLL_SECONDS,
     TEXT_CHARACTERS_MAX,
     Done,
@@ -88,7 +87,8 @@ class AgentSession:
 
     async def _take(self) -> None:
         for number in count(1):
-            poll = Take(self.id, number, frozenset(self.held), frozenset(self._stopping))
+            room = self._link.receiving.size_bytes
+            poll = Take(self.id, number, frozenset(self.held), frozenset(self._stopping), room)
             orders = await self._link.ask(poll, Orders, 2 * POLL_SECONDS)
             self.renewed_at = self._clock()
             for order in orders.start:
@@ -142,19 +142,16 @@ class AgentSession:
             events = self._next_events()
             await self._link.ask(Report(self.id, number, events), Done)
             for event in events:
-                # Failed): | Polls list a lease until the miner has confirmed its end. The miner drops an
-                # agent that omits one earlier.
+                # Polls list a lease until the miner has confirmed its end. The miner drops an agent that
+                # omits one earlier.
                 if isinstance(event, Ended | Failed):
                     del self.held[event.lease]
                     self._stopping.discard(event.lease)
 
     def _next_events(self) -> list[Event]:
-        events = []
-        size = 0
-        while self._events and size + _size(self._events[0]) <= PIECE_BYTES:
-            size += _size(self._events[0])
-            events.append(self._events.popleft())
-        self._backlog_bytes -= size
+        events = list(self._link.sending.take(self._events, _size))
+        for _ in events:
+            self._backlog_bytes -= _size(self._events.popleft())
         if not self._events:
             self._has_events.clear()
         return events

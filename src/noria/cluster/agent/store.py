@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final
 
 from noria._core import MachineFailure
-from noria.cluster.messages import PIECE_BYTES
 from noria.primitives.disk.file_lock import try_lock
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
@@ -43,7 +42,7 @@ class AgentFileStore:
     """An agent's cache of fetched files, which are named by their hashes. Use it from one event loop.
 
     A task *pins* its files while it runs. When room is needed, the unpinned file that has been unused for
-    longest is deleted.
+    longest is deleted. An interrupted file stays likewise, and the next task continues it.
     """
 
     def __init__(self, folder: Path, bytes_max: int) -> None:
@@ -89,7 +88,7 @@ class AgentFileStore:
             if entry.pins:
                 continue
             self._pinned_bytes -= entry.room
-            if entry.is_checked:
+            if entry.is_checked or self._part(name).exists():
                 self._unused[name] = None
             else:
                 self._delete(name)
@@ -108,17 +107,21 @@ class AgentFileStore:
         async with entry.lock:
             if entry.is_checked:
                 return
-            part = self.path(name).with_suffix(".part")
+            part = self._part(name)
             try:
-                with part.open("wb") as file:
-                    for offset in range(0, size, PIECE_BYTES):
-                        await asyncio.to_thread(file.write, await get(name, offset))
+                with part.open("ab") as file:
+                    while file.tell() < size and (piece := await get(name, file.tell())):
+                        await asyncio.to_thread(file.write, piece)
                 if part.stat().st_size != size or await asyncio.to_thread(id_of_file, tag, part) != name:
                     raise MachineFailure(f"file {name.hex()[:16]} arrived damaged from the miner")
                 part.replace(self.path(name))
                 entry.is_checked = True
-            finally:
+            except (MachineFailure, OSError):
                 part.unlink(missing_ok=True)
+                raise
+
+    def _part(self, name: bytes) -> Path:
+        return self.path(name).with_suffix(".part")
 
     def _source(self, manifest: bytes, bytes_max: int) -> FolderSource:
         folder = Folder.parse(self.path(manifest).read_bytes(), bytes_max=bytes_max)
@@ -145,8 +148,9 @@ class AgentFileStore:
 
     def _delete(self, name: bytes) -> None:
         self._total_bytes -= self._entries.pop(name).room
-        with suppress(OSError):
-            self.path(name).unlink()
+        for path in (self.path(name), self._part(name)):
+            with suppress(OSError):
+                path.unlink()
 
 
 @contextmanager

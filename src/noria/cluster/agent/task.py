@@ -13,7 +13,6 @@ from noria._core import MachineFailure
 from noria.cluster.agent.link import MinerLink
 from noria.cluster.agent.store import AgentFileStore
 from noria.cluster.messages import (
-    PIECE_BYTES,
     TEXT_CHARACTERS_MAX,
     WRITE_BYTES_MAX,
     Done,
@@ -101,15 +100,18 @@ class AgentTask:
             self._report_soon(Wrote(self._lease, offset, data, fuel))
 
     async def get(self, name: bytes, offset: int) -> bytes:
-        """Return one piece of a file."""
-        return (await self._link.ask(Get(self.session, self._lease, name, offset), Done)).data
+        """Return a piece of a file, whose size suits the line. It is empty only at the file's end."""
+        request = Get(self.session, self._lease, name, offset, self._link.receiving.size_bytes)
+        return (await self._link.ask(request, Done)).data
 
     async def read(self, name: bytes, size: int) -> bytes:
         """Return a whole file, without storing it."""
-        data = b"".join([await self.get(name, offset) for offset in range(0, size, PIECE_BYTES)])
-        if len(data) != size:
-            raise MachineFailure(f"the miner sent {len(data):,} bytes of a file of {size:,}")
-        return data
+        data = io.BytesIO()
+        while data.tell() < size and (piece := await self.get(name, data.tell())):
+            data.write(piece)
+        if data.tell() != size:
+            raise MachineFailure(f"the miner sent {data.tell():,} bytes of a file of {size:,}")
+        return data.getvalue()
 
     async def fetch(self, name: bytes, size: int, tag: bytes = BLOB_TAG) -> Path:
         """Return the path of a file whose hash is `name`. It stays until the task ends."""
@@ -150,8 +152,8 @@ class AgentTask:
             file.seek(0)
             # The first piece is empty, because it is repeated until the miner has room.
             await self._link.ask(Put(self.session, self._lease, size, 0, b""), Done)
-            for offset in range(0, size, PIECE_BYTES):
-                data = await asyncio.to_thread(file.read, PIECE_BYTES)
+            while data := await asyncio.to_thread(file.read, self._link.sending.size_bytes):
+                offset = file.tell() - len(data)
                 await self._link.ask(Put(self.session, self._lease, size, offset, data), Done)
 
     def distrust_files(self) -> None:

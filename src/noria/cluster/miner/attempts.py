@@ -254,7 +254,10 @@ class AttemptSupervisor:
             for lease in list(place.leases.values()):
                 if lease.stopped_at is not None and now - lease.stopped_at > STOP_SECONDS:
                     self.refuse(place, f"it did not stop a unit within {STOP_SECONDS:g} seconds")
-                elif lease.work is not None and lease.seconds > (limit := lease.work.seconds_max):
+                elif (
+                    lease.work is not None and lease.seconds - lease.transfer_seconds > lease.work.seconds_max
+                ):
+                    limit = lease.work.seconds_max
                     lease.end(AttemptFailed(f"an agent gave no result within {limit:g} seconds"))
         self.losses.sweep()
         # An agent's remaining lifetime may have become too short for the work that waits for it.

@@ -13,6 +13,8 @@ from typing import Final
 from noria.cluster.messages import SANDBOX, Offer, Order
 from noria.cluster.miner.snapshot import AgentState
 from noria.cluster.miner.work import FleetWork, ResourceNeed
+from noria.network.config import FLOOR_BYTES_PER_SECOND
+from noria.network.pacing import BATCH_BYTES_MIN
 from noria.work.pool.handle import OnOutput
 
 UNIT_BYTES: Final = 1 << 30
@@ -187,6 +189,8 @@ class WorkLease:
         Whether the work fails if it is blamed for the loss of this machine too.
     stopped_at
         When the miner gave the attempt up. Its reservation lasts until the agent has stopped it.
+    transfer_seconds
+        The time in which its files have moved. It does not count towards the attempt's limit.
     """
 
     def __init__(self, place: FleetMember, work: FleetWork[object], gpus: tuple[int, ...]) -> None:
@@ -206,7 +210,9 @@ class WorkLease:
         self.is_suspect = False
         self.stopped_at: float | None = None
         self.result: asyncio.Future[bytes | Exception] = asyncio.get_running_loop().create_future()
+        self.transfer_seconds = 0.0
         self._began_at = place.clock()
+        self._file_ends: dict[bytes | None, int] = {}
         self._log_start = 0
         self._log_end = 0
 
@@ -226,6 +232,13 @@ class WorkLease:
         place = self.place
         is_over = place.clock() >= place.ends_at - JOIN_SECONDS
         return is_over and self.seconds >= (place.ends_at - place.joined_at) / 2
+
+    def note_piece(self, name: bytes | None, offset: int, size: int) -> None:
+        """Count a piece of a named file, or of the output. A repeated piece earns no time."""
+        # Short answers, as to questions about wheels, come under any number of names.
+        if size >= BATCH_BYTES_MIN and offset >= self._file_ends.get(name, 0):
+            self._file_ends[name] = offset + size
+            self.transfer_seconds = min(self.transfer_seconds + size / FLOOR_BYTES_PER_SECOND, self.seconds)
 
     def follow(self, earlier: WorkLease) -> None:
         """Continue the count and the log of an earlier attempt."""

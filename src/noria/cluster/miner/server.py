@@ -13,7 +13,6 @@ from noria.cluster.messages import (
     CORES_MAX,
     ITEM_BYTES,
     OFFERS,
-    PIECE_BYTES,
     REQUESTS,
     SANDBOX,
     AgentRequest,
@@ -176,7 +175,7 @@ class FleetServer:
                 raise BadReport("it gave up a unit without a report")
             elif lease.order is not None:
                 size += ITEM_BYTES + len(lease.order.body)
-                if size <= PIECE_BYTES:
+                if size <= request.room or not orders.start:
                     orders.start.append(lease.order)
         return orders
 
@@ -188,7 +187,11 @@ class FleetServer:
         try:
             if isinstance(request, Get):
                 data = await lease.work.read(lease, request.name, request.offset)
-            elif not await self._attempts.spool.put(lease, lease.work, request):
+                data = data[: request.room]
+                lease.note_piece(request.name, request.offset, len(data))
+            elif await self._attempts.spool.put(lease, lease.work, request):
+                lease.note_piece(None, request.offset, len(request.data))
+            else:
                 return Wait("the miner has no room for more outputs")
         except Exception as error:
             lease.end(error)
