@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache, partial
+from itertools import islice
 from typing import Final, TypeVar
 
 from noria.bindings.access import ChainAccessError
@@ -22,6 +23,7 @@ from noria.hosting.hub.views import App, State, read_app
 from noria.hosting.links import HostNotReached, Links
 from noria.hosting.messages import (
     CHUNKS_BYTES_MAX,
+    FIRST_BATCH_BYTES,
     Body,
     Call,
     MalformedAppMessage,
@@ -35,6 +37,7 @@ from noria.hosting.read_checks import NO_ALLOWANCE, WOULD_WRITE, AnswerRelease, 
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.config import Budget
 from noria.network.errors import RequestRefused, TransportBusy, TransportError
+from noria.network.pacing import BatchPace
 from noria.network.rate_limit import RateLimit
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.concurrency.fair_semaphore import FairSemaphore
@@ -98,6 +101,7 @@ class _LeaseKnowledge:
     newest_at: float = float("-inf")
     is_stale: bool = False
     failed_at: dict[Address, float] = field(default_factory=dict)
+    paces: dict[Address, BatchPace] = field(default_factory=dict)
     asking: asyncio.Lock = field(default_factory=asyncio.Lock)
     calls: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(CALLS_MAX))
     checks: ReadChecks = field(init=False)
@@ -210,20 +214,33 @@ class Hosts:
 
         Only the owner, as `caller`, gets more than a static site.
         """
-        known = await self._find(name)
+        wanted = dict.fromkeys(ids, bytes_max)
         found = dict[BlobId, bytes]()
+        while wanted:
+            found |= await self.next_chunks(name, wanted, caller)
+        return found
+
+    async def next_chunks(self, name: str, wanted: dict[BlobId, int], caller: bytes) -> dict[BlobId, bytes]:
+        """Return one answer's chunks, and remove them from `wanted`, which has their greatest sizes."""
+        known = await self._find(name)
 
         async def fetch(host: Address) -> dict[BlobId, bytes]:
-            asked = tuple(dict.fromkeys(each for each in ids if each not in found))[: messages.CHUNKS_MAX]
+            # An answer that outlasts the patience is requested again, and then crosses the line twice.
+            pace = known.paces.setdefault(host, BatchPace(FIRST_BATCH_BYTES, CHUNKS_BYTES_MAX))
+            asked = pace.take(islice(wanted, messages.CHUNKS_MAX), wanted.__getitem__)
+            sizes_max = [wanted[each] for each in asked]
+            began = loop_time()
             answer = await self._call(known, host, messages.GetChunks(asked), messages.Chunks, caller)
             if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
                 raise _HostCallFailed("a host has sent a wrong file", 502)
-            if max(map(len, answer.chunks)) > bytes_max:
+            if any(len(chunk) > size for chunk, size in zip(answer.chunks, sizes_max, strict=False)):
                 raise _HostCallFailed("a file is larger than the site states", 502)
+            pace.record(sum(map(len, answer.chunks)), loop_time() - began)
             return dict(zip(asked, answer.chunks, strict=False))
 
-        while len(found) < len(set(ids)):
-            found |= await self._any(known, known.order(), fetch, 5 * PATIENCE_SECONDS)
+        found = await self._any(known, known.order(), fetch, 5 * PATIENCE_SECONDS)
+        for chunk in found:
+            del wanted[chunk]
         return found
 
     async def _find(self, name: str) -> _LeaseKnowledge:

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import Struct
 
 from noria.bindings.access import ChainAccess, ChainAccessError
-from noria.hosting.messages import encode
+from noria.hosting.messages import Call, Chunks, GetChunks, Offer, Replicate, Visit, encode
 from noria.hosting.protocol import CALL_SECONDS, app_protocol
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.network.config import ProtocolSpec
@@ -74,11 +74,18 @@ class Links:
         raise HostNotReached(f"the host 0x{miner.hex()} is not reachable: {link.problem}")
 
     async def call(self, miner: Address, call: Struct, seconds: float = CALL_SECONDS) -> bytes:
-        """Send a call once and return the encoded answer. Raise `TransportError`."""
+        """Send a call once and return the encoded answer. Raise `TransportError`.
+
+        `seconds` limits the silence of a transfer, and the duration of any other call.
+        """
         peer = await self.connect(miner)
         data = encode(call)
         if peer != self.transport.peer_id:
-            return await self.transport.request(peer, self._protocol, data, timeout_seconds=seconds)
+            try:
+                async with asyncio.timeout(None if _is_transfer(call) else seconds):
+                    return await self.transport.request(peer, self._protocol, data, timeout_seconds=seconds)
+            except TimeoutError as error:
+                raise RequestTimeout(f"the request has timed out after {seconds:g} s") from error
         if self.local is None:
             raise HostNotReached("this node does not host")
         try:
@@ -88,3 +95,15 @@ class Links:
             raise RequestRefused(str(refusal)) from refusal
         except TimeoutError:
             raise RequestTimeout("this node's host did not answer in time") from None
+
+
+def _is_transfer(call: Struct) -> bool:
+    """Return whether a call may last while its bytes move.
+
+    A write or a question about a status may not: no other host can answer in place of one that trickles.
+    """
+    if not isinstance(call, Call):
+        return False
+    if isinstance(call.body, Visit):
+        return call.body.is_read
+    return isinstance(call.body, GetChunks | Chunks | Offer | Replicate)

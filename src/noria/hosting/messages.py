@@ -25,6 +25,8 @@ CHUNKS_MAX: Final = 64
 """Most chunks in one message."""
 CHUNKS_BYTES_MAX: Final = MANIFEST_BYTES_MAX
 """Most bytes of chunks in one message."""
+FIRST_BATCH_BYTES: Final = 256 << 10
+"""Bytes of chunks in a message while the line's speed is unknown. They take two seconds at 1 Mbit/s."""
 
 _T = TypeVar("_T")
 _Hash: TypeAlias = Annotated[Hash32, Meta(min_length=32, max_length=32)]

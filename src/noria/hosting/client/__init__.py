@@ -5,7 +5,7 @@ asking the hosts. A *survey* is the hosts' answers to that question. An update's
 on which the owner has decided it. ``docs/protocol/hosting.md`` has the rules for both.
 
 `HostedApp` in `hosted_app` drives each command. It sends transactions through `lease`, and calls the hosts
-through `owner`, whose answers `surveys` interprets.
+through `owner`, whose answers `surveys` interprets. `uploads` sends them the files.
 
 - To deploy, `packing` makes a version, with the packages that `requirements` and `declared` find and `older`
   mends. `local` tries its start-up on this machine, and `draws` warns of random values that it keeps. `terms`

@@ -317,7 +317,7 @@ class HostedApp:
 
     def owner(self, app: App) -> Owner:
         """Return a caller of the application's hosts."""
-        return Owner(self.links, app, self.key)
+        return Owner(self.links, app, self.key, self.report)
 
     def _command_key(self) -> PrivateKey:
         return command_key(self.key, self.access.genesis_root, self.name)

@@ -6,7 +6,7 @@ import asyncio
 import re
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -17,9 +17,10 @@ from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key, execute, rest_of_line
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.surveys import BaseVersion, Survey, pending_head
+from noria.hosting.client.uploads import FolderUpload
 from noria.hosting.heads import Certificate, InvalidCertificate
 from noria.hosting.hosts import Hosts
-from noria.hosting.http_messages import HttpRequest, HttpResponse
+from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse
 from noria.hosting.hub.views import App
 from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
@@ -27,7 +28,9 @@ from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
 from noria.hosting.stops import ServerStop, content_id, stop_in
 from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Read, Settings, Update
+from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.errors import TransportError
+from noria.network.pacing import RateCaption
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
@@ -59,10 +62,17 @@ class StartFailed(Error):
 class Owner:
     """The owner's client of the hosts of `app`: it surveys them, installs versions, and downloads files.
 
-    Without a `key`, only `survey` works.
+    Without a `key`, only `survey` works. `report` gets the progress of long transfers.
     """
 
-    def __init__(self, links: Links, app: App, key: PrivateKey | None = None) -> None:
+    def __init__(
+        self,
+        links: Links,
+        app: App,
+        key: PrivateKey | None = None,
+        report: Callable[[str], None] = lambda line: None,
+    ) -> None:
+        self._report = report
         self._links = links
         self._hosts = Hosts(links)
         self.app = app
@@ -109,7 +119,9 @@ class Owner:
 
     async def folder(self, root: Hash32) -> Folder:
         """Download a manifest."""
-        return Folder.parse((await self._download([BlobId(root)]))[BlobId(root)])
+        return Folder.parse(
+            (await self._hosts.chunks(self.app.name, (BlobId(root),), self._caller))[BlobId(root)]
+        )
 
     async def variables(self, survey: Survey) -> list[str]:
         """Return the names of the running version's variables."""
@@ -121,7 +133,7 @@ class Owner:
     async def reader(self, folder: Folder, *paths: str) -> Read:
         """Download some files of a folder, and return a function that gives their chunks."""
         ids = [chunk for entry in folder.entries if entry.path in paths for chunk in entry.chunks]
-        return (await self._download(ids)).__getitem__
+        return (await self._download({chunk: folder.chunks[chunk] for chunk in ids})).__getitem__
 
     async def chunks_of(self, host: Address, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
         """Download chunks that only one miner has. It need not be seated any more."""
@@ -129,7 +141,7 @@ class Owner:
         while len(found) < len(ids):
             asked = tuple(ids[len(found) : len(found) + CHUNKS_MAX])
             try:
-                answer = await self._ask(host, messages.GetChunks(asked), messages.Chunks, CALL_SECONDS)
+                answer = messages.decode(await self._call(host, messages.GetChunks(asked)), messages.Chunks)
             except _FAULTS as error:
                 raise HostsFailed(f"the host gives no files: {str(error) or 'it does not answer'}") from error
             if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
@@ -157,6 +169,7 @@ class Owner:
         deadline = time.monotonic() + seconds
         order = None
         turn = 0
+        upload = FolderUpload([version, state] if state else [version], chunks, self._call, self._report)
         while True:
             # A reorganisation can draw other hosts.
             self.app = await find_app(self._links.access, self.app.name)
@@ -189,11 +202,14 @@ class Owner:
                 # It would fetch the version from the others, who still await its last copy.
                 problem = "the group has expelled the running host, and no other has taken over yet"
             elif number and (hosts := [host for host in survey.answers if host not in expelled]):
-                folders = [version, state] if state else [version]
                 began = time.monotonic()
-                await asyncio.gather(*(self._upload(host, folders, chunks) for host in hosts))
-                # The first upload may take any time, so it does not count towards the deadline.
-                deadline += 0 if order else time.monotonic() - began
+                new_bytes = await upload.send(hosts)
+                self.uploaded += new_bytes
+                # An upload has its own limit. After the first, only new bytes postpone the deadline.
+                taken = time.monotonic() - began
+                deadline += min(taken, new_bytes / FLOOR_BYTES_PER_SECOND) if order else taken
+                if new_bytes and not upload.has_arrived:
+                    continue
                 order = Update(
                     number, version.id, state.id if state else None, is_static, is_native=is_native
                 ).signed(self.app.lease, self._key)
@@ -234,7 +250,7 @@ class Owner:
             raise HostsFailed(f"no host gives a backup of {self.app.name}: {survey.problem}")
         version = await self.folder(newest.head.roots.version)
         state = await self.folder(newest.head.roots.state)
-        return Backup(newest, version, state, await self._download([*{**state.chunks, **version.chunks}]))
+        return Backup(newest, version, state, await self._download({**state.chunks, **version.chunks}))
 
     async def logs(self) -> tuple[list[tuple[int, bytes]], dict[Address, str]]:
         """Return the last entries of all hosts by time, and the hosts' faults. A write appears once."""
@@ -308,27 +324,36 @@ class Owner:
                 problem = str(error)
         raise HostsFailed(f"no host lists the files of {self.app.name}: {problem:.300}")
 
-    async def _upload(self, host: Address, folders: Sequence[Folder], chunks: Mapping[BlobId, bytes]) -> None:
-        """Send a host what it lacks. If that fails, it can still copy the chunks from the others."""
-        with suppress(*_FAULTS):
-            for folder in folders:
-                missing = await self._ask(
-                    host, messages.Offer(folder.manifest), messages.Missing, CALL_SECONDS
-                )
-                wanted = [chunks[each] for each in dict.fromkeys(missing.ids) if each in chunks]
-                for at in range(0, len(wanted), CHUNKS_MAX):
-                    batch = tuple(wanted[at : at + CHUNKS_MAX])
-                    await self._links.call(host, Call(self.app.name, messages.Chunks(batch), self._caller))
-                    self.uploaded += sum(map(len, batch))
+    async def _download(self, sizes: Mapping[BlobId, int]) -> dict[BlobId, bytes]:
+        """Download chunks. Once some have arrived, it outlasts an outage of `PATIENCE_SECONDS`."""
+        wanted = dict(sizes)
+        found: dict[BlobId, bytes] = {}
+        caption = RateCaption("downloading from the hosts")
+        total_bytes = sum(sizes.values())
+        done_bytes = 0
+        failed_at = None
+        while wanted:
+            try:
+                batch = await self._hosts.next_chunks(self.app.name, wanted, self._caller)
+            except HttpError:
+                failed_at = failed_at or time.monotonic()
+                if not found or time.monotonic() > failed_at + PATIENCE_SECONDS:
+                    raise
+                await asyncio.sleep(PAUSE_SECONDS)
+                continue
+            failed_at = None
+            found |= batch
+            done_bytes += sum(map(len, batch.values()))
+            if caption.update(done_bytes, total_bytes):
+                self._report(caption.text)
+        return found
 
-    async def _download(self, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
-        return await self._hosts.chunks(self.app.name, tuple(ids), self._caller)
+    async def _call(self, host: Address, body: messages.Body) -> bytes:
+        return await self._links.call(host, Call(self.app.name, body, self._caller))
 
     async def _ask(self, host: Address, body: messages.Body, kind: type[_T], seconds: float) -> _T:
         async with asyncio.timeout(seconds):
-            return messages.decode(
-                await self._links.call(host, Call(self.app.name, body, self._caller)), kind
-            )
+            return messages.decode(await self._call(host, body), kind)
 
     async def ask_all(
         self, body: messages.Body, kind: type[_T]

@@ -15,6 +15,7 @@ from noria.hosting.machine import Position
 from noria.hosting.messages import (
     CHUNKS_BYTES_MAX,
     CHUNKS_MAX,
+    FIRST_BATCH_BYTES,
     Body,
     Chunks,
     GetChunks,
@@ -23,6 +24,7 @@ from noria.hosting.messages import (
 )
 from noria.hosting.version import VERSION_BYTES_MAX
 from noria.network.errors import Refusal, TransportError
+from noria.network.pacing import BatchPace
 from noria.primitives.concurrency.background import loop_time, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
@@ -43,7 +45,7 @@ class Content:
     """Fills one application's store with whole folders, from the owner's uploads or from the other hosts.
 
     A *pin* keeps a folder that no head names yet from being swept. `ask` calls one of the `others`, or raises
-    `TransportError`.
+    `TransportError`. `on_give` hears of the chunks that leave this host.
     """
 
     def __init__(
@@ -52,6 +54,7 @@ class Content:
         others: Callable[[], Sequence[Address]],
         ask: Callable[[Address, Body], Awaitable[bytes]],
     ) -> None:
+        self.on_give: Callable[[Mapping[BlobId, bytes]], None] | None = None
         self._store = store
         self._others = others
         self._ask = ask
@@ -90,6 +93,10 @@ class Content:
                 raise Refusal("a chunk belongs to no offered folder: offer it again")
         if self._store.is_full:
             raise Refusal("this host has no room for the upload: try again in a minute")
+        # An upload over a slow line can outlast a pin.
+        for offer in reversed(self._offers):
+            if offer.id in self._pins:
+                self.pin(offer.id)
         await asyncio.to_thread(self._store.save, named)
 
     async def give(self, ids: Iterable[BlobId], *, pins: bool) -> tuple[bytes, ...]:
@@ -110,6 +117,8 @@ class Content:
         for chunk, data in found.items():
             if pins and data.startswith(MANIFEST_TAG):
                 self.pin(chunk)
+        if self.on_give is not None:
+            self.on_give(found)
         return tuple(found.values())
 
     async def fetch(self, root: BlobId) -> Folder:
@@ -157,10 +166,15 @@ class Content:
         failed: set[Address] = set()
 
         async def drain(host: Address) -> None:
+            # The hosts' notes share the line, and a host whose notes are late is dropped.
+            pace = BatchPace(FIRST_BATCH_BYTES, CHUNKS_BYTES_MAX)
             while wanted and len(failed) < len(hosts):
                 # The hosts begin at opposite ends, so that few chunks come twice.
-                ids = tuple(islice(wanted if host == hosts[0] else reversed(wanted), CHUNKS_MAX))
+                ahead = islice(wanted if host == hosts[0] else reversed(wanted), CHUNKS_MAX)
+                ids = pace.take(ahead, sizes_max.__getitem__)
+                began = loop_time()
                 if taken := await self._take(host, ids, sizes_max):
+                    pace.record(sum(sizes_max[chunk] for chunk in taken), loop_time() - began)
                     failed.discard(host)
                     for chunk in taken:
                         wanted.pop(chunk, None)

@@ -337,7 +337,7 @@ class Replica:
         while notes := self._notes[host]:
             data = encode(notes.popleft())
             try:
-                await self.ask(host, Replicate(data), self._tools.timing.silence + len(data) / 100_000)
+                await self.ask(host, Replicate(data), self._tools.timing.silence)
             except TransportError:
                 notes.clear()
         del self._notes[host]

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from typing import Final
 
 import structlog
 
-from noria.hosting.heads import Write
+from noria.hosting.heads import SEATS, Write
 from noria.hosting.host.replica import RUN_ERRORS, Replica
 from noria.hosting.host.server import WRITE_SECONDS
 from noria.hosting.messages import MalformedAppMessage
@@ -27,7 +28,9 @@ from noria.hosting.services.jail.data import DataScan, ServiceDataTooLarge
 from noria.hosting.services.messages import Copied, Prepare
 from noria.hosting.snapshots import ServiceSnapshot
 from noria.hosting.stops import with_stop
+from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.errors import TransportError
+from noria.network.pacing import progress_limit
 from noria.primitives.concurrency.background import loop_time, race, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
@@ -205,7 +208,8 @@ class DataCopier:
         # This is recorded before the proposal. After a crash, the host could otherwise find its own copy
         # confirmed, and take ``/data`` for the remains of another history.
         await self._data.note_proposed(state)
-        await self._publish(state, self._check)
+        # A stop's end is fixed above, and a long copy would use up the time that the owner relies on.
+        await self._publish(state, self._check, may_last=not stop_seconds)
         await self._data.note_confirmed(state)
 
     async def _stop_time(self, seconds: int) -> int:
@@ -253,19 +257,33 @@ class DataCopier:
             return str(error)[:TEXT_MAX] or repr(error)
         return ""
 
-    async def _publish(self, state: BlobId, check: Callable[[], None]) -> None:
-        """Make a stored state the confirmed one, or raise `CopyFailed`. `check` raises it to give up."""
+    async def _publish(self, state: BlobId, check: Callable[[], None], *, may_last: bool = False) -> None:
+        """Make a stored state the confirmed one, or raise `CopyFailed`. `check` raises it to give up.
+
+        If it `may_last`, its time limit measures the followers' silence.
+        """
 
         async def keep_checking() -> None:
             while True:
                 check()
                 await asyncio.sleep(self._intervals.tick)
 
+        given = Counter[BlobId]()
+
+        def on_give(chunks: Mapping[BlobId, bytes]) -> None:
+            given.update(chunks.keys())
+            # Each follower needs a chunk once. Further requests are no progress.
+            new_bytes = sum(len(data) for chunk, data in chunks.items() if given[chunk] < SEATS)
+            earn(new_bytes / FLOOR_BYTES_PER_SECOND)
+
         try:
-            async with asyncio.timeout(self._intervals.copy_failure):
+            async with progress_limit(self._intervals.copy_failure) as earn:
+                self._replica.content.on_give = on_give if may_last else None
                 await race(self._confirm(state, check), keep_checking())
         except TimeoutError as error:
             raise CopyFailed(self.problem or NOT_CONFIRMED) from error
+        finally:
+            self._replica.content.on_give = None
         self._replica.content.unpin(state)
 
     def _check(self) -> None:
