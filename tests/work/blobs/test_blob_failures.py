@@ -58,7 +58,7 @@ def test_a_failure_at_any_step_leaves_nothing(
         raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patch:
-        patch.setattr(*{"place": (Path, "replace"), "add": (index.IndexTransaction, "add")}[step], fail)
+        patch.setattr(*{"place": (os, "replace"), "add": (index.IndexTransaction, "add")}[step], fail)
         with pytest.raises(StoreUnavailable, match="cannot be used: Input/output error"):
             store.put(b"data", holder="x")
     assert files(folder) == before

@@ -118,10 +118,11 @@ class BlobFiles:
 
     def path(self, blob: BlobId) -> Path:
         """Return a blob's path. A malformed id raises `InvalidId` and never becomes a path."""
-        if not isinstance(blob, bytes) or len(blob) != HASH_BYTES:
-            raise InvalidId(f"a blob id must be {HASH_BYTES} bytes, not {ascii(blob)[:80]}")
-        name = blob.hex()
-        return self.blobs / f"{name[:2]}/{name[2:]}"
+        return self.blobs / _relative_path(blob)
+
+    def _text_path(self, blob: BlobId) -> str:
+        """Return a blob's path as text. For small blobs, `Path` objects cost more than the system calls."""
+        return f"{self.blobs}/{_relative_path(blob)}"
 
     def read(self, blob: BlobId, blob_bytes_max: int, now_ns: int) -> bytes:
         """Read and verify a blob and update its last use.
@@ -193,40 +194,46 @@ class BlobFiles:
         return BlobCorrupt(f"blob {blob.hex()} was damaged on disk; the file is now in {self.quarantine}")
 
     @contextmanager
-    def partial(self, blob: HashedBlob, now_ns: int, *, sync: bool = True) -> Iterator[Path]:
+    def partial(self, blob: HashedBlob, now_ns: int, *, sync: bool = True) -> Iterator[str]:
         """Yield a file to commit: the blob's own, or a temporary one, which is removed at exit."""
-        with ExitStack() as stack:
+        if blob.file is None:
+            path, descriptor = self._new_partial()
+        else:
+            path = str(blob.file)
+            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
+        try:
             if blob.file is None:
-                path, descriptor = self._new_partial()
-                stack.callback(os.close, descriptor)
-                stack.callback(path.unlink, missing_ok=True)
                 rest = memoryview(blob.data)
                 while rest:
                     rest = rest[os.write(descriptor, rest) :]
             else:
-                path = blob.file
-                descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
-                stack.callback(os.close, descriptor)
                 os.fchmod(descriptor, 0o400)
             os.utime(descriptor, ns=(now_ns, now_ns))
             if self._durable and sync:
                 sync_descriptor(descriptor)
             yield path
+        finally:
+            if blob.file is None:
+                # After a commit, the name is gone. After any other failure, `clean_partials` removes it.
+                with suppress(OSError):
+                    os.unlink(path)  # noqa: PTH108
+            os.close(descriptor)
 
-    def commit(self, partial: Path, blob: BlobId, *, sync: bool = True) -> None:
+    def commit(self, partial: str, blob: BlobId, *, sync: bool = True) -> None:
         """Rename a partial file to its blob's path, replacing any existing file."""
-        path = self.path(blob)
+        path = self._text_path(blob)
         try:
-            partial.replace(path)
+            os.replace(partial, path)  # noqa: PTH105
         except FileNotFoundError:
-            path.parent.mkdir(mode=0o700, exist_ok=True)
-            partial.replace(path)
+            self.path(blob).parent.mkdir(mode=0o700, exist_ok=True)
+            os.replace(partial, path)  # noqa: PTH105
         if sync:
-            self._sync(path.parent)
+            folder = self.path(blob).parent
+            self._sync(folder)
             # A commit without `sync` may have made the folder.
-            if path.parent not in self._synced_folders:
+            if folder not in self._synced_folders:
                 self._sync(self.blobs)
-                self._synced_folders.add(path.parent)
+                self._synced_folders.add(folder)
 
     def remove(self, blob: BlobId) -> None:
         """Remove a blob's file, if there is one."""
@@ -238,9 +245,9 @@ class BlobFiles:
 
     def touch(self, blob: BlobId, size: int | None, now_ns: int) -> bool:
         """Return whether a blob's file exists and has `size` bytes, if given. A match counts as a use."""
-        path = self.path(blob)
+        path = self._text_path(blob)
         try:
-            status = path.lstat()
+            status = os.lstat(path)
         except FileNotFoundError:
             return False
         if not stat.S_ISREG(status.st_mode) or size not in (None, status.st_size):
@@ -281,21 +288,28 @@ class BlobFiles:
                 finally:
                     os.close(descriptor)
 
-    def _new_partial(self) -> tuple[Path, int]:
+    def _new_partial(self) -> tuple[str, int]:
         while True:
-            path = self.partials / secrets.token_hex(16)
+            path = f"{self.partials}/{secrets.token_hex(16)}"
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
             # The lock protects the file from `clean_partials` while its writer lives. If a cleaner got there
             # first, try another name. NFS only renames an open file, so its count of links proves nothing.
             with ExitStack() as undo:
                 undo.callback(os.close, descriptor)
-                if try_lock(descriptor) and path.exists():
+                if try_lock(descriptor) and os.access(path, os.F_OK):
                     undo.pop_all()
                     return path, descriptor
 
     def _sync(self, folder: Path) -> None:
         if self._durable:
             sync_folder(folder)
+
+
+def _relative_path(blob: BlobId) -> str:
+    if not isinstance(blob, bytes) or len(blob) != HASH_BYTES:
+        raise InvalidId(f"a blob id must be {HASH_BYTES} bytes, not {ascii(blob)[:80]}")
+    name = blob.hex()
+    return f"{name[:2]}/{name[2:]}"
 
 
 def _read_all(descriptor: int, size_max: int) -> bytes:

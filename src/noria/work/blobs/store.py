@@ -342,7 +342,7 @@ class BlobStore:
     def _commit(
         self,
         blobs: Sequence[HashedBlob],
-        synced: Mapping[BlobId, Path],
+        synced: Mapping[BlobId, str],
         holder: str | None,
         until: int,
         sync: bool,
@@ -351,11 +351,13 @@ class BlobStore:
         now_ns = self._now_ns()
         with ExitStack() as undo:
             with self._index.change(sync=sync) as change:
-                new = [blob for blob in blobs if not self._files.holds(blob.id, blob.data, now_ns)]
+                indexed = {blob.id: blob.data for blob in blobs if change.has(blob.id)}
+                intact = {name for name, data in indexed.items() if self._files.holds(name, data, now_ns)}
+                new = [blob for blob in blobs if blob.id not in intact]
                 # The pins come first, so that no blob evicts another one of the same call.
                 for blob in blobs:
                     _pin(change, blob.id, holder, until)
-                if size := sum(_counted(len(blob.data)) for blob in new if not change.has(blob.id)):
+                if size := sum(_counted(len(blob.data)) for blob in new if blob.id not in indexed):
                     self._free_space(change, size)
                 for blob in new:
                     undo.callback(self._files.remove, blob.id)
