@@ -47,7 +47,7 @@ from noria.work.blobs.errors import BlobStoreError
 from noria.work.files.manifest import folder_program
 from noria.work.files.source import ChunkUnavailable
 from noria.work.results.decode import MalformedResult
-from noria.work.units.ids import BlobId, blob_id, unit_id
+from noria.work.units.ids import BlobId, joined_blob_id, unit_id
 
 
 class Host:
@@ -234,7 +234,7 @@ class Host:
             )
         places = self._places()
         problem, input_id = await asyncio.to_thread(
-            lambda: (unfit_reason(places, call), blob_id(b"".join(pieces)))
+            lambda: (unfit_reason(places, call), joined_blob_id(pieces))
         )
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)

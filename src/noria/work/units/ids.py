@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NewType
 
@@ -41,7 +42,12 @@ def program_id(module: bytes) -> ProgramId:
 def blob_id(data: bytes) -> BlobId:
     """Return ``H("noria/blob/1" ‖ bytes)`` for data of any length."""
     # The sum turns any other buffer into bytes, and does not copy bytes.
-    return BlobId(Hash32(blake3_of((BLOB_TAG, b"" + data))))
+    return joined_blob_id([b"" + data])
+
+
+def joined_blob_id(parts: Iterable[bytes]) -> BlobId:
+    """Return the `blob_id` of the joined parts, without joining them."""
+    return BlobId(Hash32(blake3_of((BLOB_TAG, *parts))))
 
 
 def id_of_file(tag: bytes, path: Path) -> Hash32:
