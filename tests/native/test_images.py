@@ -214,7 +214,7 @@ def test_only_what_code_names_is_sent(script):
     text = """
         os.environ["API_TOKEN"] = secret = os.urandom(8).hex()
         import lab
-        LARGE = bytes(80 << 20)
+        LARGE = bytes(3 << 30)
         for function in (lab.small, lambda x: lab.small(x), lambda x: getattr(lab, "rate".upper()) * x):
             with warnings.catch_warnings(action="ignore"):
                 sent = payload(function, 1)

@@ -4,8 +4,9 @@ import pytest
 
 from noria.native.calls import Call
 from noria.native.client.functions import NativeFunction
+from noria.native.client.values.stored import with_values
 from noria.native.machine import Machine, MachineSettings
-from noria.native.outputs import split_output
+from noria.native.outputs import split_output, spooled
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
 
@@ -19,11 +20,13 @@ def send(tmp_path_factory):
 
     def send(call):
         header = Call(1, 2 << 30, 120, b"", python=call.python)
-        ended = machine.start(0, header, memoryview(b"".join(call.pieces)), None, folder / "spool").result(
+        payload = memoryview(b"".join(call.pieces))
+        ended = machine.start(0, header, payload, with_values(None, call.values), folder / "spool").result(
             150
         )
         assert ended.status == Status.OK, ended
-        return call.decode(split_output(ended.output)[0])
+        stdout, files = split_output(ended.output)
+        return call.decode(stdout, files=spooled(files, folder / "spool"))
 
     yield send
     machine.close()

@@ -224,7 +224,8 @@ def test_a_miners_result_warns_if_an_optional_package_has_come_or_gone(lab, monk
     def reader(is_loaded):
         monkeypatch.setitem(sys.modules, "beta", types.ModuleType("beta") if is_loaded else None)
         tier = NativeTier(
-            NativeCalls(NativeCallOptions(), ModuleTransferPolicy(), NO_SETUP, None, None, None, False)
+            NativeCalls(NativeCallOptions(), ModuleTransferPolicy(), NO_SETUP, None, None, None, False),
+            Path(),
         )
         tier.decode = lambda *_: None
         return StoredResultDecoder(tier, "uses_alpha", lab.uses_alpha)
@@ -250,7 +251,7 @@ def test_the_cores_count_if_the_code_asks_for_them(lab):
             )
             for n in (1, 2)
         )
-        one, two = (NativeTier(each).identity(fn).call((), {})[1] for each in calls)
+        one, two = (NativeTier(each, Path()).identity(fn).call((), {})[1] for each in calls)
         return two.changes(one)
 
     assert changes(lab.cores) == ["the number of cores"]

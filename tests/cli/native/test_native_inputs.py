@@ -148,7 +148,7 @@ def test_a_miner_may_forget_a_result_only_once_its_line_is_recorded(trouble: str
         release=partial(released.append, True),
     )
     call = Call(1, 64 << 20, 1, b"", ("echo",), is_resumable=True)
-    future = NativeFuture("echo", lambda stdout, _: bytes(stdout), call, UnitFiles(), None)
+    future = NativeFuture("echo", lambda stdout, _log, **_: bytes(stdout), call, UnitFiles(), None)
     with opened_record(Path("out"), ["echo"], b"") as record:
         calls = CommandMap(["echo"], [Line()], record, UnitFolder((), None), lambda *_: None)
         if trouble == "given up":

@@ -65,7 +65,7 @@ def listed(members=None):
 def native_tier(env=None):
     setup = call_setup(env, None, ())
     return NativeTier(
-        NativeCalls(NativeCallOptions(), ModuleTransferPolicy(), setup, None, None, None, False)
+        NativeCalls(NativeCallOptions(), ModuleTransferPolicy(), setup, None, None, None, False), Path()
     )
 
 

@@ -8,6 +8,7 @@ from concurrent.futures import CancelledError
 from contextlib import closing
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from noria.client.job import recovery
@@ -20,6 +21,7 @@ from noria.market.requester.journal import JobJournal
 from noria.native.client import assignment
 from noria.native.client.detached import job
 from noria.native.client.detached.book import OrderBook, OrderBookError
+from noria.native.client.values.stored import store, with_values
 from noria.native.machine import Ended
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
@@ -85,6 +87,21 @@ async def test_a_retry_takes_a_collected_attempt_out_of_the_failures(group):
         later.submit([2], retry_of=client.results[0].replicas[0].receipt)
         await later.can_leave()
     assert failed() == 0
+
+
+async def test_a_large_value_outlasts_its_script_until_the_job_is_over(group):
+    await group.start(1)
+    value = store([b"value"])
+    await group.detach([0], folder=with_values(None, [value]))
+    [(path, _)] = value.places.values()
+    path.unlink()
+    with closing(OrderBook(group.folder)) as book:
+        [order] = book.orders()
+        book.save_job(msgspec.structs.replace(book.job(), is_over=True))
+        assert content_of(order.unit.work.folder) == b"value"
+        book.drop_order(order.unit.call.nonce)
+        book.save_job(book.job())
+    assert not (group.folder / "values").exists()
 
 
 async def test_a_restarted_miner_gets_its_lost_calls_and_files_without_the_script(group, tmp_path):

@@ -202,3 +202,9 @@ def test_leaving_waits_until_the_due_retries_are_ordered(monkeypatch):
         executor.leave(timeout=120)
     assert (executor.job.state, executor.stats().detached.calls) == ("parked", 1)
     output("job cancel")
+
+
+def test_large_values_reach_a_miner_and_return_without_an_output_folder():
+    data = bytes(range(251)) * 5000
+    with NativeExecutor(memory="256 MiB") as executor:
+        assert executor.submit(bytes.swapcase, data).result() == data.swapcase()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -35,15 +35,18 @@ class InputMeter:
     def __init__(self, workers: Callable[[], int]) -> None:
         self.calls_max = sys.maxsize
         self._workers = workers
-        self._previous: list[weakref.ref[Part]] = []
+        self._previous: list[weakref.ref[object]] = []
         self._unit_bytes = 1
         self._least_bytes = sys.maxsize
 
-    def note(self, calls: int, parts: Sequence[Part]) -> None:
-        """Record a unit's input. Parts that it shares with the previous unit take no further memory."""
+    def note(self, calls: int, parts: Sequence[Part], files: Sequence[Sized] = ()) -> None:
+        """Record a unit's input. Parts and files that the previous unit had too take no further room."""
         shared = {id(each()) for each in self._previous}
-        self._previous = [weakref.ref(part) for part in parts]
-        self._unit_bytes = max(1, sum(len(part.data) for part in parts if id(part) not in shared))
+        self._previous = [weakref.ref(each) for each in (*parts, *files)]
+        file_bytes = sum(len(file) for file in files if id(file) not in shared)
+        self._unit_bytes = max(
+            1, file_bytes + sum(len(part.data) for part in parts if id(part) not in shared)
+        )
         self._least_bytes = min(self._least_bytes, self._unit_bytes)
         # A unit has only one copy of an argument that its calls share, so such chunks may keep doubling.
         allowed_bytes = max(CHUNK_BYTES, 2 * self._least_bytes)

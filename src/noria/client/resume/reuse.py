@@ -18,6 +18,7 @@ from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.client.resume.tally import AGAIN, ReuseReport
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.files.source import ChunkUnavailable
 from noria.work.functions import MalformedResult
 
 OPEN_BYTES_MAX: Final = 64 << 20
@@ -153,6 +154,8 @@ class StoredValues:
             decoded = reader.decode(symbols, result, arguments, is_kept=is_kept, is_whole=is_whole)
         except MalformedResult:
             return _ReuseRejection(UNKNOWN_CODE)
+        except ChunkUnavailable:
+            return _ReuseRejection(DAMAGED)
         values = values_of(finished.shape, decoded.value, len(finished.calls))
         return _DecodedUnit(finished, symbols, result, dict(enumerate(values)), decoded.log, decoded.files)
 

@@ -14,6 +14,11 @@ from typing import Any, Final
 
 from noria.native.bootstrap.references import global_name
 
+CHUNK_BYTES_MAX: Final = 64 << 20
+"""An automatic chunk ends when its results reach this size, and calls with more data of their own run alone.
+
+The copies that keep its calls apart then take a small share of a jail's memory.
+"""
 _ATOMS: Final = frozenset({NoneType, bool, int, float, str, bytes, FunctionType})
 _kept: Final[list[Any]] = []
 
@@ -36,27 +41,53 @@ def call_isolated(call_some: Any, function: Callable[..., Any], calls: list[Any]
     """Run an automatic chunk. As in a process pool, no call changes another's arguments or result."""
     if len(calls) == 1:
         return call_some(function, calls, nanoseconds)
+    pending = list(calls)
+    result_bytes = 0
+
+    def call_alone(*call: Any) -> Any:
+        nonlocal result_bytes
+        result = _Original(original.copy()(*_Original(call).copy()))
+        result_bytes += result.size
+        if result_bytes < CHUNK_BYTES_MAX:
+            return result.copy()
+        # The client sends the other calls again, and none follows here that could change this result.
+        pending.clear()
+        return result.value
+
     try:
-        fresh = _copier(function)
-        return call_some(lambda *call: _copier(fresh()(*_copier(call)()))(), calls, nanoseconds)
+        original = _Original(function)
+        return call_some(call_alone, pending, nanoseconds)
     finally:
         _kept.clear()
 
 
-def _copier(value: Any) -> Callable[[], Any]:
-    """Return a function that makes copies of a value. One that has no pickle stays as it is."""
-    file = io.BytesIO()
+class _Original:
+    """A value of about `size` bytes that gives copies of itself. One that has no pickle stays as it is."""
 
-    def copy() -> Any:
+    def __init__(self, value: Any) -> None:
+        self.value = value
+        self.size = 0
+        self._pickle = b""
+        self._buffers: list[pickle.PickleBuffer] = []
+        items = value if type(value) is tuple else [value]
+        if _ATOMS.issuperset(map(type, items)):
+            for item in items:
+                if type(item) in (str, bytes):
+                    self.size += len(item)
+            return
+        file = io.BytesIO()
         with suppress(Exception):
-            return pickle.loads(file.getvalue())
-        return value
+            _Copier(file, 5, buffer_callback=self._buffers.append).dump(value)
+            self._pickle = file.getvalue()
+            self.size = len(self._pickle) + sum(len(buffer.raw()) for buffer in self._buffers)
 
-    if not _ATOMS.issuperset(map(type, value if type(value) is tuple else [value])):
-        with suppress(Exception):
-            _Copier(file, 5).dump(value)
-            return copy
-    return lambda: value
+    def copy(self) -> Any:
+        if self._pickle:
+            views = map(pickle.PickleBuffer.raw, self._buffers)
+            buffers = (bytes(view) if view.readonly else bytearray(view) for view in views)
+            with suppress(Exception):
+                return pickle.loads(self._pickle, buffers=buffers)
+        return self.value
 
 
 def _same(number: int) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
 from noria.work.object_guest import is_lossy
@@ -15,6 +15,13 @@ FOLDER: Final = "/.home/.noria-modules"
 SECTION: Final = struct.Struct("<BI")
 """The kind and the length of a section of the payload."""
 SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS = range(10)
+FILE_BYTES: Final = 1 << 20
+"""A value of this size travels as a file.
+
+Here a file takes about as much processor time as a piece of the payload, and at 4 MB about a third less.
+"""
+VALUE_BYTES_MAX: Final = 2 << 30
+"""The limit for all values that a call gets, and for its result. It equals a call's default memory."""
 
 OPEN_BASES: Final = ("builtins", "abc", "collections", "collections.abc", "enum", "typing")
 """The modules whose classes hide no state from the codec, except those of `is_lossy`."""
@@ -54,13 +61,19 @@ class Facts(NamedTuple):
 def split(rest: bytes) -> Sections:
     """Return the sections of a payload by their kinds."""
     sections: Sections = defaultdict(list)
-    start = 0
-    while start < len(rest):
-        kind, length = SECTION.unpack_from(rest, start)
-        start += SECTION.size
-        sections[kind].append(rest[start : start + length])
-        start += length
+    for kind, data in each_section(rest):
+        sections[kind].append(data)
     return sections
+
+
+def each_section(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the kind and the content of each section."""
+    start = 0
+    while start < len(data):
+        kind, length = SECTION.unpack_from(data, start)
+        start += SECTION.size
+        yield kind, data[start : start + length]
+        start += length
 
 
 def sent(number: int) -> Any:

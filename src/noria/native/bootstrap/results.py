@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import builtins
 import errno
-import io
 import sys
 from types import ModuleType
 from typing import Any, Final
 
 import cloudpickle
 
-from noria.native.bootstrap.references import is_returnable
+from noria.native.bootstrap.appendix import Appendix, PickleBlocks
+from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable
 from noria.native.bootstrap.systems import reduce_by_name, reduce_long_double
 from noria.work import object_guest, results_guest, science_forms
 from noria.work.guest import container, harness
-from noria.work.guest.encoder import Encoder
+from noria.work.guest.encoder import WRITERS, Encoder
 from noria.work.guest.encoder import encode as encode_plainly
 from noria.work.guest.kinds import HINTS, UnencodableValue
 from noria.work.science_guest import codec, records
@@ -27,6 +27,7 @@ RECORDS: Final = ("OptimizeResult", "Bunch", "LbfgsInvHessProduct")
 ADVICE: Final = "If your machine has this package, name it in packages=[...], and miners will install it."
 
 _write_standard: Final = Encoder.other
+_appendix: Final = Appendix()
 
 
 class Program:
@@ -56,7 +57,7 @@ class Program:
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     """Writes what `restore_guest.restore_object` reads."""
 
-    def __init__(self, file: io.BytesIO, own: dict[int, int]) -> None:
+    def __init__(self, file: PickleBlocks, own: dict[int, int]) -> None:
         super().__init__(file, 5)
         self.own, self.numbers = own, dict[int, int]()
         self.generator = getattr(sys.modules.get("numpy.random.mtrand"), "_rand", self)
@@ -72,7 +73,7 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 class _Packer(object_guest.Packer):
     def closed(self, value: Any, path: str, error: Any) -> object_guest.Closed:
-        pickler, name = _Pickler(file := io.BytesIO(), self.own), type(value).__name__
+        pickler, name = _Pickler(file := PickleBlocks(), self.own), type(value).__name__
         try:
             pickler.dump(value)
         except MemoryError:
@@ -80,14 +81,17 @@ class _Packer(object_guest.Packer):
         except Exception as failure:
             reason = f"the {name} cannot be pickled ({str(failure)[:200]})"
             raise UnencodableValue(reason, HINTS.get(name, "leave that part out"), path) from None
-        return object_guest.Closed(name, file.getvalue(), 0, list(pickler.numbers))
+        return object_guest.Closed(name, file, 0, list(pickler.numbers))
 
 
 def install() -> None:
     """Extend the codec."""
     Encoder.other = _write_other  # type: ignore[method-assign]
+    WRITERS[bytes] = WRITERS[bytearray] = _appendix.write_bytes
+    WRITERS[str] = _appendix.write_text
+    WRITERS[PickleBlocks] = _appendix.write_pickle
     vars(results_guest).update(
-        plainly=encode_plainly,
+        plainly=_encode_whole,
         described=harness.describe,
         translate=_name_error_number,
         has_our_number=lambda *_: True,
@@ -104,8 +108,13 @@ def _name_error_number(fields: dict[str, Any], number: object, _: bool) -> None:
 
 def returned(value: object, program: Program) -> bytes:
     """Return the output of a call that has returned."""
-    packer = _Packer(_encode, program, 0, list(range(len(program.objects))))
-    return container.OUTPUT_MAGIC + b"V" + bytes(packer.encode(value))
+    packer = _Packer(_encode_result, program, 0, list(range(len(program.objects))))
+    _appendix.is_open = True
+    try:
+        return container.OUTPUT_MAGIC + _appendix.finish(packer.encode(value))
+    finally:
+        _appendix.is_open = False
+        _appendix.clear()
 
 
 def raised(error: BaseException, program: Any) -> bytes:
@@ -135,12 +144,32 @@ def _encode(value: object, **options: Any) -> bytes:
         return results_guest.encode(value, **options)
 
 
+def _encode_result(value: object, **options: Any) -> bytes:
+    """Act like `_encode`, and leave only this value's data in the appendix."""
+    try:
+        _appendix.clear()
+        return encode_plainly(value, limit=VALUE_BYTES_MAX, **options)
+    except UnencodableValue:
+        _appendix.clear()
+        return results_guest.encode(value, limit=VALUE_BYTES_MAX, **options)
+
+
+def _encode_whole(value: object, **options: Any) -> bytes:
+    """Encode the list of a value's parts, which the client reads without the appendix."""
+    was_open = _appendix.is_open
+    _appendix.is_open = False
+    try:
+        return encode_plainly(value, **options)
+    finally:
+        _appendix.is_open = was_open
+
+
 def _write_other(self: Encoder, value: Any) -> None:
     kind, package = type(value), package_of(type(value))
     if codec.is_scalar(value):
         codec.write_scalar(self, value)
     elif kind.__name__ == "ndarray" and science_forms.is_plain_array(value):
-        codec.write_array(self, value, self.byte_array)
+        _appendix.write_array(self, value)
     elif form := _exact_form(value, package):
         codec.write_form(self, value, form)
     elif kind is type and package_of(value) == "numpy" and value in library("numpy").sctypeDict.values():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import marshal
+import os
 import pickle
 import random
 import sys
@@ -33,6 +34,7 @@ from noria.native.bootstrap.references import (
     Sections,
     split,
 )
+from noria.native.bootstrap.segments import open_pickle
 
 IMAGE: Final = Path(FOLDER, "image")
 """The running call's sections without its function and arguments, for the Python processes that it starts."""
@@ -56,10 +58,14 @@ class Runner:
 
     def main(self, rest: bytes) -> tuple[bytes, bool]:
         """Return a unit's stdout, and whether its function has returned."""
+        process = os.getpid()
         try:
             function, (calls, named, is_chunk) = self._open(split(rest))
             _reseed()
             values = [function(*positional, **named) for positional in calls]
+            if os.getpid() != process:
+                # A fork has returned from the function too, and must not write the result's appendix.
+                return b"", True
             return results.returned(values if is_chunk else values[0], self._program()), True
         except BaseException as error:
             return results.raised(error, self._program()), False
@@ -121,7 +127,7 @@ class Runner:
         code = self._layers.code
         references.code[:] = [code[number] for number in facts.numbers[kind]]
         try:
-            return pickle.loads(sections[kind][0])
+            return open_pickle(sections[kind][0]).load()
         finally:
             references.code.clear()
 

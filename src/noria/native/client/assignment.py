@@ -43,6 +43,7 @@ from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.private_folder import process_folder
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
+from noria.native.client.values.returned import appendix_of
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.native.shapes import usable_gpus
 from noria.work.files.manifest import FolderId
@@ -78,7 +79,7 @@ class NativeAssignment:
     """The client's state for one miner of a native job: its calls, its room for more, and its vouchers.
 
     `on_change` gets the unit whose attempts have changed, if any. Without a `spool_folder`, the only files
-    that arrive are checkpoints.
+    that arrive are checkpoints and the appendices of results.
 
     Attributes
     ----------
@@ -594,7 +595,9 @@ class NativeAssignment:
         self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         files = None
-        if self._spool_folder is not None or is_checkpoint(folder, unit.call):
+        if self._spool_folder is None and not is_checkpoint(folder, unit.call):
+            folder = appendix_of(folder)
+        if self._spool_folder is not None or folder.entries:
             attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)
             attempt.missing, files = dict(folder.chunks), spooled(folder, attempt.spool)
         attempt.result = NativeResult(

@@ -18,7 +18,7 @@ from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, Rea
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.unit_files import UnitFiles
-from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
+from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.client.job.verified import WINDOW
@@ -27,7 +27,7 @@ from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
-from noria.native.bootstrap.calls import call_isolated, call_seeded
+from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, Call, check_env
 from noria.native.client.chunk_sizes import LOCAL_SECONDS, NETWORK_SECONDS, CallCosts, ChunkSizes
@@ -37,10 +37,12 @@ from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.limits import NativeCallOptions
 from noria.native.client.local import LocalJob, calls_at_once
+from noria.native.client.pickling import too_large
 from noria.native.client.requirements import Requirements
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.thread import NativeJobThread
+from noria.native.client.values.stored import StoredValue, forget_recent, is_large_buffer, with_values
 from noria.primitives.errors import InvalidOption
 from noria.work.functions import Arguments
 from noria.work.preludes.call_setup import CallSetup
@@ -210,9 +212,10 @@ class NativeBackend:
 
     def resume_tier(self) -> ResumeTier:
         """Return what ``resume`` needs to know of this backend's calls."""
-        from noria.native.client.resume.tier import NativeTier
+        from noria.native.client.resume.tier import open_tier
 
-        return NativeTier(self.native)
+        assert self.calls.run is not None
+        return open_tier(self.native, self.calls.run.folder)
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
@@ -224,7 +227,6 @@ class NativeBackend:
         def start(function: NativeFunction, arguments: Arguments) -> NativeFuture[Any]:
             label = call_label(name, *arguments)
             call = function.call(*arguments)
-            refuse_disk_shuffle(fn, call.pieces[-1])
             return self._start(name, call, files, kind, label, may_split=files.calls > 1)
 
         return CallPlan(self.native.seeded(fn, files.streams), self.native.prepare, start)
@@ -238,12 +240,19 @@ class NativeBackend:
         kind = kind_of(fn)
         encode = self.native.prepare_map(fn, items, chunksize, is_resumed=self.calls.run is not None)
         sizes = self._chunk_sizes(kind, len(items))
+        # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
+        sizes.is_single = bool(items) and any(map(is_large_buffer, items[0]))
         meter = InputMeter(self._calls_at_once)
 
         def start(unit: MapUnit) -> NativeFuture[Any]:
             label = chunk_label(name, unit.calls, unit.first)
             call = encode(unit)
             may_split = chunksize is None and len(unit.calls) > 1
+            is_large = call.own_bytes > CHUNK_BYTES_MAX
+            if is_large and may_split:
+                # The map divides such a chunk.
+                raise too_large(f"a chunk of {name}", call.own_bytes, CHUNK_BYTES_MAX)
+            sizes.is_single = is_large
             return self._start(
                 name,
                 call,
@@ -251,7 +260,7 @@ class NativeBackend:
                 kind,
                 label,
                 may_split=may_split,
-                on_parts=partial(meter.note, len(unit.calls)),
+                on_parts=partial(meter.note, len(unit.calls), files=call.values),
                 is_next=unit.is_next,
                 is_bounded=True,
             )
@@ -297,19 +306,20 @@ class NativeBackend:
         record = resumed.attempts if resumed else record or AttemptRecord(seed=nonce)
         call = self._header(record, command=command)
         output = self.native.files.output
-        future = NativeFuture(command[0], lambda stdout, _: bytes(stdout), call, files, output)
+        future = NativeFuture(command[0], lambda stdout, _log, **_: bytes(stdout), call, files, output)
         future.resumed = resumed
         return self._queue(future, record, call, (), files, command[0], label or " ".join(command)[:200])
 
     def clear(self) -> None:
         """Free the data that was kept for later calls."""
         self._shared.clear()
+        forget_recent()
 
     def _note(self, costs: CallCosts, calls: int, unit: NativeFuture[Any]) -> None:
         # A unit that never ran has no fuel.
         with suppress(InvalidStateError):
             seconds = unit.fuel / (unit.priced_cores * FUEL_PER_CORE_SECOND)
-            costs.note(max(1, calls), seconds, 0 if unit.settled is None else len(unit.settled.output))
+            costs.note(max(1, calls), seconds, unit._result_bytes)
 
     def _resumed(self, files: UnitFiles, sent: NativeCall | None) -> ResumedUnit | None:
         if files.record is None:
@@ -347,7 +357,7 @@ class NativeBackend:
         future.resumed = resumed
         parts = self._shared.split(sent.pieces)
         on_parts(parts)
-        return self._queue(future, record, call, parts, files, kind, label, **how)
+        return self._queue(future, record, call, parts, files, kind, label, sent.values, **how)
 
     def _queue(
         self,
@@ -358,11 +368,15 @@ class NativeBackend:
         files: UnitFiles,
         kind: Hashable,
         label: str,
+        values: tuple[StoredValue, ...] = (),
         *,
         is_next: bool = False,
         is_bounded: bool = False,
     ) -> NativeFuture[T]:
         retries = self.native.options.retries
-        series = AttemptSeries(self._job, record, retries, call, payload, files.source, kind, label, is_next)
+        folder = with_values(files.source, values)
+        series = AttemptSeries(
+            self._job, record, retries, call, payload, folder, kind, label, is_next, values
+        )
         series.order(future, is_bounded=is_bounded)
         return future

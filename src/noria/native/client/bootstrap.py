@@ -14,8 +14,8 @@ PACKAGES: Final = {
     "noria": "",
     "noria.native": "",
     "noria.native.bootstrap": (
-        "calls chunks copies layers lookups misses modules processes rebuild references results runner saves "
-        "settings systems"
+        "appendix calls chunks copies layers lookups misses modules processes rebuild references results "
+        "runner saves segments settings systems"
     ),
     "noria.work": "foreign_errors object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",

@@ -65,6 +65,8 @@ class ChunkSizes:
 
     def __init__(self, costs: CallCosts, count: int, workers: Callable[[], int], seconds: float) -> None:
         self.costs = costs
+        self.is_single = False
+        """Whether the next call may have too much data to share a unit."""
         self._count = self._left = count
         # After as many calls as the list has, their times are a fair sample, and a worker may get one chunk.
         self._chunks_per_worker = 1 if costs.calls >= count else CHUNKS_PER_WORKER
@@ -85,6 +87,6 @@ class ChunkSizes:
             share = self._left // (2 * workers)
             shortest = self.costs.calls_in(SHORTEST_SHARE * self._seconds)
             size = min(size, longest, max(share, shortest))
-        size = max(1, size)
+        size = 1 if self.is_single else max(1, size)
         self._left -= size
         return size

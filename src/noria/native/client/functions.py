@@ -13,27 +13,39 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.set_order import warn_of_set_order
 from noria.client.warning_filters import CallersFilters
 from noria.native.bootstrap.calls import call_isolated, call_seeded
-from noria.native.bootstrap.references import ARGUMENTS, FACTS, FUNCTION, INITIALIZER, SETTINGS, Facts
+from noria.native.bootstrap.references import (
+    ARGUMENTS,
+    FACTS,
+    FUNCTION,
+    INITIALIZER,
+    SETTINGS,
+    VALUE_BYTES_MAX,
+    Facts,
+)
 from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.image.build import ImageBuilder, ModuleImage
 from noria.native.client.image.misses import check_lookups, check_misses
 from noria.native.client.image.origins import ModuleTransferPolicy, is_global
 from noria.native.client.image.shared_memory import SharedCopy
-from noria.native.client.image.sink import pieces_of, section
+from noria.native.client.image.sink import section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
+from noria.native.client.values.packing import PicklePacker
+from noria.native.client.values.stored import StoredValue
 from noria.work.capture.analysis.libraries import GETTERS
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import NATIVE_RUNTIME
+from noria.work.files.source import FolderSource
 from noria.work.guest.encoder import SCALARS
 from noria.work.results.decode import has_raised
 
@@ -46,11 +58,18 @@ PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py
 class Decode(Protocol):
     """A function that returns the value in a unit's stdout, or raises its exception.
 
-    The log has the call's misses.
+    The log has the call's misses, and `files` has its appendix.
     """
 
-    def __call__(self, stdout: bytes, log: bytes = b"", /, *, code: Sequence[Any] = ...) -> Any:  # noqa: D102
-        ...
+    def __call__(  # noqa: D102
+        self,
+        stdout: bytes,
+        log: bytes = b"",
+        /,
+        *,
+        code: Sequence[Any] = ...,
+        files: FolderSource | None = None,
+    ) -> Any: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +86,10 @@ class NativeCall:
     """The functions and classes that the result may refer to, by their numbers."""
     sets: tuple[SetOrder, ...] = ()
     """The orders of its sets; empty without ``resume``."""
+    values: tuple[StoredValue, ...] = ()
+    """The large values, which the call must get as files."""
+    own_bytes: int = 0
+    """The size of the function and the arguments, of which each call of a chunk gets a copy."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -178,7 +201,9 @@ class NativeFunction:
         values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
         parcels = {kind: parcel for kind, parcel in values.items() if parcel is not None}
         rest = [chunk for kind, parcel in parcels.items() for chunk in parcel.sink.section(kind)]
-        pieces = packed_bootstrap(), *image.pieces, *filter(None, pieces_of(rest))
+        packer = PicklePacker()
+        pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, rest)))
+        pieces = packed_bootstrap(), *image.head, *pickles
         numbers = {kind: _numbers(parcel, image) for kind, parcel in parcels.items()}
         generators = set[bytes]()
         if self._streams is not None:
@@ -196,7 +221,7 @@ class NativeFunction:
             setup=self._builder.setup,
         )
         sets = self._sets(image.top, *parcels.values())
-        return _ImagePayload(image, pieces, numbers, generators, decode, sets)
+        return _ImagePayload(image, pieces, tuple(packer.values), numbers, generators, decode, sets)
 
     def _sets(self, *picklers: pickle.Pickler) -> tuple[SetOrder, ...]:
         if not self._builder.is_resumed:
@@ -208,8 +233,11 @@ class NativeFunction:
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
         arguments = Parcel((calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins)
+        fn, given = _without_wrappers(self._fn, calls)
+        if is_dask_task(fn):
+            refuse_disk_shuffle(fn, b"".join(one for one in arguments.sink.chunks if type(one) is bytes))
         if not self._shares_hash_seed:
-            warn_of_set_order(self.name, *_without_wrappers(self._fn, calls), named)
+            warn_of_set_order(self.name, fn, given, named)
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
@@ -225,15 +253,22 @@ class NativeFunction:
         lists_subclasses = "__subclasses__" in image.reach.names
         getters = {name: GETTERS[name] for name in image.settings if name in GETTERS}
         facts = Facts(image.argv, numbers, seeded, lists_subclasses, self._units_per_process, getters)
-        own = [*section(FACTS, marshal.dumps(tuple(facts), 2)), *arguments.sink.section(ARGUMENTS)]
-        pieces = *shared.pieces, b"".join(own)
+        packer = PicklePacker()
+        *own, last = packer.pieces(arguments.sink.section(ARGUMENTS))
+        pieces = *shared.pieces, *own, b"".join([last, *section(FACTS, marshal.dumps(tuple(facts), 2))])
+        values = *shared.values, *packer.values
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
+            raise too_large(f"{self.name} without its large values", size, PAYLOAD_BYTES_MAX)
+        if (size := size + sum(map(len, values))) > VALUE_BYTES_MAX:
             raise too_large(f"{self.name} with its arguments", size)
         sets = shared.sets + self._sets(arguments)
         decode = shared.decode
         if copies := [*image.reach.notes.shared, *self._function.notes.shared, *arguments.notes.shared]:
             decode = partial(_decode_beside_shared_memory, self._builder, self.name, copies, decode)
-        return NativeCall(PYTHON, image.needs.requirements, pieces, decode, image.reach.code, sets)
+        own_bytes = self._function.sink.size + arguments.sink.size
+        return NativeCall(
+            PYTHON, image.needs.requirements, pieces, decode, image.reach.code, sets, values, own_bytes
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +277,7 @@ class _ImagePayload:
 
     image: ModuleImage
     pieces: tuple[bytes, ...]
+    values: tuple[StoredValue, ...]
     numbers: dict[int, list[int]]
     generators: set[bytes]
     decode: Decode
@@ -288,9 +324,7 @@ def _decode(
     check_misses(reports.misses(log), builder, name, has_raised=has_raised(stdout))
     filters.check(name, log)
     warn_of_handlers(name, options["code"], reports.without_reports(log))
-    folders = builder.origins.code_folders
-    with folders.restoring(stdout):
-        return decode_output(stdout, folders=folders, **options)
+    return decode_output(stdout, folders=builder.origins.code_folders, **options)
 
 
 def _warn_of_initargs(builder: ImageBuilder) -> None:

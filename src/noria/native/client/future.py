@@ -21,6 +21,7 @@ from noria.client.maps.chunks import LongCallFailed
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.errors import NoAgreement
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.native.bootstrap import appendix
 from noria.native.calls import Call
 from noria.native.client import reports
 from noria.native.client.connections.refusals import add_notes, connection_problems, failure_notes
@@ -29,6 +30,7 @@ from noria.native.client.result import NativeResult
 from noria.native.client.retries.notices import failure_notices, result_notices
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
+from noria.native.client.values.returned import appendix_of
 from noria.native.connections.repeats import REPEATED
 from noria.native.jail.worker import ESCAPE, clip
 from noria.native.notes import REFUSED
@@ -74,7 +76,7 @@ class NativeFuture(NetworkFuture[T]):
     def __init__(
         self,
         name: str,
-        decode: Callable[[bytes, bytes], T],
+        decode: Callable[..., T],
         call: Call,
         files: UnitFiles,
         output: OutputFolder | None,
@@ -132,6 +134,12 @@ class NativeFuture(NetworkFuture[T]):
     def files(self) -> Mapping[str, bytes]:  # type: ignore[override]
         """The files of `paths`. Looking one up reads it from the disk."""
         return FilesOnDisk(self.paths)
+
+    @property
+    def _result_bytes(self) -> int:
+        """The size of the output with its appendix."""
+        result = self._known()
+        return len(result.output) + appendix_of(split_result(result.status, result.output)[1]).size
 
     def cancel(self) -> bool:
         """Cancel the call if it waits for an attempt. A running attempt goes on, but is the last."""
@@ -233,7 +241,7 @@ class NativeFuture(NetworkFuture[T]):
 
     def _finish(
         self,
-        decode: Callable[[bytes, bytes], T],
+        decode: Callable[..., T],
         call: Call,
         files: UnitFiles,
         may_split: bool,
@@ -261,7 +269,7 @@ class NativeFuture(NetworkFuture[T]):
 
     def _value(
         self,
-        decode: Callable[[bytes, bytes], T],
+        decode: Callable[..., T],
         call: Call,
         files: UnitFiles,
         may_split: bool,
@@ -288,15 +296,19 @@ class NativeFuture(NetworkFuture[T]):
         stdout, folder = split_output(outcome.output)
         entries = [entry for entry in folder.entries if not entry.path.endswith("/")]
         entries = [entry for entry in entries if entry.path != call.checkpoint_path]
+        if call.python:
+            entries = [entry for entry in entries if entry.path != appendix.NAME]
         if entries and files.on_scratch is not None:
             files.on_scratch()
         if entries and files.calls > 1:
             # A call must not see the files of its neighbours.
             raise NeedsOwnUnit
+        result = self._known()
+        assert isinstance(result, NativeResult)
         try:
-            usual = partial(decode, stdout, outcome.log)
+            usual = partial(decode, stdout, outcome.log, files=result.files)
             with spelling_noted(files.source), files.renaming.restoring():
-                value = self.resumed.decode(self._known(), usual) if self.resumed else usual()
+                value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):
@@ -305,7 +317,7 @@ class NativeFuture(NetworkFuture[T]):
         self._save(entries, call, files, reports.sought(outcome.log, call.command))
         if self.resumed is not None:
             self._is_kept = True
-            self.resumed.save(self._known(), value)
+            self.resumed.save(result, value)
             self._is_kept = False
         losses = reports.losses(outcome.log)
         has_output = self._output is not None

@@ -12,6 +12,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from noria.native.bootstrap import references
+from noria.native.bootstrap.references import VALUE_BYTES_MAX
 from noria.native.calls import HEADER_BYTES_MAX
 from noria.native.client.image.origins import ModuleTransferPolicy, TransferMode, is_global, module_of
 from noria.native.client.image.reducers import CACHED, PickleDependencies, reduce_object
@@ -60,7 +61,7 @@ class Parcel(pickle.Pickler):
     """
 
     def __init__(self, value: object, what: str, origins: ModuleTransferPolicy) -> None:
-        self.sink = PickleSink(PAYLOAD_BYTES_MAX, Counter())
+        self.sink = PickleSink(VALUE_BYTES_MAX, Counter())
         super().__init__(self.sink, 5)
         self.what = what
         self.roots: list[Any] = []
@@ -110,9 +111,9 @@ def reason_of(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"[:200]
 
 
-def too_large(what: str, size: int) -> ArchiveTooLarge:
+def too_large(what: str, size: int, limit: int = VALUE_BYTES_MAX) -> ArchiveTooLarge:
     """Return the error for a call that `what` makes too large."""
     return ArchiveTooLarge(
-        f"{what} has at least {size:,} bytes, and a call has at most {PAYLOAD_BYTES_MAX:,} in all: "
+        f"{what} has at least {size:,} bytes, and a call has at most {limit:,} in all: "
         "pass large data as a Path, or split the work"
     )

@@ -18,7 +18,9 @@ from noria.client.remote import Remote
 from noria.native.calls import Call
 from noria.native.client.connections.refusals import add_notes, has_failed_lookup
 from noria.native.client.reports import without_reports
+from noria.native.client.values.returned import appendix_of
 from noria.native.jail.process import JailUnavailable
+from noria.native.outputs import split_output, spooled
 from noria.primitives.system import is_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.work.capture.pickled import Pickle
@@ -28,7 +30,8 @@ from noria.work.units.receipts import Status
 from noria.work.watch_guest import use_watched
 
 if TYPE_CHECKING:
-    from noria.native.machine import Machine, MachineSettings
+    from noria.native.client.functions import NativeCall
+    from noria.native.machine import Ended, Machine, MachineSettings
 
 SECONDS: Final = 3600
 NO_NETWORK: Final = (
@@ -53,32 +56,39 @@ class NativeRemote(Remote):
         from noria.native.client.functions import NativeFunction
         from noria.native.client.image.build import ImageBuilder
         from noria.native.client.image.origins import ModuleTransferPolicy
-        from noria.native.outputs import split_output
+        from noria.native.client.values.stored import with_values
 
         machine, settings = self._jail(*arguments[1:3])
         setup = self._pickle.setup
         use = NativeFunction(
             partial(use_watched, use_object), ImageBuilder(ModuleTransferPolicy(), setup)
         ).call(arguments)
-        with _LOCK:
-            call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python, env=setup.env)
-            run = machine.start(None, call, memoryview(b"".join(use.pieces)), None, settings.folder / "spool")
-            try:
-                ended = run.result()
-            finally:
-                run.stop()
-                (settings.folder / "spool").unlink(missing_ok=True)
+        spool = settings.folder / f"spool-{threading.get_ident()}"
+        call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python, env=setup.env)
+        payload = memoryview(b"".join(use.pieces))
+        try:
+            with _LOCK:
+                run = machine.start(None, call, payload, with_values(None, use.values), spool)
+                try:
+                    ended = run.result()
+                finally:
+                    run.stop()
+            return self._outcome(use, ended, spool)
+        finally:
+            spool.unlink(missing_ok=True)
+
+    def _outcome(self, use: NativeCall, ended: Ended, spool: Path) -> Any:
         print(log := printable(without_reports(ended.log).decode(errors="replace")), end="")
         if ended.status != Status.OK:
             reason = printable(ended.output.decode(errors="replace"))
             raise ProgramFailed(f"{self!r} ended its jail: {reason}", repr(self), ended.status, 0, log)
         stdout, files = split_output(ended.output)
-        if files.entries:
+        if files.entries != appendix_of(files).entries:
             raise TypeError(
                 f"{self!r} wrote a file, which would be lost: use load(), or submit a function that writes it"
             )
         try:
-            return use.decode(stdout, ended.log)
+            return use.decode(stdout, ended.log, files=spooled(files, spool))
         except Exception as error:
             if has_failed_lookup(stdout, ended.log):
                 add_notes(error, [NO_NETWORK])

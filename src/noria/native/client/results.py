@@ -12,10 +12,13 @@ from functools import partial
 from typing import Any, Final
 
 from noria.client.files.code_folders import SHOWN, CodeFolders
-from noria.native.bootstrap.references import is_returnable, moved
+from noria.native.bootstrap.appendix import APPENDED
+from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, moved
 from noria.native.client.remote import NativeRemote
+from noria.native.client.values.returned import AppendixReader
 from noria.primitives.system.storage import is_shared_block
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
+from noria.work.files.source import FolderSource
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
@@ -43,12 +46,13 @@ def decode_output(
     trusts: bool,
     setup: CallSetup = NO_SETUP,
     folders: CodeFolders = SHOWN,
+    files: FolderSource | None = None,
 ) -> Any:
     """Return a call's value, with a `Remote` for each pickle, or raise its exception.
 
     `code` went with the call by value, and the modules `sourced` as source. `trusts` loads each pickle.
     Otherwise its methods run with the call's `setup`. None stands for code that is no longer known.
-    `folders` gives a traceback the real names of its files.
+    `folders` gives a traceback the real names of its files. `files` has the result's appendix.
     """
     sent = SentCode(0, {number: one for number, one in enumerate(code) if one is not None}, ({},))
     opened = list[tuple[NativeRemote, Pickle]]()
@@ -63,18 +67,29 @@ def decode_output(
         opened.append((NativeRemote(None), content))
         return opened[-1][0]
 
-    classes = _classes(stdout, code, sourced)
+    appendix = AppendixReader(files)
     try:
         if has_raised(stdout):
-            return _raise(stdout, classes, imports, folders)
-        if not stdout.startswith(OUTPUT_MAGIC + b"V"):
-            raise MalformedValue("malformed result: the header is wrong")
-        value = decode_any(stdout[9:], classes.get, budget=Budget(receive=receive))
+            with folders.restoring(stdout):
+                return _raise(stdout, _classes(stdout, code, sourced), imports, folders)
+        encoding = _encoding(stdout, appendix)
+        budget = Budget(receive=receive, appended=appendix.value)
+        with folders.restoring(encoding):
+            value = decode_any(encoding, _classes(encoding, code, sourced).get, VALUE_BYTES_MAX, budget)
     except MalformedValue as error:
         raise MalformedResult(str(error)) from None
     for remote, content in opened:
         NativeRemote.__init__(remote, content)
     return value
+
+
+def _encoding(stdout: bytes, appendix: AppendixReader) -> bytes:
+    """Return the encoded value of a call that has returned."""
+    if stdout.startswith(OUTPUT_MAGIC + APPENDED):
+        return appendix.end(int.from_bytes(stdout[9:17], "little"))
+    if not stdout.startswith(OUTPUT_MAGIC + b"V"):
+        raise MalformedValue("malformed result: the header is wrong")
+    return stdout[9:]
 
 
 def _classes(stdout: bytes, code: Sequence[Any], sourced: tuple[str, ...]) -> dict[str, type]:

@@ -52,6 +52,8 @@ class Budget:
     values: int = 0
     receive: Callable[[Any, Any, Any, Any], object] | None = None
     """Makes the stand-in for a pickle from its untrusted parts. None if the output may hold no pickle."""
+    appended: Callable[..., object] | None = None
+    """Reads a native call's large data by its untrusted description. None for any other output."""
     tables: Mapping[str, type] = field(default_factory=dict)
     """The user's subclasses of pandas' tables, which only `own_table` may instantiate."""
     on_miss: Callable[[str], None] | None = None
@@ -143,6 +145,10 @@ class _ResultDecoder(ScienceDecoder):
             return parts[0]
         if name == "noria.object" and len(parts) == 4 and self.budget.receive is not None:
             return self.budget.receive(*parts)
+        if name == "noria.appended" and self.budget.appended is not None:
+            data = self.budget.appended(*parts)
+            convert = _STRINGS.get()
+            return convert(data) if convert and type(data) is str else data
         if name == "noria.table" and len(parts) == 3:
             return self.checked("table", own_table, self.budget.tables, *parts)
         if name == "noria.path" and tuple(map(type, parts)) == (str,):

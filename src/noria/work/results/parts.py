@@ -161,7 +161,8 @@ class _PartBuilder:
         self.making: set[int] = set()
 
     def decode(self, data: bytes) -> Any:
-        return decode_within(self.budget, data, self.class_of, self.referred)
+        # `decode_any` has checked the size of the whole.
+        return decode_within(self.budget, data, self.class_of, self.referred, len(data))
 
     def referred(self, number: int) -> object:
         if number not in self.made:

@@ -6,6 +6,7 @@ Each write survives a power cut. It precedes the order, voucher or acknowledgeme
 from __future__ import annotations
 
 import os
+import shutil
 import sqlite3
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
@@ -22,17 +23,19 @@ from noria.market.requester.errors import JobError
 from noria.market.requester.lifecycle.parking import ParkedChannel, ParkedJob
 from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.claim_checks import ClaimRules
+from noria.native.bootstrap import segments
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, split_input
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
+from noria.native.client.values.stored import places_in
 from noria.native.outputs import split_result, spooled
 from noria.primitives.disk.databases import SharedDatabase
 from noria.primitives.disk.file_lock import try_lock
-from noria.primitives.disk.files import sync_folder
+from noria.primitives.disk.files import atomic_file, sync_folder
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
-from noria.work.files.source import FolderSource
+from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.results.decode import has_raised
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Receipt, ReceiptError, Status, decode_receipt
@@ -145,6 +148,7 @@ class OrderBook:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self.spools = folder / "spools"
+        self._values = folder / "values"
         self.error: OrderBookError | None = None
         self._stored_inputs: set[bytes] = set()
         with ExitStack() as stack:
@@ -211,6 +215,8 @@ class OrderBook:
                 database.execute("update orders set channel = null")
                 database.execute("delete from inputs where not exists (select 1 from orders)")
                 self._stored_inputs.clear()
+        if record.is_over and not self._database.query("select 1 from orders limit 1"):
+            shutil.rmtree(self._values, ignore_errors=True)
 
     def channels(self) -> tuple[ParkedChannel, ...]:
         """Return each assignment's voucher and receipts."""
@@ -292,7 +298,7 @@ class OrderBook:
         return FolderSource(Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX), places)
 
     def save_order(self, attempt: Attempt) -> None:
-        """Store an order with its number and its exact input. The files stay where they are."""
+        """Store an order with its number and its exact input. The user's files stay where they are."""
         work = attempt.unit.work
         channel = attempt.assignment.channel
         name = channel_id(channel)
@@ -303,7 +309,7 @@ class OrderBook:
         if work.folder is not None:
             folder = b"folder " + work.folder.folder.id
             if folder not in self._stored_inputs:
-                inputs[folder] = _pack_folder(work.folder)
+                inputs[folder] = _pack_folder(self._with_saved_values(work.folder))
         parts = [(b"" if part.blob else part.data, part.blob) for part in work.parts]
         unit = pack(_StoredOrderInput(parts, folder, work.label.encode(errors="replace").decode()))
         with self._database.transaction() as database:
@@ -317,6 +323,25 @@ class OrderBook:
                 (attempt.unit.call.nonce, channel.claimant.miner, name, attempt.number, unit),
             )
         self._stored_inputs.update(inputs)
+
+    def _with_saved_values(self, source: FolderSource) -> FolderSource:
+        """Copy a call's large values into the book, because their own files end with this process."""
+        places = dict(source.places)
+        for entry in source.folder.entries:
+            parent, _, name = entry.path.rpartition("/")
+            if parent != segments.FOLDER:
+                continue
+            path = self._values / name
+            places |= places_in(path, entry)
+            try:
+                if not path.exists():
+                    self._values.mkdir(exist_ok=True)
+                    sync_folder(self._folder)
+                    with atomic_file(path, sync="folder", mode=0o600) as file:
+                        file.writelines(map(source.read, entry.chunks))
+            except (OSError, ChunkUnavailable) as error:
+                raise self._failure(error) from error
+        return FolderSource(source.folder, places)
 
     def withdraw(self, nonce: bytes) -> None:
         """Note that nobody wants a call any more. Its order stays until the miner confirms that."""

@@ -210,7 +210,7 @@ class NativeIdentity:
         # An extension shows a change without copying the function's data again.
         extended = self._builder().extend(image, [self._parcel], parcel)
         is_on_top = extended.kept is image.kept
-        added = [extended.pieces[0], *extended.passing[len(image.passing) :]]
+        added = [extended.head[0], *extended.passing[len(image.passing) :]]
         state = bytes_digest(extended, added if is_on_top else extended.pieces)
         if known is None or known.state != state:
             whole = self._builder().build([self._parcel, parcel])

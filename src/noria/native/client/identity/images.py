@@ -22,7 +22,7 @@ from noria.client.resume.identity.fingerprint import (
 from noria.client.resume.identity.sources import SourceLayout
 from noria.native.bootstrap import misses, rebuild
 from noria.native.bootstrap.modules import Sources
-from noria.native.bootstrap.references import LINES, SECTION, SOURCES, Sections, split
+from noria.native.bootstrap.references import LINES, SOURCES, split
 from noria.native.client.identity.nodes import (
     MAKE_CLASS,
     MAKE_COPY,
@@ -37,6 +37,7 @@ from noria.native.client.identity.writer import CanonicalGraphWriter, code_diges
 from noria.native.client.image.build import ModuleImage
 from noria.native.client.image.libraries import PARSERS
 from noria.native.client.image.origins import module_of, namespace
+from noria.native.client.image.sink import PickleChunk, hash_of, sections_in
 from noria.native.client.image.stages import LOCATORS
 from noria.native.client.pickling import CODE, Parcel
 from noria.primitives.hashes import blake3
@@ -68,7 +69,7 @@ def value_of(parcel: Parcel) -> ValueDigest:
     try:
         return _read_value(parcel)
     except UNREADABLE:
-        return ValueDigest(digest_of(parcel.sink.chunks), parcel.roots)
+        return ValueDigest(digest_of(_chunks(parcel)), parcel.roots)
 
 
 def fingerprint_of(image: ModuleImage, roots: Sequence[Any]) -> Fingerprint:
@@ -80,11 +81,11 @@ def fingerprint_of(image: ModuleImage, roots: Sequence[Any]) -> Fingerprint:
         return Fingerprint({"the code or its data": digest_of((bytes_digest(image, image.pieces), numbers))})
 
 
-def bytes_digest(image: ModuleImage, pieces: Sequence[bytes]) -> bytes:
+def bytes_digest(image: ModuleImage, pieces: Sequence[PickleChunk]) -> bytes:
     """Hash some pieces of an image as they are, with what is sent beside them."""
     carried = image.carried
-    settings = carried and (carried.sink.chunks, [image.reach.numbers[id(root)] for root in carried.roots])
-    return digest_of((list(map(blake3, pieces)), settings, image.argv, image.needs.requirements.packages))
+    settings = carried and (_chunks(carried), [image.reach.numbers[id(root)] for root in carried.roots])
+    return digest_of((list(map(hash_of, pieces)), settings, image.argv, image.needs.requirements.packages))
 
 
 def _read_value(parcel: Parcel) -> ValueDigest:
@@ -101,8 +102,8 @@ def _read_value(parcel: Parcel) -> ValueDigest:
 
 def _read_image(image: ModuleImage, roots: Sequence[Any]) -> Fingerprint:
     reach = image.reach
-    sections = _sections_before_layers(image)
-    graph = PickleGraph(_layers(image))
+    sections = split(b"".join(image.head))
+    graph = PickleGraph([chunks for _, chunks in sections_in([*image.kept, *image.passing])])
     # Each layer ends with a list of its code.
     ends = set(graph.values)
     graph.nodes = [node for node in graph.nodes if node not in ends]
@@ -142,26 +143,8 @@ def _read_image(image: ModuleImage, roots: Sequence[Any]) -> Fingerprint:
     return writer.parts.fingerprint() | layout.fingerprint()
 
 
-def _sections_before_layers(image: ModuleImage) -> Sections:
-    pieces = list(image.pieces)
-    size = sum(map(len, (*image.kept, *image.passing)))
-    while size:
-        size -= len(pieces.pop())
-    return split(b"".join(pieces))
-
-
-def _layers(image: ModuleImage) -> list[list[bytes]]:
-    """Return the chunks of each layer's pickle."""
-    layers: list[list[bytes]] = []
-    size = 0
-    for chunk in (*image.kept, *image.passing):
-        if size:
-            layers[-1].append(chunk)
-            size -= len(chunk)
-        else:
-            layers.append([])
-            _, size = SECTION.unpack(chunk)
-    return layers
+def _chunks(parcel: Parcel) -> list[bytes]:
+    return list(map(bytes, parcel.sink.chunks))
 
 
 def _write_the_rest(writer: CanonicalGraphWriter, graph: PickleGraph) -> None:

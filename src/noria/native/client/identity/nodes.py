@@ -11,8 +11,7 @@ from functools import cache
 from typing import Any, Final
 
 from noria.native.bootstrap import copies, modules, rebuild, references
-from noria.native.client.image.sink import LARGE_BYTES
-from noria.primitives.hashes import blake3
+from noria.native.client.image.sink import LARGE_BYTES, PickleChunk, hash_of
 
 
 def name_of(function: Any) -> str:
@@ -111,7 +110,7 @@ class PickleGraph:
         If a pickle needs more of an object than a node offers.
     """
 
-    def __init__(self, pickles: Sequence[Sequence[bytes]]) -> None:
+    def __init__(self, pickles: Sequence[Sequence[PickleChunk]]) -> None:
         if vars(copyreg)["_extension_registry"]:
             raise pickle.UnpicklingError("all unpicklers of a process share the classes of extension codes")
         self.nodes: list[PickleNode] = []
@@ -160,17 +159,18 @@ class _GraphUnpickler(pickle.Unpickler):
         return path
 
 
-def _shortened(chunks: Sequence[bytes]) -> bytes:
+def _shortened(chunks: Sequence[PickleChunk]) -> bytes:
     """Join a pickle, with a digest in the place of each large array, which is then never copied."""
     parts = list(chunks)
     for position, chunk in enumerate(chunks[1:], 1):
         for opcode, width in BINARY if len(chunk) >= LARGE_BYTES else ():
             # A pickler writes a large value on its own, and outside its frames.
-            if parts[position - 1].endswith(opcode + len(chunk).to_bytes(width, "little")):
-                parts[position] = b"\0large value " + blake3(chunk)
+            before = bytes(parts[position - 1])
+            if before.endswith(opcode + len(chunk).to_bytes(width, "little")):
+                parts[position] = b"\0large value " + hash_of(chunk)
                 size = len(parts[position]).to_bytes(width, "little")
-                parts[position - 1] = parts[position - 1][:-width] + size
-    return b"".join(parts)
+                parts[position - 1] = before[:-width] + size
+    return b"".join(map(bytes, parts))
 
 
 def _new(kind: PickleSymbol, /, *arguments: object, **named: object) -> PickleNode:

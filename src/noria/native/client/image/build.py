@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 
 from noria.client.files.code_folders import SHOWN
 from noria.client.maps.call_kinds import kind_of
-from noria.native.bootstrap.references import KEPT, LINES, PASSING
+from noria.native.bootstrap.references import KEPT, LINES, PASSING, VALUE_BYTES_MAX
 from noria.native.client import imports
 from noria.native.client.image import libraries, package_files, stages
 from noria.native.client.image.layer import LayerPickler, Stage
@@ -23,7 +23,7 @@ from noria.native.client.image.origins import SCRIPT, ModuleTransferPolicy, modu
 from noria.native.client.image.package_files import DataFiles
 from noria.native.client.image.plan import ImageContents, ImagePlan, ModuleVariable, Uncopyable, can_run_again
 from noria.native.client.image.seeds import seed_warnings
-from noria.native.client.image.sink import LARGE_BYTES, PickleTooLarge, pieces_of, section
+from noria.native.client.image.sink import LARGE_BYTES, PickleChunk, PickleTooLarge, pieces_of, section
 from noria.native.client.image.snapshot import ImageStateSnapshot
 from noria.native.client.image.sources import ImageDependencies, needs_of, sections_of
 from noria.native.client.image.statements import RepeatedStatement, statements_of
@@ -55,8 +55,8 @@ class ModuleImage:
         The highest layer.
     kept, passing
         The sections of the layers, in chunks.
-    pieces
-        Its part of a payload, without the settings.
+    head
+        The sections before the layers, in pieces.
     sourced
         The modules whose source is sent too.
     settings
@@ -69,13 +69,23 @@ class ModuleImage:
     needs: ImageDependencies
     data: DataFiles
     statements: list[RepeatedStatement]
-    kept: list[bytes]
-    passing: list[bytes]
-    pieces: tuple[bytes, ...]
+    kept: list[PickleChunk]
+    passing: list[PickleChunk]
+    head: tuple[bytes, ...]
     sourced: tuple[str, ...]
     argv: list[str]
     settings: dict[str, Any]
     carried: Parcel | None
+
+    @property
+    def pieces(self) -> tuple[PickleChunk, ...]:
+        """All its sections, divided as fingerprints hash them."""
+        return *self.head, *filter(None, pieces_of(self.kept) + pieces_of(self.passing))
+
+    @property
+    def size(self) -> int:
+        """The bytes of all its sections."""
+        return sum(map(len, (*self.head, *self.kept, *self.passing)))
 
     def holds(self, parcel: Parcel) -> bool:
         """Return whether the image has all that a value refers to."""
@@ -111,7 +121,7 @@ class _LayerStack:
         self._what = what
         self._sizes: Counter[Hashable] = Counter()
 
-    def add(self, kind: int, parts: Sequence[Stage]) -> list[bytes]:
+    def add(self, kind: int, parts: Sequence[Stage]) -> list[PickleChunk]:
         """Pickle a layer, and return its section."""
         self.top = LayerPickler(parts, self._what, self._plan, self.reach, self.top, self._room, self._sizes)
         self._room -= self.top.sink.size
@@ -207,9 +217,8 @@ class ImageBuilder:
         """Return an image with further passing layers for a later value. The lower ones do not change."""
         plan = replace(image.plan, again=dict(image.plan.again), left_out=dict(image.plan.left_out))
         plan.computed = plan.computed | stages.computed_names([parcel], image.reach, plan, with_code=False)
-        room = PAYLOAD_BYTES_MAX - sum(map(len, image.pieces))
         while True:
-            stack = _LayerStack(plan, parcel.what, image.reach.fork(), image.top, room)
+            stack = _LayerStack(plan, parcel.what, image.reach.fork(), image.top, _room(plan, image.size))
             try:
                 passing = [*image.passing]
                 passing += stack.add(PASSING, [partial(stages.roots, [parcel]), *stages.imports_again(plan)])
@@ -241,7 +250,7 @@ class ImageBuilder:
         """
         first = [self.initializer] if self.initializer else []
         everything = [*first, *parcels]
-        room = PAYLOAD_BYTES_MAX - sum(parcel.sink.size for parcel in everything)
+        room = _room(plan, sum(parcel.sink.size for parcel in everything))
         plan.folders = ()
         stack = _LayerStack(plan, parcels[0].what, ImageContents(), None, room)
         passing = stack.add(PASSING, [partial(stages.roots, everything), ReferenceWalker.mark_the_rest])
@@ -269,7 +278,7 @@ class ImageBuilder:
         carried = self._carried(settings)
         variables = frozenset(one for one in found.variables if one.module != SCRIPT)
         history = self._layers_for(variables)
-        kept: list[bytes] = []
+        kept: list[PickleChunk] = []
         # Some of this can stay loaded in a jail, or must be in place before the rest. So a second pass
         # divides it into layers.
         if first or variables or statements or plan.again or plan.folders or (carried and carried.roots):
@@ -279,6 +288,9 @@ class ImageBuilder:
             layers += [stages.repeating(changing)] if changing else []
             if prologue := stages.imports_again(plan, found):
                 layers[:1] = [[*prologue, *(layers[0] if layers else ())]]
+            # The first pickle may be large.
+            passing.clear()
+            stack.top.sink.chunks.clear()
             stack = _LayerStack(plan, parcels[0].what, ImageContents(), None, room)
             kept = [chunk for layer in layers for chunk in stack.add(KEPT, layer)]
             if not first and any(one.module == SCRIPT for one in stack.reach.variables):
@@ -302,8 +314,8 @@ class ImageBuilder:
         needs: ImageDependencies,
         data: DataFiles,
         statements: list[RepeatedStatement],
-        kept: list[bytes],
-        passing: list[bytes],
+        kept: list[PickleChunk],
+        passing: list[PickleChunk],
         settings: dict[str, Any],
         carried: Parcel | None,
     ) -> ModuleImage:
@@ -313,8 +325,7 @@ class ImageBuilder:
         sources, sourced = sections_of(needs, plan, reach, data)
         whole = {plan.code_folders.hide(text.source.file) for text in needs.imported.texts.values()}
         lines = {file: numbered for file, numbered in reach.lines.items() if file not in whole}
-        groups = [*sources, *section(LINES, marshal.dumps(lines, 2))], kept, passing
-        pieces = tuple(piece for chunks in groups for piece in pieces_of(chunks) if piece)
+        head = tuple(filter(None, pieces_of([*sources, *section(LINES, marshal.dumps(lines, 2))])))
         argv = _arguments(plan, reach)
         image = ModuleImage(
             plan,
@@ -325,7 +336,7 @@ class ImageBuilder:
             statements,
             kept,
             passing,
-            pieces,
+            head,
             sourced,
             argv,
             settings,
@@ -405,6 +416,22 @@ class ImageBuilder:
         return image
 
 
+def _room(plan: ImagePlan, taken_bytes: int) -> int:
+    """Return the bytes that further layers may have. Values beyond a payload's size take none of it."""
+    if plan.is_large:
+        return VALUE_BYTES_MAX - taken_bytes
+    return PAYLOAD_BYTES_MAX - taken_bytes if taken_bytes < PAYLOAD_BYTES_MAX else PAYLOAD_BYTES_MAX
+
+
+def _is_needed(owner: Hashable, plan: ImagePlan) -> bool:
+    """Whether the largest part of an image has no cheaper remedy than a large image."""
+    if not isinstance(owner, ModuleVariable) or owner in plan.left_out:
+        return True
+    if owner.is_cache or owner in plan.replaced:
+        return False
+    return plan.origins.copies_large_variables or not (owner in plan.direct or can_run_again(owner, plan))
+
+
 def _lacks_folders(plan: ImagePlan, reach: ImageContents) -> bool:
     """Whether code reads a file's path that has lost its folders' names, and so might compute another result.
 
@@ -444,6 +471,9 @@ def _amend(
         # The first remedy for size is to stop sending the variables that code does not name.
         if plan.sends_whole and not (isinstance(largest, ModuleVariable) and largest.is_cache):
             plan.sends_whole = False
+            return
+        if not plan.is_large and _is_needed(largest, plan):
+            plan.is_large = True
             return
         if not isinstance(largest, ModuleVariable) or largest in plan.left_out:
             raise too_large(what, size) from None

@@ -71,6 +71,8 @@ class ModuleTransferPolicy:
         self.has_packages = bool(names)
         self.purpose = PicklePurpose.CALL
         self.code_folders = CodeFolders(current_folders(), [moved("")])
+        self.copies_large_variables = True
+        """If not, a variable beyond a payload's size is copied only if its module cannot run again."""
         self.shows_folders = False
         self.fresh = _names("fresh", fresh)
         for name in self.fresh:

@@ -91,6 +91,8 @@ class ImagePlan:
         Gives the code's files their names in the jail.
     sends_whole
         Whether a module is sent with all its variables if code computes their names.
+    is_large
+        Whether the image may exceed a payload. What a call can do without never makes it so.
     """
 
     origins: ModuleTransferPolicy
@@ -107,6 +109,7 @@ class ImagePlan:
     folders: tuple[str, ...] = ()
     code_folders: CodeFolders = SHOWN
     sends_whole: bool = True
+    is_large: bool = False
     _ways: dict[str, TransferMode] = field(default_factory=dict)
 
     def way(self, name: str) -> TransferMode:

@@ -9,9 +9,9 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
+from noria.native.bootstrap.references import VALUE_BYTES_MAX
 from noria.native.client.image import shared_memory_guest
 from noria.native.client.image.origins import namespace
-from noria.work.guest.container import MAX_ARCHIVE_BYTES
 from noria.work.science_forms import shared_form
 
 BUILD: Final = "exec(source, names) or names['copy_of'](*parts)"
@@ -55,7 +55,7 @@ class SharedCopy(NamedTuple):
 def copy_of_array(value: Any) -> SharedCopy | None:
     """Copy a NumPy array whose memory is a writable file's or another process's too; None for any other."""
     form = shared_form(value)
-    if form is None or value.nbytes > MAX_ARCHIVE_BYTES or value.dtype.hasobject:
+    if form is None or value.nbytes > VALUE_BYTES_MAX or value.dtype.hasobject:
         return None
     _, _, is_memmap, is_writable = form
     if not is_writable:

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from pickle import PickleBuffer
-from typing import Final
+from typing import Final, TypeAlias, TypeVar
 
-from noria.native.bootstrap.references import SECTION
+from noria.native.bootstrap.references import FILE_BYTES, SECTION
+from noria.native.client.values.stored import StoredValue, store
 from noria.primitives.errors import Error
+from noria.primitives.hashes import blake3
+from noria.work.science_guest.libraries import package_of
 
 LARGE_BYTES: Final = 1 << 20
-"""A value of this size is a piece of its own, which miners keep while other values change."""
+"""A value of this size counts in a fingerprint by its hash. Stored fingerprints depend on this number."""
+
+PickleChunk: TypeAlias = bytes | StoredValue
+C = TypeVar("C", bound=PickleChunk)
 
 
 class PickleTooLarge(Error):
@@ -34,7 +40,7 @@ class PickleSink:
     def __init__(self, room: int, sizes: Counter[Hashable]) -> None:
         self.owner: Hashable = None
         self.size = 0
-        self.chunks: list[bytes] = []
+        self.chunks: list[PickleChunk] = []
         self._room = room
         self._sizes = sizes
 
@@ -45,9 +51,13 @@ class PickleSink:
         self._sizes[self.owner] += len(view)
         if self.size > self._room:
             raise PickleTooLarge(self._sizes)
-        self.chunks.append(bytes(view))
+        if len(view) < FILE_BYTES:
+            self.chunks.append(bytes(view))
+        else:
+            is_array = package_of(type(memoryview(data).obj)) == "numpy"
+            self.chunks.append(store([view], is_array=is_array))
 
-    def section(self, kind: int) -> list[bytes]:
+    def section(self, kind: int) -> list[PickleChunk]:
         """Return the pickle as a section of a payload."""
         return [SECTION.pack(kind, self.size), *self.chunks]
 
@@ -57,13 +67,32 @@ def section(kind: int, data: bytes) -> list[bytes]:
     return [SECTION.pack(kind, len(data)), data]
 
 
-def pieces_of(chunks: list[bytes]) -> list[bytes]:
+def sections_in(chunks: Sequence[PickleChunk]) -> list[tuple[int, list[PickleChunk]]]:
+    """Return the kind and the chunks of each pickle in some results of `PickleSink.section`."""
+    sections: list[tuple[int, list[PickleChunk]]] = []
+    size = 0
+    for chunk in chunks:
+        if size:
+            sections[-1][1].append(chunk)
+            size -= len(chunk)
+        else:
+            kind, size = SECTION.unpack(bytes(chunk))
+            sections.append((kind, []))
+    return sections
+
+
+def hash_of(chunk: PickleChunk) -> bytes:
+    """Return the hash of a chunk's bytes."""
+    return blake3(chunk) if isinstance(chunk, bytes) else chunk.digest
+
+
+def pieces_of(chunks: Sequence[C], large_bytes: int = LARGE_BYTES) -> list[C | bytes]:
     """Join all neighbours that are not large. The result has at least one piece."""
-    pieces: list[bytes] = []
+    pieces: list[C | bytes] = []
     small: list[bytes] = []
     for chunk in chunks:
-        if len(chunk) < LARGE_BYTES:
-            small.append(chunk)
+        if len(chunk) < large_bytes:
+            small.append(bytes(chunk))
         else:
             pieces += [b"".join(small), chunk]
             small = []

@@ -19,7 +19,7 @@ from noria.native.client.image import instances, reducers
 from noria.native.client.image.origins import SCRIPT, TransferMode, module_of
 from noria.native.client.image.plan import ImageContents, ImagePlan
 from noria.native.client.image.reducers import CACHED, PickleDependencies
-from noria.native.client.image.sink import PickleSink
+from noria.native.client.image.sink import PickleChunk, PickleSink
 from noria.native.client.image.walk import is_light
 from noria.native.client.pickling import CODE
 
@@ -125,7 +125,7 @@ class _StatePickler(pickle.Pickler):
         super().__init__(self._sink, 5)
         self._plan = plan
 
-    def of(self, data: object) -> list[bytes]:
+    def of(self, data: object) -> list[PickleChunk]:
         self.dump(data)
         return self._sink.chunks
 

@@ -82,7 +82,7 @@ def computed_names(
         return set()
     texts = {text for text in reach.texts if "." in text.strip(".")} if with_code else set()
     for one in pickles:
-        small = b"".join(chunk for chunk in one.sink.chunks[:64] if len(chunk) < LARGE_BYTES)
+        small = b"".join(bytes(chunk) for chunk in one.sink.chunks[:64] if len(chunk) < LARGE_BYTES)
         found = {text.decode() for text in PICKLED_NAME.findall(small)}
         # A layer has the name of each variable and module that it creates.
         texts |= found if isinstance(one, Parcel) else {text for text in found - reach.copies if "." in text}

@@ -6,8 +6,10 @@ import copy
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.legends import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
@@ -16,6 +18,8 @@ from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.client.image.origins import PicklePurpose
 from noria.native.client.reports import without_reports
+from noria.native.client.result import NativeResult
+from noria.native.client.values.returned import saved_appendix
 from noria.native.outputs import split_output
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import CannotTravel
@@ -24,12 +28,26 @@ if TYPE_CHECKING:
     from noria.native.client.backend import NativeCalls
 
 
+def open_tier(native: NativeCalls, folder: ResumeFolder) -> NativeTier:
+    """Return the tier for an executor's functions, and let them be copied as the folder's calls were."""
+    # Up to release 0.5.0, a module with a large variable was imported again. A copy has another fingerprint,
+    # so a folder from then keeps that rule.
+    has_calls = bool(folder.database.query("select 1 from calls limit 1"))
+    rule = folder.fact("large variables", b"imported" if has_calls else b"copied")
+    native._builder.origins.copies_large_variables = rule == b"copied"
+    return NativeTier(native, folder.private)
+
+
 class NativeTier:
-    """The `ResumeTier` of the jail. None stands for the function of a command, and for its encoded call."""
+    """The `ResumeTier` of the jail. None stands for the function of a command, and for its encoded call.
+
+    `private` is the hidden part of the resume folder.
+    """
 
     name = "native"
 
-    def __init__(self, native: NativeCalls) -> None:
+    def __init__(self, native: NativeCalls, private: Path) -> None:
+        self._private = private
         self._native = native
         self._identities = NativeIdentities(native)
 
@@ -76,9 +94,14 @@ class NativeTier:
         self, _name: str, sent: NativeCall | None, symbols: SymbolTable, code: Code, result: VerifiedResult
     ) -> DecodedResult:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
-        value = split_output(result.output)[0]
+        value, listed = split_output(result.output)
         if sent is not None:
-            value = sent.decode(value, result.log, code=[code.get(label) for label in symbols.names])
+            # A prepaid result has only just arrived.
+            files = (
+                result.files if isinstance(result, NativeResult) else saved_appendix(listed, self._private)
+            )
+            objects = [code.get(label) for label in symbols.names]
+            value = sent.decode(value, result.log, code=objects, files=files)
         return DecodedResult(value, without_reports(result.log), None)
 
     def receipt(self, name: str, result: VerifiedResult) -> object:

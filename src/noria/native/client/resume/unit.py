@@ -21,7 +21,9 @@ from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.calls import Call
 from noria.native.client.functions import NativeCall
 from noria.native.client.identity.calls import is_covered
+from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.values.returned import save_appendix
 from noria.primitives.hashes import blake3
 
 T = TypeVar("T")
@@ -118,10 +120,18 @@ class ResumedUnit:
         decoded = self._reader.decode(symbols, result, self._values, is_kept=self._is_kept, is_whole=True)
         return cast("T", decoded.value)
 
-    def save(self, result: VerifiedResult, value: Any) -> None:
+    def save(self, result: NativeResult, value: Any) -> None:
         """Commit a result whose files are written."""
         if not is_covered(result.log):
             self._record.problem = UNCOVERED
+        if not self._record.problem:
+            try:
+                save_appendix(result.files, self._run.folder.private)
+            except OSError as error:
+                raise ResumeError(
+                    f"{self._run.folder.path} cannot store a large result ({error}): make room on the disk, "
+                    "and run the script again"
+                ) from error
         self._record.save(result, value)
         if self.attempts.checkpoint is not None or self.attempts.is_marked:
             # The checkpoint and the mark are deleted next.

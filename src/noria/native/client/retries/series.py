@@ -16,6 +16,7 @@ from noria.native.client.connections.repeats import warn_of_repeat
 from noria.native.client.reports import is_signalled, lists_dropped_files, misses
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.values.stored import StoredValue
 from noria.native.notes import UNLISTED, miss_line
 from noria.native.outputs import has_folder, is_checkpoint, split_output, without_details
 from noria.primitives.errors import InvalidOption
@@ -45,6 +46,8 @@ class AttemptSeries:
         The header, the rest of the input, and the user's files.
     kind, label, is_next, retry_of
         See `WorkUnit`.
+    values
+        The large values in `folder`, whose files last only as long as these objects.
     is_stuck
         Whether the last attempt has reached its time limit or its signal without a new checkpoint.
     """
@@ -58,6 +61,7 @@ class AttemptSeries:
     kind: Hashable
     label: str
     is_next: bool = False
+    values: tuple[StoredValue, ...] = ()
     retry_of: Receipt | None = None
     is_stuck: bool = False
 

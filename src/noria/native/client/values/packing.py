@@ -1,0 +1,99 @@
+"""Divide pickles into pieces and files, so that what calls have in common travels once."""
+
+from __future__ import annotations
+
+import pickle
+from collections.abc import Sequence
+from typing import Final
+
+from noria.native.bootstrap.references import FILE_BYTES, SECTION
+from noria.native.bootstrap.segments import COPIED, INLINE, MAPPED, MAPPED_READ_ONLY
+from noria.native.client.image.sink import PickleChunk, pieces_of, section, sections_in
+from noria.native.client.values.stored import StoredValue, store
+
+PIECE_BYTES: Final = 64 << 10
+"""A pickler writes a value of this size on its own, and smaller ones in frames of at least this size."""
+SEPARATE_MAX: Final = 6
+"""More such chunks in a row are joined, because a unit has only 16 parts."""
+INLINE_BYTES: Final = 16 << 20
+"""After this many bytes in pieces, all but scraps become files, so that a payload stays within its limit."""
+SCRAP_BYTES: Final = 1024
+MAPS_MAX: Final = 64
+"""The most arrays that a jail maps, for a function and for its arguments. Each takes a file descriptor."""
+
+
+class PicklePacker:
+    """Turns sections with pickles into the pieces of a payload. `bootstrap/segments.py` reads them.
+
+    Attributes
+    ----------
+    values
+        The files that the pieces refer to.
+    """
+
+    def __init__(self) -> None:
+        self.values: list[StoredValue] = []
+        self._inline_bytes = 0
+        self._maps = 0
+
+    def pieces(self, sections: Sequence[PickleChunk]) -> list[bytes]:
+        """Return the pieces for some results of `PickleSink.section`. None is empty."""
+        packed: list[bytes] = []
+        for kind, chunks in sections_in(sections):
+            body = self._segments(self._regrouped(chunks))
+            packed += SECTION.pack(kind, sum(map(len, body))), *body
+        return list(filter(None, pieces_of(packed, PIECE_BYTES)))
+
+    def _regrouped(self, chunks: list[PickleChunk]) -> list[PickleChunk]:
+        regrouped: list[PickleChunk] = []
+        run: list[bytes] = []
+        for chunk in chunks:
+            if isinstance(chunk, bytes):
+                run.append(chunk)
+            else:
+                regrouped += *self._joined(run), chunk
+                run = []
+        return regrouped + self._joined(run)
+
+    def _joined(self, run: list[bytes]) -> list[PickleChunk]:
+        """Join the chunks of a long list or the like. Its ends stay apart, since they hold its neighbours."""
+        if self._inline_bytes > INLINE_BYTES and sum(map(len, run)) > SCRAP_BYTES:
+            return [store(run)]
+        joined: list[PickleChunk] = [*run]
+        large = [number for number, chunk in enumerate(run) if len(chunk) >= PIECE_BYTES]
+        if len(large) > SEPARATE_MAX:
+            middle = slice(large[0] + 1, large[-1])
+            is_file = sum(map(len, run[middle])) >= FILE_BYTES
+            joined[middle] = [store(run[middle]) if is_file else b"".join(run[middle])]
+        self._inline_bytes += sum(len(chunk) for chunk in joined if isinstance(chunk, bytes))
+        return joined
+
+    def _segments(self, chunks: list[PickleChunk]) -> list[bytes]:
+        segments: list[bytes] = []
+        run: list[bytes] = []
+        for chunk in chunks:
+            if isinstance(chunk, bytes):
+                run.append(chunk)
+            else:
+                kind = self._take_out_of_band(run, chunk)
+                segments += *_inline(run), *section(kind, chunk.name.encode())
+                self.values.append(chunk)
+                run = []
+        return segments + _inline(run) if segments else run
+
+    def _take_out_of_band(self, before: list[bytes], value: StoredValue) -> int:
+        """Return the kind of a value's segment. If the jail can map it, replace its opcode in `before`."""
+        if not (value.is_array and before and self._maps < MAPS_MAX):
+            return COPIED
+        for kind, opcode, width in (MAPPED, pickle.BYTEARRAY8, 8), (MAPPED_READ_ONLY, pickle.BINBYTES, 4):
+            # The opcode of a large value lies outside the frames, so no frame's length changes.
+            head = opcode + len(value).to_bytes(width, "little")
+            if before[-1].endswith(head):
+                before[-1] = before[-1].removesuffix(head) + pickle.NEXT_BUFFER
+                self._maps += 1
+                return kind
+        return COPIED
+
+
+def _inline(run: list[bytes]) -> list[bytes]:
+    return [SECTION.pack(INLINE, sum(map(len, run))), *run]

@@ -1,0 +1,140 @@
+"""What travels for calls with large values, and what the client makes of a miner's appendix."""
+
+import errno
+import gc
+import random
+import tracemalloc
+from functools import partial
+
+import numpy as np
+import pytest
+
+from noria import ArchiveTooLarge, CannotTravel
+from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
+from noria.native.bootstrap.appendix import APPENDED, EXTENSION, NAME
+from noria.native.client.functions import NativeFunction
+from noria.native.client.identity.images import value_of
+from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.pickling import Parcel
+from noria.native.client.values import stored
+from noria.native.client.values.returned import appendix_of
+from noria.native.outputs import spooled
+from noria.work.files.manifest import Entry, Folder
+from noria.work.guest.container import OUTPUT_MAGIC
+from noria.work.guest.encoder import encode
+from noria.work.results.decode import MalformedResult
+from noria.work.units.ids import blob_id
+
+DATA = random.Random(1).randbytes(3 << 20)
+ARRAY = np.frombuffer(DATA, "i8").copy()
+
+
+def sent_bytes(calls):
+    """Return what one miner receives for these calls beside the bootstrap."""
+    shared = SharedParts(BUFFERS_MAX - 1)
+    sizes = {}
+    for call in calls:
+        sizes |= {part.blob or object(): len(part.data) for part in shared.split(call.pieces)[1:]}
+        if call.values:
+            sizes |= stored.with_values(None, call.values).folder.chunks
+    return sum(sizes.values())
+
+
+@pytest.mark.parametrize("value", [DATA, ARRAY, ARRAY[:50_000]], ids=["bytes", "array", "short array"])
+def test_equal_bytes_travel_once_wherever_a_call_has_them(value):
+    calls = [
+        NativeFunction(print).call((1, value)),
+        NativeFunction(print).call((), {"pair": ("a label", value)}),
+        NativeFunction(partial(print, value)).call((2,)),
+        NativeFunction(lambda: value).call(()),
+        NativeFunction(print).chunk([(number, value) for number in range(3)], 3),
+    ]
+    assert 0 < sent_bytes(calls) - memoryview(value).nbytes < 50_000
+
+
+def test_of_a_long_list_only_the_ends_travel_again():
+    numbers = ARRAY.tolist()
+    calls = [NativeFunction(print).call((number, numbers, number)) for number in range(4)]
+    assert sent_bytes(calls) < 1.2 * sent_bytes(calls[:1])
+
+
+@pytest.mark.parametrize("position", [1, 200_001, -1])
+def test_an_array_that_differs_in_one_bit_is_another_value(position):
+    array = ARRAY.copy()
+    function = NativeFunction(len)
+    [before] = function.call((array,)).values
+    assert function.call((array.copy(),)).values[0] is before
+    array[position] ^= 1
+    [after] = function.call((array,)).values
+    assert (bytes(before), bytes(after)) == (DATA, array.tobytes())
+    assert before.name != after.name
+
+
+def test_a_copy_takes_little_memory_and_goes_with_its_last_call():
+    array = np.zeros(20 << 20, "u1")
+    function = NativeFunction(len)
+    function.call((ARRAY,))
+    tracemalloc.start()
+    call = function.call((array,))
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < array.nbytes / 4
+    [(path, _)] = call.values[0].places.values()
+    stored.forget_recent()
+    assert path.exists()
+    del call
+    gc.collect()
+    assert not path.exists()
+
+
+def test_too_large_a_value_and_a_full_disk_are_named(monkeypatch):
+    def fail():
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(stored, "process_folder", fail)
+    with pytest.raises(ArchiveTooLarge, match="at most 2,147,483,648 in all: pass large data as a Path"):
+        NativeFunction(len).call((bytes(3 << 30),))
+    with pytest.raises(CannotTravel, match=r"No space.*TMPDIR"):
+        NativeFunction(len).call((DATA[1:],))
+
+
+def test_large_arguments_keep_the_digest_of_released_resume_folders():
+    parcel = Parcel([DATA, bytearray(DATA), "x" * len(DATA)], "", ModuleTransferPolicy())
+    assert value_of(parcel).digest.hex()[:16] == "3c6881a111c6a910"
+
+
+def listing(*references):
+    """Return the output for a list of references to the appendix."""
+    items = (b"x" + encode(EXTENSION)[2:] + encode(parts)[2:] for parts in references)
+    return b"V\x01l" + bytes([len(references)]) + b"".join(items)
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        listing(("bytes", 0, 5000), ("bytes", 0, 5000)),
+        listing(("bytearray", 0, 1 << 40)),
+        listing(("bytes", -1, 5000)),
+        listing(("bytes", 4000, 5000)),
+        listing(("bytes", 0, 1)),
+        listing(("bytes", 0.0, 5000)),
+        listing(("pickle", 0, 5000)),
+        listing(("str", 0, 5000)),
+        listing(("array", 0, 8000, "|O", False, (1000,))),
+        listing(("array", 0, 8000, "<f8", False, (1001,))),
+        APPENDED + b"\xff" * 8,
+    ],
+)
+def test_a_result_gets_only_plain_data_from_its_appendix_and_no_more_than_that_has(output, tmp_path):
+    data = DATA[:8000]
+    (tmp_path / "spool").write_bytes(data)
+    files = spooled(Folder([Entry(NAME, len(data), (blob_id(data),))]), tmp_path / "spool")
+    decode = partial(NativeFunction(len).call(()).decode, files=files)
+    assert decode(OUTPUT_MAGIC + listing(("bytes", 3000, 5000))) == [data[3000:]]
+    with pytest.raises(MalformedResult):
+        decode(OUTPUT_MAGIC + output)
+
+
+def test_an_appendix_beyond_the_limit_is_not_taken():
+    entry = Entry(NAME, 2049 << 20, (blob_id(b""),) * 2049)
+    assert not appendix_of(Folder([entry], bytes_max=entry.size)).entries
