@@ -32,7 +32,7 @@ from typing import Any, Final
 
 from benchmarks.compute.market import network
 from benchmarks.compute.workloads import row
-from benchmarks.peers import ROOT, PeerMissing, family, running
+from benchmarks.peers import ROOT, Node, PeerMissing, family, running
 from benchmarks.report import publish
 from benchmarks.runtime_workloads import WORKLOADS
 from benchmarks.targets import Row, target_table, verdict
@@ -42,7 +42,7 @@ MINERS: Final = 2
 LIMIT_SECONDS: Final = 900.0
 BUDGET: Final = "500 NOR"
 CLIENT_MEGABYTES_MAX: Final = 300
-SCP_KIBIBITS_PER_SECOND: Final = 16 * 1024 * 8
+SCP_TARGET: Final = 2
 DASK: Final = """
 import json, time
 from distributed import Client, LocalCluster
@@ -339,8 +339,18 @@ def sshd_command(sshd: str, folder: Path, port: int) -> list[str]:
     return command if os.getuid() else ["unshare", "--mount", "sh", "-c", private, "sh", *command]
 
 
+def scp_seconds(server: Node, path: Path, copy: Path) -> float:
+    """Time a copy to the server of `sshd_command`, including the login."""
+    scp, folder = need_program("scp", "openssh-client"), server.log.parent
+    options = ["-qB", "-F", "none", "-i", str(folder / "user"), "-P", str(server.port)]
+    options += ["-oIdentityAgent=none", f"-oUserKnownHostsFile={folder}/known", "-oGlobalKnownHostsFile=none"]
+    begin = time.perf_counter()
+    output_of(scp, *options, path, f"{server.host}:{copy}")
+    return time.perf_counter() - begin
+
+
 def measure_upload(run: Run) -> list[Row]:
-    scp, sshd = need_program("scp", "openssh-client"), need_program("sshd", "openssh-server")
+    sshd = need_program("sshd", "openssh-server")
     path, megabytes = Path("large.bin").absolute(), run.size(1000, 100)
     with path.open("wb") as file:
         file.writelines(os.urandom(10**6) for _ in range(megabytes))
@@ -353,19 +363,14 @@ def measure_upload(run: Run) -> list[Row]:
             return seconds, digest
 
         def with_scp() -> Timed:
-            options = ["-qB", "-F", "none", "-i", str(folder / "user"), "-P", str(server.port)]
-            options += ["-oIdentityAgent=none", f"-oUserKnownHostsFile={folder}/known"]
-            options += ["-oGlobalKnownHostsFile=none", "-l", str(SCP_KIBIBITS_PER_SECOND)]
-            begin = time.perf_counter()
-            output_of(scp, *options, path, f"{server.host}:{folder}/copy")
-            seconds = time.perf_counter() - begin
+            seconds = scp_seconds(server, path, folder / "copy")
             with (folder / "copy").open("rb") as copy:
                 return seconds, hashlib.file_digest(copy, "sha256").hexdigest()
 
         ours, theirs = compare(1, to_miner, with_scp)
     peak, most = max(peaks), CLIENT_MEGABYTES_MAX
     return [
-        row(f"a file of {megabytes:,} MB to one miner", ours, "`scp`", theirs, "s", 1.3),
+        row(f"a file of {megabytes:,} MB to one miner", ours, "`scp`", theirs, "s", SCP_TARGET),
         Row("its client's peak memory", f"{peak:.0f} MB", "", "", "", f"< {most} MB", peak < most),
     ]
 

@@ -1,0 +1,34 @@
+"""Dask as a baseline for transfers. As a program, it runs a part of a cluster on a machine of the lab.
+
+dask_peer.py OWN_ADDRESS SCHEDULER_ADDRESS WORKERS THREADS
+"""
+
+import asyncio
+import sys
+from typing import Final
+
+PORT: Final = 8786
+WITHOUT_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
+
+
+def stay_local() -> None:
+    """Keep Dask from looking up its route to a public address, by which it guesses its own."""
+    import distributed.utils
+
+    distributed.utils._get_ip = lambda *_, **__: "127.0.0.1"
+
+
+async def serve(own: str, scheduler: str, workers: int, threads: int) -> None:
+    from distributed import Scheduler, Worker
+
+    stay_local()
+    servers = [await Scheduler(host=own, port=PORT, **WITHOUT_DASHBOARD)] if own == scheduler else []
+    options = {"host": own, "nthreads": threads, "memory_limit": 0, "local_directory": "."}
+    for _ in range(workers):
+        servers.append(await Worker(f"tcp://{scheduler}:{PORT}", **options, **WITHOUT_DASHBOARD))
+    print("Dask is ready", flush=True)
+    await servers[0].finished()
+
+
+if __name__ == "__main__":
+    asyncio.run(serve(*sys.argv[1:3], *map(int, sys.argv[3:])))
