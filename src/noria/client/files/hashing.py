@@ -75,22 +75,13 @@ def hash_file(path: str, version: Version, on_read: Callable[[int], None]) -> tu
     # A file that changed within the last tick may change again and keep its times, so its hashes are not
     # cached.
     is_settled = abs(time.time_ns() - version.changed_ns) > tick
-    chunks: list[BlobId] = []
     try:
-        with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            status = os.fstat(file.fileno())
-            if Version.of(status) != version or not stat.S_ISREG(status.st_mode):
-                raise FileChanged(Path(path))
-            for offset in range(0, version.size, CHUNK_BYTES):
-                data = file.read(min(CHUNK_BYTES, version.size - offset))
-                if not offset:
-                    refuse_keys(path, data)
-                chunks.append(blob_id(data))
-                on_read(len(data))
-            if Version.of(os.fstat(file.fileno())) != version:
-                raise FileChanged(Path(path))
-            if file.tell() != version.size or file.read(1):
-                raise refusal(path, "the system makes its content anew for each reader", "pass its content")
+        # A file object would cost more system calls than reading a small file does.
+        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            chunks = _hash_chunks(descriptor, path, version, on_read)
+        finally:
+            os.close(descriptor)
     except FileNotFoundError as error:
         raise FileChanged(Path(path)) from error
     except OSError as error:
@@ -99,7 +90,29 @@ def hash_file(path: str, version: Version, on_read: Callable[[int], None]) -> tu
         if len(_KNOWN) >= KNOWN_MAX:
             _KNOWN.clear()
         if is_settled:
-            _KNOWN[version] = tuple(chunks)
+            _KNOWN[version] = chunks
+    return chunks
+
+
+def _hash_chunks(
+    descriptor: int, path: str, version: Version, on_read: Callable[[int], None]
+) -> tuple[BlobId, ...]:
+    status = os.fstat(descriptor)
+    if Version.of(status) != version or not stat.S_ISREG(status.st_mode):
+        raise FileChanged(Path(path))
+    chunks = []
+    done = 0
+    for offset in range(0, version.size, CHUNK_BYTES):
+        data = os.read(descriptor, min(CHUNK_BYTES, version.size - offset))
+        if not offset:
+            refuse_keys(path, data)
+        chunks.append(blob_id(data))
+        done += len(data)
+        on_read(len(data))
+    if Version.of(os.fstat(descriptor)) != version:
+        raise FileChanged(Path(path))
+    if done != version.size or os.read(descriptor, 1):
+        raise refusal(path, "the system makes its content anew for each reader", "pass its content")
     return tuple(chunks)
 
 

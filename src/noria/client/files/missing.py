@@ -120,8 +120,14 @@ class MissingFileSearch:
 
     @cached_property
     def _sent(self) -> set[str]:
-        paths = [PurePosixPath(entry.path) for entry in self._source.folder.entries] if self._source else []
-        return {str(each) for path in paths for each in (path, *path.parents)}
+        sent: set[str] = set()
+        # A manifest's paths are normal. `pathlib` would take longer than hashing a small file does.
+        for entry in self._source.folder.entries if self._source else ():
+            path = entry.path.removesuffix("/")
+            while path not in sent:
+                sent.add(path)
+                path = path.rpartition("/")[0] or "."
+        return sent
 
     @cached_property
     def _sent_by_folded(self) -> dict[str, list[str]]:

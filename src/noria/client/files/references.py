@@ -136,9 +136,11 @@ def _end(reader: subprocess.Popen[str], owner: int) -> None:
 
 
 def _is_hdf5(path: str) -> bool:
-    with suppress(OSError), Path(path).open("rb") as file:
+    with suppress(OSError), open(path, "rb", buffering=0) as file:  # noqa: PTH123 - twice as fast
         start = file.read(HDF5_OFFSETS[-1] + len(HDF5_SIGNATURE))
-        return any(start.startswith(HDF5_SIGNATURE, offset) for offset in HDF5_OFFSETS)
+        return HDF5_SIGNATURE in start and any(
+            start.startswith(HDF5_SIGNATURE, offset) for offset in HDF5_OFFSETS
+        )
     return False
 
 
