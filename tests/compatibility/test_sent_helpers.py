@@ -23,7 +23,7 @@ from noria.work.preludes.results_text import results_text
     [
         (CALL_EACH, "77b0eba395307b63"),
         (CALL_SOME, "51e739dc0f7d072e"),
-        (CALL_ISOLATED, "30e20437c3df75cc"),
+        (CALL_ISOLATED, "e50be0d08ee40c46"),
         (CALL_WITH, "64f07002cbd667bc"),
         (RUN_TASK, "5894dd8424b8fbff"),
         (recipes._MAKE_ALIAS, "e8552f6ddd03e614"),

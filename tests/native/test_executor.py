@@ -27,7 +27,8 @@ from noria import (
 from noria.client.files.executor_files import ExecutorFiles
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND
 from noria.native.client.limits import limits_of
-from noria.native.client.private_folder import LOCK, PrivateFolder
+from noria.native.client.private_folder import PrivateFolder
+from noria.primitives.disk.temporary import LOCK
 from tests.native.jails import require_jail
 
 
@@ -98,7 +99,7 @@ def test_only_native_folders_may_exceed_the_sandbox():
 
 
 def test_a_new_folder_removes_only_those_of_dead_processes(tmp_path, monkeypatch):
-    monkeypatch.setattr("noria.native.client.private_folder.ON_DISK", tmp_path)
+    monkeypatch.setattr("noria.primitives.disk.temporary.ON_DISK", tmp_path)
     monkeypatch.delenv("TMPDIR", raising=False)
     living = PrivateFolder()
     for name in ("noria-native-dead", "other"):
@@ -239,7 +240,7 @@ def test_a_limit_names_its_option_and_shows_the_log():
 @pytest.mark.long
 @pytest.mark.usefixtures("needs_jail")
 def test_calls_stop_and_the_folder_goes(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr("noria.native.client.private_folder.ON_DISK", tmp_path)
+    monkeypatch.setattr("noria.primitives.disk.temporary.ON_DISK", tmp_path)
     monkeypatch.delenv("TMPDIR", raising=False)
     executor = NativeExecutor.local(1, progress=True)
     running, queued = (executor.submit_command(["sleep", "600"]) for _ in range(2))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import builtins
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
@@ -15,6 +16,7 @@ from noria.client.idle_generators import idle_generators
 from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.chunks import CALL_SOME
 from noria.client.maps.isolation import CALL_ISOLATED, share_objects
 from noria.client.maps.item_state import ItemState
 from noria.client.random_streams import RandomStreams, generator_states
@@ -23,6 +25,7 @@ from noria.client.set_order import warn_of_set_order
 from noria.client.warning_filters import CallersFilters
 from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.capture.large.repeats import repeated_values
 from noria.work.capture.pickling_hooks import guest_text
 from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
@@ -90,6 +93,7 @@ class PreparedFunction:
         self.name = self._captured.name
         self.runtime = self._captured.runtime
         self.libraries = self._captured.libraries
+        self.has_files = self._captured.has_files
         self.kind = kind_of(function)
         self._wrapped: CapturedFunction | None = None
         self._is_isolated = caller is CALL_ISOLATED
@@ -145,7 +149,9 @@ class PreparedFunction:
         Here and below, `keys` replaces the keys of the calls' random streams.
         """
         captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
-        call = _briefly(captured.call, positional, named)
+        call = _briefly(
+            partial(captured.call, repeated=self._repeated_in_batch(positional)), positional, named
+        )
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
         if self._items is not None:
@@ -196,7 +202,7 @@ class PreparedFunction:
             else self._generators
         )
         if SCALARS.issuperset(map(type, values)):
-            what = self._digest + blake3(encode((tuple(positional), dict(named))))
+            what = self._digest + blake3(encode((tuple(positional), dict(named)), limit=sys.maxsize))
         else:
             call = call or _briefly(self._captured.call, positional, named)
             states = states | self._states_of(values)
@@ -228,10 +234,20 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys, is_group=is_group)
 
+    def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
+        return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None
+
+    def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
+        """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""
+        is_batch = type(self._function) is FunctionType and self._function.__code__ is CALL_SOME.__code__
+        return self._repeated(positional[1]) if is_batch else None
+
     def _group(self, calls: list[tuple[Any, ...]], fuel: int | None) -> Call:
+        if len(calls) > 1 and (self._wrapped or self._captured).has_files:
+            raise NeedsOwnUnit
         if (wrapped := self._wrapped) is not None and not self._is_on_science:
             rest = () if fuel is None else (fuel, share_objects(calls)) if self._is_isolated else (fuel,)
-            call = _briefly(wrapped.call, (calls, *rest))
+            call = _briefly(partial(wrapped.call, repeated=self._repeated(calls)), (calls, *rest))
             if call.runtime != SCIENCE:
                 return call
         call = _briefly(self._captured.group, calls, fuel)

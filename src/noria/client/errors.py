@@ -76,7 +76,7 @@ _OF_CALL: Final = {
     StackLimitReached: "{name} is nested too deeply for the sandbox; use a loop, or recurse less deeply",
     OutputLimitReached: (
         "{name} returned more than 64 MiB (62 in an enclave), in which each file that it changed or renamed "
-        "counts whole; return less, or split the work"
+        "counts whole; return less, or split the work. NativeExecutor returns more, but verifies nothing"
     ),
     MemoryLimitReached: "the runtime of {name} needs more initial memory than the sandbox allows",
     ProgramFailed: "the interpreter ended within {name}: {last}",

@@ -123,7 +123,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
             self._live_log.complete(self.program)
             self._live_log.end_attempt(b"", outcome.log)
         plain = self._plain or self.input
-        second = second_input(self.conclude, self._files.stdout(outcome), plain)
+        second = second_input(self.conclude, self._files.stdout(outcome), [plain])
         if is_repeated := second is not None or self._files.repeats(outcome):
             self._prepare(second or plain)
         return is_repeated

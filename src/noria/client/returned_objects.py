@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -69,7 +69,7 @@ class Conclusion:
         self._arguments_bytes = len(call.pieces[-1])
         self._other_bytes = sum(map(len, call.pieces[:-1]))
         # The unit holds the input.
-        self._call = replace(call, pieces=())
+        self._call = replace(call, pieces=(), files={})
 
     def __call__(self, outcome: Outcome) -> Any:
         """Return the result, with a `Remote` or the loaded object for each pickle."""
@@ -100,24 +100,27 @@ class Conclusion:
             return False
         return needs_pickles(outcome.output, self._call.classes)
 
-    def again(self, outcome: Outcome, end: bytes) -> bytes | None:
-        """Return a new `end` for the input if the call must run again with pickles; otherwise None.
+    def again(self, outcome: Outcome, *pieces: bytes) -> bytes | None:
+        """Return a new input if the call must run again with pickles; otherwise None.
 
-        `end` is the unit's input, or its last part. `outcome` has no files.
+        `pieces` are the unit's input. `outcome` has no files.
         """
         call = self._call
         if not self.lacks_pickles(outcome):
             return None
-        start = len(end) - self._arguments_bytes
+        data = b"".join(pieces)
+        start = len(data) - self._arguments_bytes
         try:
-            second = with_pickles(replace(call, pieces=(end[start:],)), self._other_bytes)
+            second = with_pickles(replace(call, pieces=(data[start:],)), self._other_bytes)
         except ArchiveTooLarge:
             return None
         self._objects.known.add(self._function)
         self._call = replace(second, pieces=())
-        return end[:start] + second.pieces[0]
+        return data[:start] + second.pieces[0]
 
 
-def second_input(conclude: Callable[[Outcome], Any] | None, outcome: Outcome, end: bytes) -> bytes | None:
+def second_input(
+    conclude: Callable[[Outcome], Any] | None, outcome: Outcome, pieces: Sequence[bytes]
+) -> bytes | None:
     """Apply `Conclusion.again` if the unit is a call of a function."""
-    return conclude.again(outcome, end) if isinstance(conclude, Conclusion) else None
+    return conclude.again(outcome, *pieces) if isinstance(conclude, Conclusion) else None

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from noria.work import package_guest
+from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
 from noria.work.capture.recipes import guest_function
 from noria.work.capture.state.survey import CaptureOptions
 from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
@@ -52,11 +53,12 @@ class RuntimeChoice:
         setup: CallSetup = NO_SETUP,
         *,
         is_seeded: bool = False,
+        values_bytes_max: int = VALUES_BYTES_MAX,
     ) -> None:
         self.name: str | None = None
         self.given = runtime if isinstance(runtime, Runtime) else None
         self.bundle = b""
-        self.options = CaptureOptions(setup=setup, is_seeded=is_seeded)
+        self.options = CaptureOptions(setup=setup, is_seeded=is_seeded, values_bytes_max=values_bytes_max)
         self.own: frozenset[str] = frozenset()
         self._guest = STANDARD.with_folder() if has_folder else STANDARD
         if runtime is not None:

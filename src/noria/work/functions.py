@@ -30,6 +30,8 @@ from noria.work.capture.buffers import BUFFER_MIN, GROUP_BUFFER_MIN, Buffers, Da
 from noria.work.capture.data_warnings import warn_of_data, warn_of_moments
 from noria.work.capture.data_writer import CyclicValue, shared_within
 from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
+from noria.work.capture.large.refusals import is_too_long, name_native_tier
+from noria.work.capture.large.stored import StoredValue
 from noria.work.capture.libraries import LibraryVersionDiffers
 from noria.work.capture.origins import (
     CannotTravel,
@@ -79,9 +81,11 @@ SCIENCE: Final = STANDARD.with_science()
 FUTILE_WALKS_MAX: Final = 8
 """The most walks whose newly shared objects did not exist in the walk before. More would never settle."""
 NO_CODE: Final = SentCode(0, {}, ())
+NO_REPEATS: Final[Mapping[int, object]] = {}
 
 Arguments = tuple[Sequence[object], Mapping[str, object]]
 FirstCall = tuple[Callable[..., Any], tuple[object, ...]]
+EncodeCall = Callable[["CapturedFunction", CaptureOptions], "Call"]
 T = TypeVar("T")
 
 
@@ -115,6 +119,8 @@ class Call:
     """Whether a further call in this unit would repeat the initializer's change to a library."""
     widens_positions: bool | None = None
     """For a stored result: what `noria.work.results.positions` found in the input that gave it."""
+    files: Mapping[str, StoredValue] = field(default_factory=dict)
+    """The values that the archive has no room for, by their names in the unit's folder."""
 
     @property
     def archive(self) -> bytes:
@@ -193,6 +199,11 @@ class CapturedFunction:
         return [buffer.data for buffer in self._graph.buffers.numbers]
 
     @property
+    def has_files(self) -> bool:
+        """Whether the function's data travels in the folders of its calls."""
+        return bool(self._graph.files)
+
+    @property
     def computes_names(self) -> bool:
         """Whether a string among the arguments may cause the global or module that it names to be sent."""
         return self._graph.has_lookups
@@ -206,8 +217,16 @@ class CapturedFunction:
             graph.module_steps
         )
 
-    def call(self, positional: Sequence[object] = (), named: Mapping[str, object] | None = None) -> Call:
+    def call(
+        self,
+        positional: Sequence[object] = (),
+        named: Mapping[str, object] | None = None,
+        *,
+        repeated: Mapping[int, object] | None = None,
+    ) -> Call:
         """Encode the arguments of one call. They may include functions and instances of the user's classes.
+
+        If the arguments stand for several calls, `repeated` has their `large.repeats.repeated_values`.
 
         Raises
         ------
@@ -218,13 +237,17 @@ class CapturedFunction:
         ArchiveTooLarge
             If the function and its arguments exceed the archive's size limit.
         """
-        return self._with_own_packages(lambda captured: captured._call((positional, named or {})))
+        arguments = positional, named or {}
+        return self._encode(
+            lambda captured, options: captured._call(arguments, options, repeated or NO_REPEATS),
+            is_single=repeated is None,
+        )
 
-    def _call(self, arguments: Arguments) -> Call:
+    def _call(self, arguments: Arguments, options: CaptureOptions, repeated: Mapping[int, object]) -> Call:
         # If the plain runtime refuses an argument, such as an array, the scientific one gets the call.
         if not self._guest.is_science:
             with _suppress_refusal():
-                part, graph = self._arguments(arguments, Buffers())
+                part, graph = self._arguments(arguments, options, Buffers(), repeated=repeated)
                 archive.check_size(len(self._head) + len(part))
                 return Call(
                     (self._head, part),
@@ -233,8 +256,9 @@ class CapturedFunction:
                     unsent=unsent_of(self._graph, [graph]),
                     setup=graph.options.setup,
                     steps_hash=_steps_hash([graph]),
+                    files=graph.files.named,
                 )
-        return self.for_science()._science_call([arguments], is_group=False, fuel=None)
+        return self.for_science()._science_call([arguments], options, is_group=False, fuel=None)
 
     def group(self, calls: Sequence[Sequence[object]], fuel: int | None = None) -> Call:
         """Encode several calls as one unit of the scientific runtime. It raises the errors of `call`.
@@ -250,33 +274,34 @@ class CapturedFunction:
             results so far, and whether the next call raised. Without `fuel`, it is the list of all results.
         """
         arguments: list[Arguments] = [(call, {}) for call in calls]
-        return self._with_own_packages(
-            lambda captured: captured.for_science()._science_call(arguments, is_group=True, fuel=fuel)
-        )
+
+        def encode(captured: CapturedFunction, options: CaptureOptions) -> Call:
+            return captured.for_science()._science_call(arguments, options, is_group=True, fuel=fuel)
+
+        return self._encode(encode, is_single=len(calls) == 1)
 
     def state_digest(self, code: list[object]) -> bytes:
         """Hash the state that these functions and classes read, beyond this function's. See `call`."""
-        call = self._with_own_packages(lambda captured: captured._probe(code))
+        call = self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
         return blake3(b"".join(call.pieces[call.shared :]))
 
-    def _probe(self, code: list[object]) -> Call:
-        probe = copy.copy(self)
-        probe._graph = copy.copy(self._graph)
+    def _probe(self, code: list[object], options: CaptureOptions) -> Call:
         # Python adds this cache to a class when it first copies an instance.
-        probe._graph.options = replace(self._graph.options, ignored_attribute="__slotnames__")
-        if not self._guest.is_science:
-            with _suppress_refusal():
-                return Call((self._head, probe._arguments(([code], {}), Buffers())[0]), {})
-        return probe._call(([code], {})) if self._guest.is_science else self.for_science()._probe(code)
+        return self._call(([code], {}), replace(options, ignored_attribute="__slotnames__"), NO_REPEATS)
 
-    def _with_own_packages(self, encode: Callable[[CapturedFunction], Call]) -> Call:
+    def _encode(self, encode: EncodeCall, *, is_single: bool) -> Call:
+        """Encode a unit. Calls that are too large together get no files, because they can be split."""
+        attempt = partial(self._with_own_packages, encode)
+        return _or_with_files(attempt, self._graph.options) if is_single else attempt(self._graph.options)
+
+    def _with_own_packages(self, encode: EncodeCall, options: CaptureOptions) -> Call:
         """Encode a call with the state of the user's named packages, or else without it. See `_or_afresh`."""
 
         def afresh() -> Call:
             self._afresh = self._afresh or self._capture(self._guest.importing_own())
-            return encode(self._afresh)
+            return encode(self._afresh, options)
 
-        return _or_afresh(self._guest, partial(encode, self), afresh)
+        return _or_afresh(self._guest, partial(encode, self, options), afresh)
 
     def for_science(self) -> CapturedFunction:
         """Return this function for the scientific runtime, from the same snapshot if that is complete."""
@@ -295,14 +320,16 @@ class CapturedFunction:
                 self._science = CapturedFunction(self.name, part, graph, guest, self._capture)
         return self._science
 
-    def _science_call(self, calls: list[Arguments], *, is_group: bool, fuel: int | None) -> Call:
+    def _science_call(
+        self, calls: list[Arguments], options: CaptureOptions, *, is_group: bool, fuel: int | None
+    ) -> Call:
         buffers = self._graph.buffers.fork(GROUP_BUFFER_MIN if len(calls) > 1 else BUFFER_MIN)
         parts: list[bytes] = []
         classes: dict[str, type] = {}
         walks = []
         passes = _passes_positions(self._graph)
         for arguments in calls:
-            part, graph = self._arguments(arguments, buffers, classes)
+            part, graph = self._arguments(arguments, options, buffers, classes)
             parts.append(part)
             walks.append(graph)
             classes |= graph.classes
@@ -323,13 +350,19 @@ class CapturedFunction:
             setup=self._graph.options.setup,
             steps_hash=_steps_hash(walks),
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
+            files=walks[-1].files.named,
         )
 
     def _sent(self, arguments: list[dict[int, object]]) -> SentCode:
         return SentCode(len(self._graph.steps), self._code, tuple(arguments))
 
     def _arguments(
-        self, arguments: Arguments, buffers: Buffers, earlier: Mapping[str, type] | None = None
+        self,
+        arguments: Arguments,
+        options: CaptureOptions,
+        buffers: Buffers,
+        earlier: Mapping[str, type] | None = None,
+        repeated: Mapping[int, object] = NO_REPEATS,
     ) -> tuple[bytes, FunctionCapture]:
         """Return an arguments part and its walk, whose class names differ from other `earlier` ones."""
         positional, named = arguments
@@ -339,7 +372,9 @@ class CapturedFunction:
             while len(buffers) > count:
                 buffers.popitem()
             graph = self._graph.fork(guest, hints)
+            graph.options = options
             graph.buffers = buffers
+            graph.repeated = repeated
             graph.classes.update(earlier or {})
             graph.expect_globals()
             if graph.options.is_pool:
@@ -350,7 +385,7 @@ class CapturedFunction:
 
         try:
             graph, data = _walk_until_stable(
-                walk, self._guest, WalkHints(introspection=self._graph.hints.introspection)
+                walk, self._guest, WalkHints(dict(repeated), self._graph.hints.introspection)
             )
         except UnencodableValue as error:
             if error.path.startswith(("[0][", "[1][")):
@@ -416,15 +451,32 @@ def capture(
     if caller is not None:
         function = partial(caller, function)
 
-    def on_either_runtime(guest: GuestModules) -> CapturedFunction:
+    def on_either_runtime(guest: GuestModules, options: CaptureOptions) -> CapturedFunction:
         if not guest.is_science:
             with _suppress_refusal():
                 return _capture(function, bare, name, first, options, guest)
         return _capture(function, bare, name, first, options, guest.with_science())
 
-    return _or_afresh(
-        guest, partial(on_either_runtime, guest), lambda: on_either_runtime(guest.importing_own())
-    )
+    def with_own_packages(options: CaptureOptions) -> CapturedFunction:
+        with_state = partial(on_either_runtime, guest, options)
+        return _or_afresh(guest, with_state, lambda: on_either_runtime(guest.importing_own(), options))
+
+    return _or_with_files(with_own_packages, options)
+
+
+def _or_with_files(encode: Callable[[CaptureOptions], T], options: CaptureOptions) -> T:
+    """Move large values to files only as the last resort, because a unit with a folder holds one call."""
+    try:
+        return encode(options)
+    except (UnencodableValue, archive.ArchiveTooLarge) as error:
+        is_too_large = isinstance(error, archive.ArchiveTooLarge) or is_too_long(error)
+        if not (is_too_large and options.values_bytes_max):
+            raise
+    try:
+        return encode(replace(options, uses_files=True))
+    except UnencodableValue as error:
+        name_native_tier(error)
+        raise
 
 
 def _or_afresh(guest: GuestModules, with_state: Callable[[], T], afresh: Callable[[], T]) -> T:
@@ -502,8 +554,7 @@ def _suppress_refusal() -> Iterator[None]:
     try:
         yield
     except UnencodableValue as error:
-        # The encoder is part of a pinned runtime, so it cannot get a type for this refusal.
-        if error.reason.startswith("the encoding is longer"):
+        if is_too_long(error):
             raise
 
 

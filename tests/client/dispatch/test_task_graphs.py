@@ -27,7 +27,6 @@ from noria.client.graph.task_graph import TaskGraph
 from noria.client.graph.values import copied
 from noria.client.maps.call_counter import CallCounter
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.capture.archive import ArchiveTooLarge
 from tests.client import network_world, tasks
 from tests.client.runtime import python_runtime
 
@@ -474,19 +473,21 @@ def test_large_plain_data_waits_beside_an_object(local: Any) -> None:
         local.submit(look, data=data, box=Box(1), first=first),
     ]
     shared: list[int] = []
-    with pytest.raises(ArchiveTooLarge, match="too large to wait"):
-        local.submit(look, shared, Box(lambda: shared), first, data)
+    aliased = local.submit(
+        lambda one, box, *_: one is box.content(), shared, Box(lambda: shared), first, data
+    )
     data.clear()
     first.set_result(2)
     assert [future.result(PATIENCE) for future in futures] == [(17 << 20, 1, 2)] * 2
+    assert aliased.result(PATIENCE) is True
 
 
 @pytest.mark.long
-def test_other_arguments_that_are_too_large_to_wait_are_refused_at_once(local: Any) -> None:
+def test_other_arguments_that_are_too_large_for_a_function_wait_as_files(local: Any) -> None:
     first, data = local.submit(int), bytes(17 << 20)
     assert local.submit(lambda _, data: len(data), first, data).result(PATIENCE) == len(data)
-    with pytest.raises(ArchiveTooLarge, match="too large to wait for a future"):
-        local.submit(tasks.collect, first, Box([data, lambda: 1]))
+    future = local.submit(lambda _, box: len(box.content[0]), first, Box([data, lambda: 1]))
+    assert future.result(PATIENCE) == len(data)
 
 
 @pytest.mark.long

@@ -38,3 +38,10 @@ def test_large_items_shrink_chunks_and_window_but_leave_no_worker_idle():
 
 def test_calls_that_share_a_large_argument_are_still_grouped():
     assert limits(lambda calls: 5_000 + calls)[0] == 64
+
+
+def test_values_in_files_leave_few_units_of_one_call():
+    meter = InputMeter(lambda: 2)
+    meter.note(1, (Part(bytes(100), None),))
+    meter.note_values(100 << 20)
+    assert (meter.calls_max, meter.window(256)) == (1, 4)

@@ -91,7 +91,7 @@ def test_too_large_a_value_and_a_full_disk_are_named(monkeypatch):
     def fail():
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(stored, "process_folder", fail)
+    monkeypatch.setattr("noria.work.capture.large.stored.process_folder", fail)
     with pytest.raises(ArchiveTooLarge, match="at most 2,147,483,648 in all: pass large data as a Path"):
         NativeFunction(len).call((bytes(3 << 30),))
     with pytest.raises(CannotTravel, match=r"No space.*TMPDIR"):

@@ -131,6 +131,7 @@ class NetworkBackend:
         encode = partial(function.chunk, unit.calls, unit.first, chunksize, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)
         meter.note(len(unit.calls), parts)
+        meter.note_values(unit.files.values_bytes)
         return self._job.start(future, parts, options)
 
     def _start_automatic(
@@ -151,6 +152,7 @@ class NetworkBackend:
         encode = partial(self.inputs.chunk, function, unit.calls, fuel, unit.first, unit.files.streams)
         future, parts = self.inputs.unit(function, encode, unit.files)
         meter.note(len(unit.calls), parts)
+        meter.note_values(unit.files.values_bytes)
         return self._job.start(future, parts, options)
 
     def _note(self, name: str, sizer: ChunkSizer, calls: int, unit: AnyNetworkFuture) -> None:
@@ -159,7 +161,7 @@ class NetworkBackend:
         slowest = max((signed.milliseconds for signed in settled.replicas), default=0)
         # Only the miner vouches for its time. Under the lot, smaller chunks mean more units and so more
         # miners, which would let colluders influence who runs the calls. Only the fuel counts there.
-        sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest)
+        sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest, len(settled.output))
         if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
             # A filter may turn the warning into an error, which would leave the chunk unfinished for ever.
             with suppress(Warning):

@@ -12,9 +12,11 @@ from noria.client.maps.isolation import CALL_ISOLATED
 from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
+from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
 from noria.work.capture.recipes import guest_function
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime
+from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 POOL_CALL_EACH: Final = guest_function(CALL_EACH)
 
@@ -46,7 +48,10 @@ class SandboxCalls:
         streams = RandomStreams(seed, is_sealed=is_confidential)
         executor_files = ExecutorFiles(files, output, is_confidential=is_confidential)
         has_folder = files is not None or output is not None
-        choice = RuntimeChoice(runtime, packages, has_folder, setup, is_seeded=streams.is_seeded)
+        room = SEALED_FOLDER_BYTES_MAX if is_confidential else VALUES_BYTES_MAX
+        choice = RuntimeChoice(
+            runtime, packages, has_folder, setup, is_seeded=streams.is_seeded, values_bytes_max=room
+        )
         executor_files.lookups.packages = choice.packages
         objects = ReturnedObjects(choice.packages, trusts=trust_results, is_confidential=is_confidential)
         return cls(choice, streams, executor_files, objects)

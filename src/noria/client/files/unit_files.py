@@ -12,6 +12,7 @@ from noria.client.files.missing import spelling_noted
 from noria.client.files.output import Content
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
 from noria.client.job.warnings import warn_of_job
+from noria.work.capture.large.files import with_values
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
@@ -62,6 +63,8 @@ class UnitFiles:
         The paths that have other names in the call.
     record, streams
         With ``resume``: what saves the result, and the key of each call's random stream.
+    values_bytes
+        The size of the arguments and globals that travel in the folder.
     """
 
     source: FolderSource | None = None
@@ -78,9 +81,13 @@ class UnitFiles:
     renaming: Renaming = UNCHANGED
     record: ResultRecord | None = None
     streams: Sequence[bytes] = ()
+    values_bytes: int = 0
 
     def note_call(self, call: Call) -> None:
-        """Learn what a unit for the sandbox sends."""
+        """Learn what a unit for the sandbox sends, and add its large values to the folder."""
+        if call.files:
+            self.source = with_values(self.source or SCRATCH, call.files)
+            self.values_bytes = sum(map(len, call.files.values()))
         self.classes = call.classes
         if self.record is not None:
             self.record.describe(call)

@@ -85,9 +85,13 @@ class OpenArguments:
         refusal: Exception = ArchiveTooLarge(
             f"the other arguments of {function.name} are too large to wait for a future; use result()"
         )
+        whole: PreparedFunction | None = None
         try:
             with suppress(ArchiveTooLarge):
-                return bind(plan), lambda values: (values, {})
+                whole = bind(plan)
+            # Files cost more fuel than arguments do, so they are the last resort.
+            if whole is not None and not _has_files(whole):
+                return whole, lambda values: (values, {})
             # The arguments have a higher size limit than the function.
             for classes in (None, list[type]()):
                 plain: list[object] = []
@@ -95,8 +99,10 @@ class OpenArguments:
                     others = self._without_plain(plan, _held(function), plain, classes)
                     # The classes of the moved objects stay with the function, which freezes them.
                     rest = bind(others, classes)
-                    if _is_plain(plain, _held(rest), classes):
+                    if not _has_files(rest) and _is_plain(plain, _held(rest), classes):
                         return rest, partial(_after_values, copied(plain, {}))
+            if whole is not None:
+                return whole, lambda values: (values, {})
         except UnencodableValue as error:
             refusal = error
         # This error names the argument as the user wrote it.
@@ -148,6 +154,11 @@ def _filled(plan: Plan, values: list[object]) -> Arguments:
 
 def _after_values(frozen: list[object], values: list[object]) -> Arguments:
     return [*values, *frozen], {}
+
+
+def _has_files(function: object) -> bool:
+    """Return whether a function is for the sandbox, and too large for an archive."""
+    return isinstance(function, PreparedFunction) and function.has_files
 
 
 def _held(function: PreparedFunction) -> set[int]:

@@ -17,7 +17,7 @@ from noria.client.local_executor import LocalExecutor
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture, ChunkSizer
 from noria.client.network_executor import Executor
-from noria.client.network_futures import AnyNetworkFuture
+from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.execution.spec.parameters import DEVNET
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.errors import Error
@@ -107,7 +107,8 @@ class BatchRunner:
         def note(calls: int, unit: AnyNetworkFuture) -> None:
             # A unit that never ran has no fuel. An unwritable stream must not lose a result.
             with suppress(InvalidStateError, OSError, ValueError):
-                sizer.note(max(1, calls), unit.fuel, 0)
+                settled = unit.settled if isinstance(unit, NetworkFuture) else None
+                sizer.note(max(1, calls), unit.fuel, 0, len(settled.output) if settled else 0)
                 if not self.executor._prints_logs:
                     print(unit.log, end="", file=sys.stderr)
 
@@ -128,12 +129,13 @@ class BatchRunner:
             raise NeedsOwnUnit
         self._dispatcher.calls.check_open()
         (tasks,), _, unit = files.call(kinds[0], (sent,), calls=len(sent), has_future=False)
-        sizer.is_single |= unit.source is not None
         _, (_, positional, named) = tasks[0]
         files.check_lookups(first[0], kinds[0], positional, named, unit)
-        return self._dispatcher.submit_with_files(
+        future = self._dispatcher.submit_with_files(
             _caller(self.call_some, first), ((RUN_TASK, tasks, sizer.unit_fuel), {}), unit, lot
         )
+        sizer.is_single |= unit.source is not None
+        return future
 
     def _keys(self, tasks: Sequence[Task]) -> list[bytes]:
         """Return the key of each task's random stream."""

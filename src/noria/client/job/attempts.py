@@ -9,11 +9,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from noria.client.job.corrections import Corrector, Origin
+from noria.client.job.shared_parts import edited
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.returned_objects import second_input
 from noria.market.requester.confidential.sealed_units import open_result
 from noria.market.requester.scheduling.lot import SeatLot
-from noria.market.requester.units import Part, WorkUnit, make_part
+from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
 from noria.work.preludes.file_setup import with_file_setup
@@ -160,11 +161,10 @@ class UnitAttempts:
         """Give the call pickles or scratch space, and return True, if it failed for lack of them."""
         files = self._future.unit_files
         outcome = outcome_of(result)
-        if self._parts:
-            end = second_input(self._future.conclude, files.stdout(outcome), self._parts[-1].data)
-            if end is not None:
-                self._parts = (*self._parts[:-1], make_part(end))
-                return True
+        pieces = [part.data for part in self._parts]
+        if pieces and (second := second_input(self._future.conclude, files.stdout(outcome), pieces)):
+            self._parts = edited(self._parts, second)
+            return True
         return files.repeats(outcome)
 
     def _on_retry(self, result: VerifiedResult) -> None:
@@ -191,6 +191,5 @@ class UnitAttempts:
 
 
 def parts_with_file_setup(parts: tuple[Part, ...]) -> tuple[Part, ...]:
-    """Add the set-up for files to the input of a Python call. Only the last part changes."""
-    start = sum(len(part.data) for part in parts[:-1])
-    return *parts[:-1], make_part(with_file_setup(WorkUnit.join(parts))[start:])
+    """Add the set-up for files to the input of a Python call."""
+    return edited(parts, with_file_setup(WorkUnit.join(parts)))

@@ -22,6 +22,7 @@ from noria.market.requester.confidential.sealed_units import Prefix
 from noria.market.requester.units import Part, make_part
 from noria.work.capture.archive import ArchiveTooLarge, join
 from noria.work.capture.buffers import BUFFER_MIN
+from noria.work.capture.large.cuts import cut_head, cut_part
 from noria.work.functions import STANDARD, Call
 from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 
 SCRIPTS_MAX: Final = 4
 """Number of function parts that `of_archive` remembers."""
+HEADS_MAX: Final = 2
+"""Number of functions whose pieces are remembered. Each may take 32 MiB, and a map needs only one."""
 
 
 class JobInputs:
@@ -44,6 +47,7 @@ class JobInputs:
         self._shared = SharedParts()
         self._prefixes: weakref.WeakKeyDictionary[PreparedFunction, Part] = weakref.WeakKeyDictionary()
         self._script_part = lru_cache(SCRIPTS_MAX)(partial(_script_part, job_thread.job_key is not None))
+        self._cut_head = lru_cache(HEADS_MAX)(cut_head)
 
     def require(self, function: str, runtime: str, libraries: frozenset[str] = frozenset()) -> None:
         """Make sure that the job offers what a call needs. The first call selects the job's runtime.
@@ -130,12 +134,17 @@ class JobInputs:
     def clear(self) -> None:
         """Free the data that was kept for later calls."""
         self._shared.clear()
+        self._cut_head.cache_clear()
 
     def _pieces(self, call: Call) -> tuple[bytes, ...]:
-        """Give the packages a piece of their own, which different functions can share."""
-        head, *rest = call.pieces
-        bundle = self._choice.bundle
-        return (*filter(None, head.partition(bundle)), *rest) if bundle else call.pieces
+        """Give the packages and each large value a piece, which different calls and functions can share."""
+        head, *buffers, last = call.pieces
+        # The scientific runtime's large arguments are already in buffers.
+        arguments = [last] if call.runtime == SCIENCE else cut_part(last)
+        function = self._cut_head(head)
+        if 0 < len(bundle := self._choice.bundle) < BUFFER_MIN:
+            function = [each for piece in function for each in piece.partition(bundle)]
+        return *filter(None, function), *buffers, *arguments
 
     def _suits_audits(self, call: Call) -> bool:
         """Return False if two miners would run the unit, because it is too large for the court."""

@@ -19,6 +19,28 @@ RECENT_MAX: Final = 256
 """Limits on the parts that are kept for later calls."""
 BUFFERS_MAX: Final = PARTS_MAX - 2
 """The function and the arguments each take one part."""
+SOUGHT_BYTES: Final = 256
+"""The start by which a moved part is found. A search for all of it would take longer than hashing it."""
+
+
+def edited(parts: Sequence[Part], data: bytes) -> tuple[Part, ...]:
+    """Return the parts of an input that has got further steps, and is now `data`.
+
+    Unchanged parts stay, so miners need not get them again. The number of parts does not grow.
+    """
+    kept: list[Part] = []
+    done = 0
+    is_changed = False
+    for part in parts[:-1]:
+        start = data.find(part.data[:SOUGHT_BYTES], done) if is_changed and part.blob else done
+        is_changed = start < 0 or not data.startswith(part.data, start)
+        if is_changed:
+            continue
+        if start > done:
+            kept.append(make_part(data[done:start], is_shared=start - done >= BUFFER_MIN))
+        kept.append(part)
+        done = start + len(part.data)
+    return *kept, make_part(data[done:])
 
 
 class SharedParts:
@@ -42,8 +64,8 @@ class SharedParts:
             room = INLINE_BYTES_MAX
             for buffer in buffers if len(buffers) <= self._buffers_max else self._merged(buffers):
                 part, is_new = self._share(buffer)
-                if is_new and len(buffer) < room:
-                    # A blob costs a round trip and a file, which pays off only if the data comes again.
+                if is_new and len(buffer) < min(room, BUFFER_MIN):
+                    # A blob costs a request and a file. For little data, that pays only if it comes again.
                     part = Part(part.data, None)
                     room -= len(buffer)
                 parts.append(part)

@@ -16,6 +16,7 @@ from noria.client.files.errors import NeedsOwnUnit
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.capture.large.refusals import is_too_much
 from noria.work.capture.recipes import sent_from
 from noria.work.capture.state.callers import in_this_context
 from noria.work.guest.kinds import UnencodableValue
@@ -35,6 +36,8 @@ FUEL_PER_SECOND: Final = 1e10
 """Assumed speed until miners report running times."""
 FUEL_PER_SECOND_BOUNDS: Final = (1e9, 4e10)
 CHUNK_MAX: Final = 4096
+RESULTS_BYTES: Final = 4 << 20
+"""Target size of a unit's results. Their transfer already takes much longer than a unit's overhead."""
 WINDOW_UNKNOWN: Final = 8
 WINDOW: Final = 256
 """Maximum number of queued or running units per map, before and after the first measurement."""
@@ -95,14 +98,16 @@ class ChunkSizer:
         self._lock = threading.Lock()
         self._fuel: float | None = None
         self._worst = 0.0
+        self._result_bytes = 1.0
         self._rate = FUEL_PER_SECOND
 
-    def note(self, calls: int, fuel: int, milliseconds: int) -> None:
+    def note(self, calls: int, fuel: int, milliseconds: int, output_bytes: int = 0) -> None:
         """Update the averages with a finished unit."""
         each = fuel / calls
         with self._lock:
             self._fuel = each if self._fuel is None else SMOOTHING * self._fuel + (1 - SMOOTHING) * each
             self._worst = max(self._worst * SMOOTHING, each)
+            self._result_bytes = max(self._result_bytes * SMOOTHING, output_bytes / calls, 1.0)
             if milliseconds > 0:
                 rate = min(
                     max(1000 * fuel / milliseconds, FUEL_PER_SECOND_BOUNDS[0]), FUEL_PER_SECOND_BOUNDS[1]
@@ -122,7 +127,7 @@ class ChunkSizer:
             wanted = min(self._rate * TARGET_SECONDS, self._most) / max(self._fuel, 1.0)
             # The mean can hide a few long calls, so the chunk must also fit if all are like the recent worst.
             safe = self._most / max(self._worst, 1.0)
-            return max(1, min(CHUNK_MAX, int(min(wanted, safe))))
+            return max(1, min(CHUNK_MAX, int(min(wanted, safe, RESULTS_BYTES / self._result_bytes))))
 
 
 class StartUnit(Protocol):
@@ -172,7 +177,7 @@ class ChunkFuture(Future[Chunk]):
     on_position
         Called before each unit starts, with the position of its first call in `calls`.
     is_fixed
-        Whether the units are those of `CALL_EACH`. An error then replaces all results.
+        Whether the units are those of `CALL_EACH`. An error other than size then replaces all results.
     """
 
     def __init__(
@@ -237,7 +242,7 @@ class ChunkFuture(Future[Chunk]):
                 self._inner = None
                 parts = len(calls)
             except Exception as error:
-                if not self._may_split(calls) or not isinstance(error, ArchiveTooLarge | UnencodableValue):
+                if not self._may_split(calls, error, UnencodableValue):
                     self._end(error.with_traceback(None))
                     return
                 self._inner = None
@@ -248,8 +253,9 @@ class ChunkFuture(Future[Chunk]):
             # A reference to `inner` would form a cycle, which keeps the items until a garbage collection.
             inner.add_done_callback(partial(self._ended, calls))
 
-    def _may_split(self, calls: list[Arguments]) -> bool:
-        return len(calls) > 1 and not self._is_fixed
+    def _may_split(self, calls: list[Arguments], error: BaseException, *curable: type) -> bool:
+        is_too_large = isinstance(error, ArchiveTooLarge) or is_too_much(error)
+        return len(calls) > 1 and (is_too_large or (not self._is_fixed and isinstance(error, curable)))
 
     def _split(self, calls: list[Arguments], parts: int = 2) -> None:
         ends = [len(calls) * part // parts for part in range(parts + 1)]
@@ -292,7 +298,7 @@ class ChunkFuture(Future[Chunk]):
         elif isinstance(error, OutOfFuel) and len(calls) == 1:
             # After a search, report the chunk's larger fuel, which is already paid for.
             self._end(max(error, self._exhausted or error, key=lambda each: each.fuel))
-        elif self._may_split(calls) and isinstance(error, UnitFailed | UnencodableValue | UnitRefused):
+        elif self._may_split(calls, error, UnitFailed, UnencodableValue, UnitRefused):
             if isinstance(error, OutOfFuel):
                 self._exhausted = self._exhausted or error
             self._split(calls)

@@ -52,6 +52,13 @@ class InputMeter:
         allowed_bytes = max(CHUNK_BYTES, 2 * self._least_bytes)
         self.calls_max = max(1, calls * allowed_bytes // self._unit_bytes)
 
+    def note_values(self, size: int) -> None:
+        """Add the values in the folder of the latest unit for the sandbox, which then holds only one call."""
+        if size:
+            # Even shared values count, because each unit reads them anew to notice a change.
+            self._unit_bytes += size
+            self.calls_max = 1
+
     def window(self, usual: int) -> int:
         """Return how many units may wait or run, at most the `usual` number."""
         fitting = WINDOW_BYTES // self._unit_bytes

@@ -21,6 +21,7 @@ def _call_apart(
     from time import perf_counter_ns
 
     end, has_raised = perf_counter_ns() + fuel, False
+    room = 8 << 20
     results: list[Any] = []
     marks: dict[int, bytes] = {}
     code: dict[int, Any] = {}
@@ -60,7 +61,10 @@ def _call_apart(
             if not (marked := mark(results[-1])):
                 break
             marks[len(results) - 1] = marked
-        if (is_shared and (not before or mark(call) != before)) or perf_counter_ns() > end:
+            room -= len(marked)
+        else:
+            room -= results[-1].__sizeof__()
+        if (is_shared and (not before or mark(call) != before)) or room < 0 or perf_counter_ns() > end:
             break
     for position, marked in marks.items():
         if position + 1 < len(results) + has_raised and mark(results[position]) != marked:
@@ -72,7 +76,8 @@ CALL_ISOLATED: Final = guest_function(_call_apart)
 """Acts like `CALL_SOME`, but restores a result that a later call has changed, such as a reused list.
 
 The unit ends after a result that it could not restore and, with `is_shared`, after a call that has changed
-its arguments.
+its arguments. It also ends after 8 MiB of results, twice what a chunk aims for, so that results which
+suddenly grow exceed neither the output nor the memory.
 """
 
 

@@ -40,12 +40,12 @@ from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.native.calls import UNREADABLE, Call
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.connections.repeats import LostCalls
-from noria.native.client.private_folder import process_folder
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
 from noria.native.client.values.returned import appendix_of
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.native.shapes import usable_gpus
+from noria.primitives.disk.temporary import process_folder
 from noria.work.files.manifest import FolderId
 from noria.work.results.decode import MalformedResult
 from noria.work.units.receipts import Receipt

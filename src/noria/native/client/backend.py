@@ -42,8 +42,9 @@ from noria.native.client.requirements import Requirements
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.thread import NativeJobThread
-from noria.native.client.values.stored import StoredValue, forget_recent, is_large_buffer, with_values
+from noria.native.client.values.stored import forget_recent, is_large_buffer, with_values
 from noria.primitives.errors import InvalidOption
+from noria.work.capture.large.stored import StoredValue
 from noria.work.functions import Arguments
 from noria.work.preludes.call_setup import CallSetup
 

@@ -41,8 +41,8 @@ from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.client.values.packing import PicklePacker
-from noria.native.client.values.stored import StoredValue
 from noria.work.capture.analysis.libraries import GETTERS
+from noria.work.capture.large.stored import StoredValue
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import NATIVE_RUNTIME
 from noria.work.files.source import FolderSource

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from noria.work.capture.large.refusals import NATIVE_TIER
 from noria.work.capture.origins import CannotTravel
 from noria.work.guest.container import MAX_ARCHIVE_BYTES
 from noria.work.science_guest.layout import padded
@@ -13,14 +14,16 @@ BUFFER_MIN: Final = 64 << 10
 """Smallest value that gets a buffer, in bytes."""
 GROUP_BUFFER_MIN: Final = 512
 """The same in a group of calls, which may repeat an argument thousands of times."""
+WRAPPER_VALUES_MAX: Final = 32
+"""A container with up to so many values may only wrap what calls share. A longer one is data itself."""
 
 
 class DataTooLarge(CannotTravel):
     """Data does not fit in an archive. The error gathers the value's path, and becomes `ArchiveTooLarge`."""
 
-    def __init__(self, size: int) -> None:
-        reason = f"{size} bytes of data; at most {MAX_ARCHIVE_BYTES} can be sent"
-        super().__init__("data", reason, "send slices, or use float32", "")
+    def __init__(self, size: int, limit: int = MAX_ARCHIVE_BYTES) -> None:
+        reason = f"{size} bytes of data; at most {limit} can be sent"
+        super().__init__("data", reason, f"send slices, or use float32. {NATIVE_TIER}", "")
 
 
 class Buffer(NamedTuple):

@@ -21,7 +21,7 @@ import re
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
@@ -37,6 +37,9 @@ from noria.work.capture.classes import add_class_metadata, visit_class
 from noria.work.capture.data_writer import CyclicValue, DataWriter, Seen, SharingWriter
 from noria.work.capture.dependencies import PLAIN_MODULES, bind
 from noria.work.capture.functions import add_checks, add_function_metadata, visit_function
+from noria.work.capture.large.file_writer import ArrayFileWriter, ValueFileWriter
+from noria.work.capture.large.files import ValueFiles
+from noria.work.capture.large.repeats import TRACKED, visit_repeated
 from noria.work.capture.libraries import floating_point_checks, relocated, visit_library_object
 from noria.work.capture.origins import (
     CannotTravel,
@@ -73,7 +76,7 @@ APPEND_ONLY: Final = (
     *("steps", "numbers", "kept", "module_steps", "bound", "classes", "names", "abstract", "registered"),
     "namespaces",
     *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports", "buffers"),
-    *("sources", "caches", "carried", "modules_used", "notices"),
+    *("sources", "caches", "carried", "modules_used", "notices", "files"),
 )
 """The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
@@ -198,6 +201,9 @@ class FunctionCapture:
         self.aliases = Aliases()
         """The instances in the function's data. Empty until the function's walk has finished."""
         self.buffers = Buffers()
+        self.files = ValueFiles()
+        self.repeated: Mapping[int, object] = {}
+        """The long values that several calls among the arguments share. See `large.repeats`."""
         self.pickling: list[int] = []
         """The ids of the library objects that are being captured."""
         self.sources: list[SentFunction] = []
@@ -238,6 +244,7 @@ class FunctionCapture:
         """Return a capture that continues from this one with its own list of steps."""
         graph = FunctionCapture(guest, hints, self.options)
         graph.sources = list(self.sources)
+        graph.files = self.files.fork()
         graph.caches = list(self.caches)
         graph.carried = dict(self.carried)
         graph.modules_used = dict(self.modules_used)
@@ -376,10 +383,15 @@ class FunctionCapture:
         reference = partial(self.visit, needed_by=needed_by)
         common = class_name, reference, self.seen, partial(self.complete, needed_by=needed_by)
         if self.guest.is_science:
-            writer = ScienceWriter(*common, self.guest, self.buffers)
+            if self.options.uses_files:
+                writer: ScienceWriter = ArrayFileWriter(self, *common, self.guest, Buffers(sys.maxsize))
+            else:
+                writer = ScienceWriter(*common, self.guest, self.buffers)
             data = writer.encode(value, path)
             self.needs_extended_results |= writer.has_times
             return data
+        if self.options.uses_files:
+            return ValueFileWriter(self, *common).encode(value, path)
         return (SharingWriter if self.seen.shared else DataWriter)(*common).encode(value, path)
 
     def class_name(self, kind: type, needed_by: str) -> str:
@@ -420,6 +432,8 @@ class FunctionCapture:
             return number
         if type(value) is StepRef:
             return value.number
+        if id(value) in self.repeated and type(value) not in TRACKED:
+            return visit_repeated(self, self.repeated[id(value)])
         if issubclass(type(value), Pickled):
             return visit_pickled(self, value, needed_by)
         if starts_calls(value):

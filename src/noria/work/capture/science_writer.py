@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from noria.work import science_forms
-from noria.work.capture.buffers import Buffer, Buffers, DataTooLarge
+from noria.work.capture.buffers import BUFFER_MIN, WRAPPER_VALUES_MAX, Buffer, Buffers, DataTooLarge
 from noria.work.capture.data_writer import NOT_REBUILT, Seen, SharingWriter
 from noria.work.capture.origins import GuestModules, is_unnamed_tuple
 from noria.work.guest.encoder import VERSION, WRITERS, Encoder
@@ -55,6 +55,8 @@ class ScienceWriter(SharingWriter):
         """The parts of a form are copies and stay together, so that a table is one buffer."""
         self._uses_steps = False
         """Whether the current form needs steps, which other calls would lack."""
+        self._smallest = buffers.smallest
+        """The smallest value that gets a buffer at the current place."""
 
     def write(self, value: object) -> None:
         """Append one value, or a reference to its step or buffer."""
@@ -64,8 +66,10 @@ class ScienceWriter(SharingWriter):
             self.refer(value, NOT_REBUILT)
         else:
             start = len(self.out)
+            smallest = self._smallest
             WRITERS.get(type(value), type(self).other)(self, value)
-            if len(self.out) - start >= self.buffers.smallest and self.active:
+            self._smallest = smallest
+            if len(self.out) - start >= smallest and self.active:
                 self.varint(self.buffers.add(self._cut(start)))
 
     def other(self, value: Any) -> None:
@@ -104,7 +108,7 @@ class ScienceWriter(SharingWriter):
             self.out += b"V"
             self._keep(array, start, Buffer.of(data))
 
-        is_inline = self._is_in_form or array.nbytes < self.buffers.smallest
+        is_inline = self._is_in_form or array.nbytes < self._smallest
         codec.write_array(self, array, self.byte_array if is_inline else write_view)
 
     def _form(self, value: object, form: Form) -> None:
@@ -122,7 +126,7 @@ class ScienceWriter(SharingWriter):
             codec.write_form(self, value, form)
         finally:
             self._is_in_form = False
-        if len(self.out) - start >= self.buffers.smallest and not self._uses_steps:
+        if len(self.out) - start >= self._smallest and not self._uses_steps:
             self._keep(value, start, self._cut(start))
 
     def _cut(self, start: int) -> Buffer:
@@ -141,6 +145,9 @@ class ScienceWriter(SharingWriter):
 
     def enter(self, value: object, count: int) -> None:
         """Open a container, and record its identity unless it is part of a form."""
+        if count > WRAPPER_VALUES_MAX and not self._is_in_form:
+            # A list of rows must have the same buffers in a group as in a single call, or it travels twice.
+            self._smallest = max(self._smallest, BUFFER_MIN)
         (Encoder if self._is_in_form else SharingWriter).enter(self, value, count)
 
     def ordinary(self, value: object) -> None:

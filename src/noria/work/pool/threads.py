@@ -443,6 +443,9 @@ def _failure_message(lost: list[str]) -> str:
 
 
 _POOLS: weakref.WeakSet[PoolState] = weakref.WeakSet()
+# The first finalizer registers the exit handler of all. They must run after the one below, because some
+# remove the files of pending units.
+weakref.finalize(_POOLS, bool)
 
 
 @atexit.register

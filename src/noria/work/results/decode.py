@@ -16,6 +16,7 @@ from typing import Any, Final
 from noria.primitives.errors import Error
 from noria.work.capture.analysis.error_numbers import has_foreign_text
 from noria.work.capture.analysis.warnings import Risk
+from noria.work.capture.large.refusals import name_native_tier
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
 from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES
@@ -242,7 +243,9 @@ def _exception(raised: Raised, classes: Mapping[str, type]) -> Exception:
         if type(arguments) is not tuple or not _plain_names(attributes):
             return unknown
         if raised.kind == "noria:UnencodableValue":
-            return UnencodableValue(*arguments)
+            refusal = UnencodableValue(*arguments)
+            name_native_tier(refusal)
+            return refusal
         if "errno name" in attributes:
             # The output of release 0.2.0.
             arguments = _local_errno(arguments, attributes.pop("errno name"))

@@ -27,13 +27,13 @@ from noria.native.bootstrap import segments
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, split_input
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
-from noria.native.client.values.stored import places_in
 from noria.native.outputs import split_result, spooled
 from noria.primitives.disk.databases import SharedDatabase
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import atomic_file, sync_folder
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import Address
+from noria.work.capture.large.stored import places_in
 from noria.work.files.manifest import Folder
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.results.decode import has_raised

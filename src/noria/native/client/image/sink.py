@@ -8,9 +8,10 @@ from pickle import PickleBuffer
 from typing import Final, TypeAlias, TypeVar
 
 from noria.native.bootstrap.references import FILE_BYTES, SECTION
-from noria.native.client.values.stored import StoredValue, store
+from noria.native.client.values.stored import store
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
+from noria.work.capture.large.stored import StoredValue
 from noria.work.science_guest.libraries import package_of
 
 LARGE_BYTES: Final = 1 << 20

@@ -13,11 +13,11 @@ from typing import Final
 import msgspec
 
 from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.client.private_folder import process_folder
 from noria.native.client.reports import only_reports
 from noria.native.jail.process import remove_folder
 from noria.native.outputs import has_folder, without_details
 from noria.primitives.disk.files import atomic_file, sync_folder, write_atomically
+from noria.primitives.disk.temporary import process_folder
 from noria.primitives.errors import OperationError
 from noria.work.files.manifest import Folder, InvalidFolder
 from noria.work.files.source import FolderSource

@@ -16,10 +16,10 @@ from noria.native.client.connections.repeats import warn_of_repeat
 from noria.native.client.reports import is_signalled, lists_dropped_files, misses
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
-from noria.native.client.values.stored import StoredValue
 from noria.native.notes import UNLISTED, miss_line
 from noria.native.outputs import has_folder, is_checkpoint, split_output, without_details
 from noria.primitives.errors import InvalidOption
+from noria.work.capture.large.stored import StoredValue
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
 from noria.work.guest.container import parse_raised

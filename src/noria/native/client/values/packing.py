@@ -9,7 +9,8 @@ from typing import Final
 from noria.native.bootstrap.references import FILE_BYTES, SECTION
 from noria.native.bootstrap.segments import COPIED, INLINE, MAPPED, MAPPED_READ_ONLY
 from noria.native.client.image.sink import PickleChunk, pieces_of, section, sections_in
-from noria.native.client.values.stored import StoredValue, store
+from noria.native.client.values.stored import store
+from noria.work.capture.large.stored import StoredValue
 
 PIECE_BYTES: Final = 64 << 10
 """A pickler writes a value of this size on its own, and smaller ones in frames of at least this size."""

@@ -1,118 +1,33 @@
-"""Copy large values to the disk, once for all calls that have the same bytes."""
+"""Keep the stored values of native calls, and add them to the calls' folders."""
 
 from __future__ import annotations
 
-import os
-import weakref
 from collections import deque
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from functools import cached_property
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from noria._core import Blake3
 from noria.native.bootstrap.references import FILE_BYTES
 from noria.native.bootstrap.segments import FOLDER
 from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.client.private_folder import process_folder
-from noria.primitives.hashes import blake3
-from noria.work.capture.origins import CannotTravel
-from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
+from noria.work.capture.large import stored
+from noria.work.capture.large.stored import StoredValue
+from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
-from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId
 
-SAMPLES: Final = 256
-"""So many bytes of a value choose the stored one with which it is compared."""
-COMPARED_BYTES: Final = 256 << 10
-"""A comparison reads this much at once, which fits in a processor's cache."""
 RECENT_MAX: Final = 4
 """So many values outlast their calls, for a script that waits for each result before its next call."""
 
 
-class StoredValue:
-    """Some bytes of a pickle, in a private file that is deleted with this object.
-
-    Attributes
-    ----------
-    name
-        A hash of the content.
-    is_array
-        Whether the bytes are the elements of a NumPy array, which can lie in any kind of memory.
-    """
-
-    def __init__(self, views: Sequence[memoryview], *, is_array: bool) -> None:
-        self.is_array = is_array
-        self._path = process_folder() / f"value-{os.urandom(16).hex()}"
-        weakref.finalize(self, _delete, self._path, os.getpid()).atexit = False
-        chunks = []
-        with self._path.open("xb") as file:
-            for chunk in _in_chunks(views):
-                chunks.append(blob_id(chunk))
-                file.write(chunk)
-        self.name = blake3(b"".join(chunks)).hex()
-        self.entry = Entry(f"{FOLDER}/{self.name}", sum(map(len, views)), tuple(chunks))
-        self.places = places_in(self._path, self.entry)
-
-    def __len__(self) -> int:
-        return self.entry.size
-
-    def __bytes__(self) -> bytes:
-        return self._path.read_bytes()
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, StoredValue) and other.name == self.name
-
-    def __hash__(self) -> int:
-        return hash(self.name)
-
-    @cached_property
-    def digest(self) -> bytes:
-        """The plain hash of the bytes, by which resume folders know them."""
-        hasher = Blake3()
-        with self._path.open("rb") as file:
-            while data := file.read(CHUNK_BYTES):
-                hasher.update(data)
-        return hasher.digest()
-
-    def holds(self, views: Sequence[memoryview]) -> bool:
-        """Return whether the file has exactly these bytes. A cleaner of old files may have removed it."""
-        buffer = bytearray(COMPARED_BYTES)
-        with suppress(OSError), self._path.open("rb", buffering=0) as file:
-            for view in views:
-                for start in range(0, len(view), COMPARED_BYTES):
-                    part = view[start : start + COMPARED_BYTES]
-                    count = file.readinto(memoryview(buffer)[: len(part)])
-                    # Views compare byte by byte, which is many times slower.
-                    if count != len(part) or not buffer.startswith(part):
-                        return False
-            return not file.read(1)
-        return False
-
-
-_known: Final = weakref.WeakValueDictionary[Hashable, StoredValue]()
 _recent: Final = deque[StoredValue](maxlen=RECENT_MAX)
 
 
 def store(parts: Iterable[bytes | bytearray | memoryview], *, is_array: bool = False) -> StoredValue:
-    """Return a copy of the joined parts as they are now, or raise `CannotTravel` if the disk fails.
-
-    Every byte is compared or copied, because the user may change an array between two calls.
-    """
-    views = [memoryview(part) for part in parts]
-    size = sum(map(len, views))
-    # An odd step meets all bytes of a number, and not only its lowest, which is often 0.
-    sample = b"".join(bytes(view[:: size // SAMPLES | 1]) for view in views)
-    # A forked process cannot rely on its parent's files.
-    key = os.getpid(), size, sample, is_array
-    value = _known.get(key)
-    if value is None or not value.holds(views):
-        try:
-            value = _known[key] = StoredValue(views, is_array=is_array)
-        except OSError as error:
-            remedy = "make room on the disk, or name another folder in TMPDIR"
-            reason = f"this machine cannot store its copy ({error})"
-            raise CannotTravel(f"a value of {size:,} bytes", reason, remedy, "") from error
+    """Act like `stored.store`, and keep the value for the next calls."""
+    value = stored.store(parts, is_array=is_array)
     _recent.append(value)
     return value
 
@@ -133,7 +48,7 @@ def with_values(files: FolderSource | None, values: Sequence[StoredValue]) -> Fo
     """Return a call's files together with its values. The caller must keep the values alive."""
     if not values:
         return files
-    entries = [value.entry for value in dict.fromkeys(values)]
+    entries = [replace(value.entry, path=f"{FOLDER}/{value.name}") for value in dict.fromkeys(values)]
     places: dict[BlobId, tuple[Path, int]] = {}
     if files is not None:
         entries += files.folder.entries
@@ -141,30 +56,3 @@ def with_values(files: FolderSource | None, values: Sequence[StoredValue]) -> Fo
     for value in values:
         places |= value.places
     return FolderSource(Folder(entries, bytes_max=FOLDER_BYTES_MAX), places)
-
-
-def places_in(path: Path, entry: Entry) -> dict[BlobId, tuple[Path, int]]:
-    """Return where the chunks of an entry lie in a file with its content."""
-    return {chunk: (path, number * CHUNK_BYTES) for number, chunk in enumerate(entry.chunks)}
-
-
-def _in_chunks(views: Sequence[memoryview]) -> Iterator[bytes]:
-    """Yield copies, so that a chunk matches its hash even if another thread writes to the value."""
-    held: list[memoryview] = []
-    room = CHUNK_BYTES
-    for view in views:
-        rest = view
-        while len(rest) >= room:
-            yield b"".join([*held, rest[:room]])
-            rest = rest[room:]
-            held = []
-            room = CHUNK_BYTES
-        held.append(rest)
-        room -= len(rest)
-    if room < CHUNK_BYTES:
-        yield b"".join(held)
-
-
-def _delete(path: Path, owner: int) -> None:
-    if os.getpid() == owner:
-        path.unlink(missing_ok=True)

@@ -38,12 +38,18 @@ class CaptureOptions:
         A class attribute to leave out, for `CapturedFunction.state_digest`.
     is_pool
         Whether the calls are a `Pool`'s, whose values are copied as `pickle` would copy them.
+    values_bytes_max
+        How much data may travel in files if an archive has no room for it. 0 if the unit gets no folder.
+    uses_files
+        Whether the archive has proved to have no room.
     """
 
     setup: CallSetup = NO_SETUP
     is_seeded: bool = False
     ignored_attribute: str = ""
     is_pool: bool = False
+    values_bytes_max: int = 0
+    uses_files: bool = False
 
     def initializes(self, names: dict[str, Any], name: str) -> bool:
         """Return whether the initializer's own code assigns a global."""
@@ -135,6 +141,7 @@ def attempt(
     mark = graph.mark()
     steps = len(graph.steps)
     buffers = len(graph.buffers)
+    stored_bytes = graph.files.size
     before = set(graph.used_names), set(graph.introspection), set(graph.imported), graph.traits
     is_lenient = graph.lenient
     graph.lenient = False
@@ -145,6 +152,7 @@ def attempt(
             graph.complete_modules()
         size = sum(len(part) for step in graph.steps[steps:] for part in step if type(part) in (str, bytes))
         size += sum(buffer.size for buffer in list(graph.buffers.numbers)[buffers:])
+        size += graph.files.size - stored_bytes
         if size <= bytes_max:
             return ""
         reason = f"it has more than {bytes_max >> 20} MiB; pass it as an argument"
