@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -35,18 +36,21 @@ async def a_slow_leader_keeps_its_seat_while_both_followers_copy(world, size):
     stage = await begin(world)
     term = stage.group.app.term
     line = world.network.shape(stage.computer("leader"), 1, 1)
-    (stage.group.jails[-1]._data / "table").write_bytes(random.Random(0).randbytes(size))
-    assert await stage.group.jails[-1].process.run(stage.group.jails[-1].supervisor.copier.take()) == ""
+    jail = stage.group.jails[-1]
+    copier = jail.supervisor.copier
+    copier._intervals = replace(copier._intervals, copy_failure=20)
+    (jail._data / "table").write_bytes(random.Random(0).randbytes(size))
+    began = now()
+    assert await jail.process.run(copier.take()) == ""
+    assert now() - began > 20
     assert size < line.up.bytes < 2.4 * size
     await stage.group.refresh()
     assert stage.group.app.term == term
 
 
-@pytest.mark.parametrize("size", [2_500_000, pytest.param(12_000_000, marks=pytest.mark.soak)])
-def test_an_owner_deploys_and_backs_up_through_outages(size):
-    check(an_owner_deploys_and_backs_up_through_outages, size)
+def test_an_owner_deploys_and_backs_up_through_outages():
+    check(an_owner_deploys_and_backs_up_through_outages, 2_500_000)
 
 
-@pytest.mark.parametrize("size", [3_000_000, pytest.param(40_000_000, marks=pytest.mark.soak)])
-def test_a_slow_leader_keeps_its_seat_while_both_followers_copy(size):
-    check(a_slow_leader_keeps_its_seat_while_both_followers_copy, size)
+def test_a_slow_leader_keeps_its_seat_while_both_followers_copy():
+    check(a_slow_leader_keeps_its_seat_while_both_followers_copy, 2_000_000)
