@@ -12,6 +12,7 @@ from noria.bindings.access import ChainAccessError, Head
 from noria.bindings.execution_access import head_of
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.client.providers.rpc_access import ChainFacts
+from noria.consensus.parameters import weight_rules
 from noria.execution.system_contracts import CONSENSUS
 from noria.node.services.market_access import NodeAccess
 from noria.primitives.hashes import keccak256
@@ -119,7 +120,10 @@ class ChainView(NodeAccess):
         self, chain: Chain, transport: SimulatedTransport, *, is_remote=False, is_final=False
     ) -> None:
         super().__init__(chain.direct.access._chain, transport)
-        self.facts = ChainFacts(self.chain_id, self.genesis_root, asdict(chain.direct.spec.parameters), {})
+        # As a node does, report the bound on inputs after its fork. Clients ban miners that exceed it.
+        widest = weight_rules(chain.direct.spec.parameters, large_inputs=True)
+        parameters = asdict(chain.direct.spec.parameters) | {"input_bytes_max": widest.input_bytes_max}
+        self.facts = ChainFacts(self.chain_id, self.genesis_root, parameters, {})
         self._model = chain
         self._network = transport.network
         self._process = transport.process
