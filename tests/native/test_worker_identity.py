@@ -12,7 +12,7 @@ import pytest
 
 from noria import NativeExecutor, RepeatedRandomNumbers, RunChanged
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint
-from noria.native.client.identity.calls import NativeIdentities
+from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.client.limits import NativeCallOptions
 from noria.native.jail.process import Jail
 from tests.native.jails import require_jail
@@ -80,7 +80,10 @@ def test_equal_ids_that_only_libraries_and_the_jail_read_bring_none(equal_ids):
 
 
 @pytest.mark.long
-def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_path, monkeypatch, capsys):
+@pytest.mark.parametrize("has_old_form", [False, True])
+def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(
+    tmp_path, monkeypatch, capsys, has_old_form
+):
     def constant():
         return os.urandom(8)
 
@@ -92,7 +95,15 @@ def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_
     def as_released(identity, *arguments):
         parts = dict(present(identity, *arguments).parts)
         parts.pop("the ids of the workers", None)
+        if has_old_form:
+            parts["a wrapper"] = b"OLD_FINGERPRINT"
         return Fingerprint(parts | {NORIA: b"another bootstrap"})
+
+    def with_purpose(identity, *arguments):
+        """Stand for a wrapper such as Numba's, which that release hashed differently."""
+        return plain(identity, *arguments) | Fingerprint(
+            {"a wrapper": identity.builder.origins.purpose.name.encode()}
+        )
 
     def run(function, folder="run", **options):
         with NativeExecutor.local(memory="256 MiB", resume=tmp_path / folder, **options) as executor:
@@ -100,6 +111,10 @@ def test_results_of_release_4_are_reused_unless_their_code_reads_the_worker(tmp_
 
     require_jail()
     warnings.filterwarnings("ignore", "an earlier executor")
+    plain = NativeIdentities.fingerprint
+    if has_old_form:
+        monkeypatch.setattr(NativeIdentities, "fingerprint", with_purpose)
+        monkeypatch.setattr(NativeIdentity, "has_old_form", True)
     present = NativeIdentities.fingerprint
     with monkeypatch.context() as patch:
         patch.setattr(NativeIdentities, "fingerprint", as_released)
