@@ -14,13 +14,15 @@ from noria.cluster.miner.places import RESTART
 from noria.cluster.native import machine, roster, runner
 from noria.cluster.native.messages import NATIVE
 from noria.cluster.native.work import WAITING
-from noria.native.outputs import pack_output, spooled
+from noria.native.client.functions import NativeFunction
+from noria.native.client.values.stored import with_values
+from noria.native.outputs import pack_output, split_output, spooled
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
 from tests.cluster.harness import result_of, until
 from tests.cluster.native.child_processes import children_of
-from tests.cluster.native.world import FEATURES, GIB, PYTHON, Scripted, a_world, returned
+from tests.cluster.native.world import FEATURES, GIB, PYTHON, Scripted, a_call, a_world, returned
 from tests.native.jails import Bench
 
 pytestmark = pytest.mark.slow
@@ -30,6 +32,17 @@ def a_folder(path, data):
     chunks = tuple(blob_id(data[at : at + CHUNK_BYTES]) for at in range(0, len(data), CHUNK_BYTES))
     path.write_bytes(data)
     return spooled(Folder([Entry(path.name, len(data), chunks)]), path)
+
+
+@pytest.mark.long
+async def test_a_large_argument_and_its_result_pass_through_an_agent(world, tmp_path):
+    data = random.Random(1).randbytes(CHUNK_BYTES + 5)
+    sent = NativeFunction(bytes.swapcase).call((data,))
+    given = a_call(python=PYTHON), memoryview(b"".join(sent.pieces)), with_values(None, sent.values)
+    run = world.machine.start(0, *given, tmp_path / "spool", lambda *_: None, b"boss", lambda: True)
+    await world.add_agent()
+    stdout, files = split_output((await result_of(run)).output)
+    assert sent.decode(stdout, files=spooled(files, tmp_path / "spool")) == data.swapcase()
 
 
 async def test_files_large_outputs_and_variables_travel(world, tmp_path):
