@@ -11,9 +11,11 @@ import pytest
 from noria import NativeExecutor
 from noria.native.bootstrap import calls
 from noria.native.bootstrap.chunks import call_some
+from noria.native.client.functions import NativeFunction
 from noria.work.guest.kinds import UnencodableValue
 from tests.native.image_fixtures import script  # noqa: F401
 from tests.native.jails import require_jail
+from tests.native.warm_jail import send  # noqa: F401
 
 COUNT = 300_000
 
@@ -66,6 +68,12 @@ def test_a_large_object_returns_closed_and_too_large_a_result_is_refused(executo
     assert remote() == executor.submit(lambda it: it(), remote).result() == b"x" * 2_000_000
     with pytest.raises(UnencodableValue, match="more than 2,147,483,648 bytes"):
         executor.submit(np.zeros, 3 << 30, "u1").result()
+
+
+@pytest.mark.long
+def test_a_pools_result_repeats_an_object_in_its_output_and_in_its_appendix(send):  # noqa: F811
+    first, second, third = send(NativeFunction(lambda: [bytearray(800_000)] * 3, is_pool=True).call(()))
+    assert first is second is third == bytes(800_000)
 
 
 @pytest.mark.parametrize("make", [bytes, partial(np.zeros, dtype="u1")])

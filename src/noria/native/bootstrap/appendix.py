@@ -106,7 +106,8 @@ class Appendix:
             codec.write_array(encoder, array, encoder.byte_array)
 
     def _takes(self, encoder: Encoder, size: int) -> bool:
-        is_large = size >= SMALL_BYTES and len(encoder.out) + size >= FILE_BYTES
+        # It never stops taking, because a repeated object must not get shorter than it was before.
+        is_large = size >= SMALL_BYTES and (self._size > 0 or len(encoder.out) + size >= FILE_BYTES)
         return is_large and self.is_open and not encoder.naming
 
     def _refer(self, encoder: Encoder, kind: str, size: int, content: Iterable[Block], *layout: Any) -> None:

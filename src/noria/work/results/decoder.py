@@ -53,7 +53,8 @@ class Budget:
     receive: Callable[[Any, Any, Any, Any], object] | None = None
     """Makes the stand-in for a pickle from its untrusted parts. None if the output may hold no pickle."""
     appended: Callable[..., object] | None = None
-    """Reads a native call's large data by its untrusted description. None for any other output."""
+    """Reads a native call's large data by its untrusted kind, offset and size. None for other outputs."""
+    appended_bytes: int = 0
     tables: Mapping[str, type] = field(default_factory=dict)
     """The user's subclasses of pandas' tables, which only `own_table` may instantiate."""
     on_miss: Callable[[str], None] | None = None
@@ -132,11 +133,12 @@ class _ResultDecoder(ScienceDecoder):
 
     def extension(self) -> object:
         name = self.text()
-        start = self.position
+        start = self.position + self.budget.appended_bytes
         parts = tuple(self.items(self.count()))
+        size = self.position + self.budget.appended_bytes - start
         if name == "noria.same" and len(parts) == 2 and type(parts[0]) is int:
-            first, length = self.budget.same.setdefault(parts[0], (parts[1], self.position - start))
-            if self.position - start < length:
+            first, length = self.budget.same.setdefault(parts[0], (parts[1], size))
+            if size < length:
                 # A few bytes could otherwise stand for a value that takes for ever to compare or to print.
                 self.fail("a repeated object that is shorter than before")
             return first
@@ -147,6 +149,7 @@ class _ResultDecoder(ScienceDecoder):
             return self.budget.receive(*parts)
         if name == "noria.appended" and self.budget.appended is not None:
             data = self.budget.appended(*parts)
+            self.budget.appended_bytes += parts[2]
             convert = _STRINGS.get()
             return convert(data) if convert and type(data) is str else data
         if name == "noria.table" and len(parts) == 3:

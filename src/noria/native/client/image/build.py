@@ -80,7 +80,8 @@ class ModuleImage:
     @property
     def pieces(self) -> tuple[PickleChunk, ...]:
         """All its sections, divided as fingerprints hash them."""
-        return *self.head, *filter(None, pieces_of(self.kept) + pieces_of(self.passing))
+        layers = [piece for chunks in (self.kept, self.passing) for piece in pieces_of(chunks) if piece]
+        return *self.head, *layers
 
     @property
     def size(self) -> int:
