@@ -465,6 +465,7 @@ async def test_long_outputs_are_read_piece_by_piece(
             pieces = [await requester.read(1, offset) for offset in range(0, len(expected), PIECE_BYTES_MAX)]
             assert b"".join(pieces) == expected
             assert await requester.read(1, len(expected)) == b""
+            assert miner.uploads.cached(result.output_id) is None, "a piece must not load the whole output"
             await miner.restart()
             await requester.hello()
         await requester.collect(0, taken=[1])

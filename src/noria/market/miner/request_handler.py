@@ -67,7 +67,7 @@ from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.units.ids import ProgramId
+from noria.work.units.ids import BlobId, ProgramId
 
 HELLOS_MAX: Final = 16
 """Most concurrent `Hello` requests, and `Native` ones. Bounds the load from unauthenticated peers."""
@@ -484,8 +484,9 @@ class WorkRequestHandler:
         result = pending.result
         output = result.output
         if output is None:
+            place = active.assignment.record.id, BlobId(Hash32(result.output_id)), read.offset
             try:
-                output = await self._uploads.load(result.output_id)
+                return Piece(await asyncio.to_thread(self._uploads.outputs.read, *place, PIECE_BYTES_MAX))
             except BlobStoreError as error:
                 raise Declined("busy", f"the output cannot be read: {type(error).__name__}") from error
         return Piece(output[read.offset : read.offset + PIECE_BYTES_MAX])

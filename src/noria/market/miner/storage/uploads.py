@@ -415,7 +415,7 @@ class UploadStore:
         return self._cache.get(blob)
 
     async def load(self, blob: bytes) -> bytes:
-        """Return an input blob or a large output, from memory if possible, or raise `BlobStoreError`."""
+        """Return an input blob, from memory if possible, or raise `BlobStoreError`."""
         return await self._cache.load(blob)
 
     def read(self, blob: BlobId) -> bytes:
