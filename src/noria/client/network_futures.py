@@ -139,6 +139,10 @@ class NetworkFuture(ShownFuture[T]):
         return self._settled
 
     @property
+    def _result_bytes(self) -> int:
+        return len(self._known().output)
+
+    @property
     def is_stopping(self) -> bool:
         """Whether `stop` was called before the call had ended."""
         return self._is_stopping

@@ -107,8 +107,8 @@ class BatchRunner:
         def note(calls: int, unit: AnyNetworkFuture) -> None:
             # A unit that never ran has no fuel. An unwritable stream must not lose a result.
             with suppress(InvalidStateError, OSError, ValueError):
-                settled = unit.settled if isinstance(unit, NetworkFuture) else None
-                sizer.note(max(1, calls), unit.fuel, 0, len(settled.output) if settled else 0)
+                result_bytes = unit._result_bytes if isinstance(unit, NetworkFuture) else 0
+                sizer.note(max(1, calls), unit.fuel, 0, result_bytes)
                 if not self.executor._prints_logs:
                     print(unit.log, end="", file=sys.stderr)
 

@@ -17,10 +17,12 @@ from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, mo
 from noria.native.client.remote import NativeRemote
 from noria.native.client.values.returned import AppendixReader
 from noria.primitives.system.storage import is_shared_block
+from noria.work.capture.large.refusals import NATIVE_TIER
 from noria.work.capture.pickled import NATIVE_RUNTIME, Pickle, SentCode
 from noria.work.files.source import FolderSource
 from noria.work.guest.container import OUTPUT_MAGIC, pack_raised, parse_raised
 from noria.work.guest.decoder import MalformedValue
+from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.results.decode import MalformedResult, decode_result, file_advice, has_raised
 from noria.work.results.decoder import Budget
@@ -119,6 +121,10 @@ def _raise(stdout: bytes, classes: dict[str, type], imports: tuple[str, ...], fo
         classes[name] = kind
     try:
         return decode_result(pack_raised(raised._replace(kind=name)), classes)
+    except UnencodableValue as error:
+        # That advice holds only for the sandbox.
+        error.remedy = str(error.remedy).removesuffix(f". {NATIVE_TIER}")
+        raise
     except OSError as error:
         # The advice on writing files holds only for the sandbox.
         if type(error) is OSError and error.errno == errno.EROFS and file_advice(error):
