@@ -14,7 +14,7 @@ from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.validation_outcome import AlreadyKnown, Ignored, ValidationOutcome
 from noria.consensus.fork_choice import BlockNode
-from noria.consensus.validity import Accepted, Postponed
+from noria.consensus.validity import Accepted, Postponed, Rejected
 from noria.consensus.votes import Checkpoint
 from noria.network.errors import PeerNotConnected
 from noria.network.messages import PeerStatus, decode_range, encode_blocks, encode_status
@@ -856,6 +856,50 @@ def test_tricklers_hold_a_node_up_once_each(count: int, lure: str) -> None:
             world.sync.use_policy(cast(OutboundPolicy, policy))
         await world.start()
         assert await world.run(400, until=1_000) < 25 * count
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("fork", [FINAL, 110], ids=["on a fork", "behind"])
+@pytest.mark.parametrize("answer", ["garbage", "unlinked", "future", "known"])
+def test_useless_stand_ins_do_not_displace_a_slow_peer(fork: int, answer: str) -> None:
+    known = forked(TRUNK, 110, 111, "other")
+
+    def useless(first: int, count: int) -> Sequence[bytes]:
+        return {
+            "garbage": [b"garbage"],
+            "unlinked": unlinked(first, 1),
+            "future": [made(first, root_of(TRUNK[109]), "future")],
+            "known": [known[first - 1]],
+        }[answer]
+
+    class Decoding(Chain):
+        def decode_block(self, data: bytes, source: str) -> Any:
+            if data == b"garbage":
+                return Rejected("InvalidMessage", "it is no block", False)
+            return super().decode_block(data, source)
+
+    async def story() -> None:
+        world = World(Decoding(TRUNK[:110]))
+        world.chain.disliked = "other"
+        world.chain.add(world.chain.decode_block(known[-1], ""))
+        wanted = forked(TRUNK, fork, 130, "x" * 20_000)
+        honest = world.peer(wanted)
+        SlowLine(world.transport, tricklers=[honest.name])
+        await world.start()
+        # The strangers come during the request that brings the wanted blocks.
+        await world.run(50 if fork == FINAL else 5)
+        requests = len(honest.asked)
+        strangers = [world.peer(TRUNK) for _ in range(3)]
+        for stranger in strangers:
+            stranger.part = useless
+            world.transport.emit(PeerEventKind.IDENTIFIED, stranger.name)
+        await world.run(70, until=130)
+        assert world.chain.head.root == root_of(wanted[-1])
+        assert len(honest.asked) == requests
+        assert [len(stranger.asked) for stranger in strangers] == [1, 1, 1]
+        assert honest.name not in world.transport.scores
         await world.sync.stop()
 
     run_virtually(story())

@@ -224,8 +224,11 @@ class RangeSync:
         verifier = self._chain.batch_verifier()
         checking = self._spawn(verifier.run())
         try:
-            for number, (asked, start, last, task) in enumerate(tasks):
-                peer, encoded = await self._first_answer(asked, task, start, best - start + 1)
+            for number, (peer, start, last, task) in enumerate(tasks):
+                if stand_in := await self._wait_or_replace(peer, task, start, best - start + 1):
+                    self._heads.back_off(peer)
+                    return stand_in
+                encoded = task.result()
                 blocks = self._decode(peer, encoded)
                 verifier.add(blocks)
                 # A second chunk shows that the node is far behind, and many more blocks will follow.
@@ -234,7 +237,7 @@ class RangeSync:
                 try:
                     await self._import_chunk(peer, blocks, verifier)
                 except _Unlinked:
-                    if peer != asked or (only_peer is None and number == 0):
+                    if only_peer is None and number == 0:
                         # This node may be on a fork: fetch the peer's branch from the final block.
                         return self._from_final(peer)
                     self._heads.back_off(peer)
@@ -242,10 +245,6 @@ class RangeSync:
                 found = _Branch(peer, blocks[-1].root, start + len(blocks) - 1)
                 self._require_height(peer, found)
                 self._block_bytes = sum(map(len, encoded)) // len(encoded)
-                if peer != asked:
-                    # This waits for the import, so that a false block cannot displace an honest slow peer.
-                    self._heads.back_off(asked)
-                    break
                 if found.height < last:
                     # A short response leaves a gap before the next chunk. Ask this peer last next time.
                     self._heads.ask_last(peer)
@@ -262,33 +261,51 @@ class RangeSync:
             return CHUNK
         return min(max(ANSWER_BYTES // self._block_bytes, 1), CHUNK * CHUNKS_AHEAD)
 
-    async def _first_answer(
+    async def _wait_or_replace(
         self, peer: PeerId, asking: asyncio.Task[tuple[bytes, ...]], first: int, blocks_due: int
-    ) -> tuple[PeerId, tuple[bytes, ...]]:
-        """Return a chunk with its sender. If it is late, another peer's first block may come in its place.
+    ) -> _Branch | None:
+        """Wait for a request. If it is late and another peer's new block imports first, return that branch.
 
         The transport lets a peer trickle for minutes. The others are asked for only one block, because the
         cause may also be this node's own line. That line still has to carry `blocks_due` blocks.
         """
         block_seconds = self._block_bytes / SLOW_LINE_BYTES_PER_SECOND
         await asyncio.wait([asking], timeout=LATE_SECONDS + blocks_due * block_seconds)
+        # A trickler may have lured sync below the head, where honest peers have nothing new.
+        height = max(first, self._chain.head.node.height + 1)
         attempts = {peer: asking}
+        pending = {asking}
         try:
             while not asking.done():
-                for other, task in attempts.items():
-                    if task.done() and task.exception() is None:
-                        return other, task.result()
-                    self._heads.set_slow(other, True)
-                if others := [each for each in self._heads.stand_ins(first) if each not in attempts]:
-                    attempts[others[0]] = self._spawn(self._ask_range(others[0], first, first, first))
-                pending = [task for task in attempts.values() if not task.done()]
-                await asyncio.wait(
+                if others := [each for each in self._heads.stand_ins(height) if each not in attempts]:
+                    attempts[others[0]] = self._spawn(self._ask_range(others[0], height, height, height))
+                    pending.add(attempts[others[0]])
+                done, pending = await asyncio.wait(
                     pending, timeout=LATE_SECONDS + block_seconds, return_when=asyncio.FIRST_COMPLETED
                 )
-            return peer, asking.result()
+                for other, task in attempts.items():
+                    if task in pending:
+                        self._heads.set_slow(other, True)
+                    elif task in done and not asking.done():
+                        try:
+                            return await self._import_stand_in(other, task.result(), height)
+                        except ChunkFailed:
+                            self._heads.back_off(other)
+            return None
         finally:
-            for task in attempts.values():
+            for task in pending:
                 task.cancel()
+
+    async def _import_stand_in(self, peer: PeerId, encoded: tuple[bytes, ...], height: int) -> _Branch:
+        """Import a stand-in's block. It must be new, or anyone could displace an honest slow peer."""
+        [received] = self._decode(peer, encoded)
+        if received.root in self._chain.tree or self._chain.store.block(received.root) is not None:
+            raise ChunkFailed("the block is already known")
+        await self._import_one(peer, received)
+        found = _Branch(peer, received.root, height)
+        self._require_height(peer, found)
+        self._block_bytes = len(encoded[0])
+        return found
 
     def _require_height(self, peer: PeerId, found: _Branch) -> None:
         """Reject a chunk that ends at the wrong height. A peer could otherwise resend old blocks for ever."""
