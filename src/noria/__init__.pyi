@@ -107,6 +107,7 @@ from noria.market.requester.errors import UnitRefused as UnitRefused
 from noria.market.requester.status import AssignmentView as AssignmentView
 from noria.market.requester.status import Explanation as Explanation
 from noria.market.requester.status import JobView as JobView
+from noria.market.requester.status import TransferView as TransferView
 from noria.market.requester.verification.verified_result import SignedReceipt as SignedReceipt
 from noria.market.requester.verification.verified_result import VerifiedResult as VerifiedResult
 from noria.native.client.detached.book import OrderBookError as OrderBookError

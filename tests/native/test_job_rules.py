@@ -422,6 +422,17 @@ async def test_different_replicas_are_both_paid_and_nobody_is_banned(journal, tm
     assert (len(journal.receipts(world.job.row)), journal.bans(ROOT)) == (2, {})
 
 
+@pytest.mark.parametrize("slowness", [1, 3])
+@virtual
+async def test_the_equal_files_of_two_replicas_travel_once(tmp_path, slowness):
+    content = b"".join(b"%8d" % number for number in range(20_000))
+    miners = Miner(1, content=content), Miner(2, content=content, slowness=slowness)
+    async with native_job(*miners, replicas=2, spool=tmp_path) as world:
+        (unit,) = await world.run(call_of())
+    assert content_of(unit.result().files) == content
+    assert sorted(miners[0].reads + miners[1].reads) == sorted(unit.result().files.folder.chunks)
+
+
 @virtual
 async def test_a_miner_keeps_a_megabyte_of_results_until_their_replicas_arrive():
     fast, slow = (Miner(number, cores=6, stdout=bytes(250_000)) for number in (1, 2))

@@ -13,7 +13,7 @@ from noria.bindings.market.values import JobState
 from noria.cli.mining.events import print_event
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
-from noria.market.messages import NATIVE_DETAILS, BlobPart, Read
+from noria.market.messages import NATIVE_DETAILS, BlobPart, Read, ReadChunks
 from noria.market.miner import assignment_table, self_check
 from noria.market.miner.admission import Declined
 from noria.market.miner.model_offers import OfferedModel
@@ -147,6 +147,8 @@ async def test_a_call_is_paid_for_its_reserved_cores_and_its_files_can_be_read(w
     assert (await boss.hello(details=NATIVE_DETAILS)).known == [0]
     assert (await world.miner.ask(Read(1, 0, 0, 0, blob_id(b"frame")))).data == b"frame"
     assert await declined(world.miner.ask(Read(1, 0, 0, 0, blob_id(b"payload")))) == "malformed"
+    assert (await world.miner.ask(Read(1, 0, 0, 1, blob_id(b"frame"), 3))).data == b"ram"
+    assert (await world.miner.ask(ReadChunks(1, 0, 0, [blob_id(b"frame")] * 2))).data == b"frameframe"
     await boss.collect(0)
     await settled(world, boss)
     assert int(boss.last.committed) == result.fuel * PRICE

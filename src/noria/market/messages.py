@@ -744,26 +744,22 @@ class Detached(Message, frozen=True, tag="detached"):
     """The answer to `Detach`: the miner will end the running calls if the job closes early."""
 
 
-WorkRequest: TypeAlias = (
-    Ask
-    | Attest
-    | Hello
-    | Put
-    | Order
-    | Collect
-    | Read
-    | Models
-    | Stream
-    | Follow
-    | Native
-    | AskEnclave
-    | TailLogs
-    | Detach
+SessionRequest: TypeAlias = (
+    Put
     | PutChunks
+    | Order
+    | Stream
+    | Collect
+    | Follow
+    | Read
     | ReadChunks
     | ProveOutput
+    | TailLogs
+    | Detach
     | Deflated
 )
+"""The requests that need a `Hello` first."""
+WorkRequest: TypeAlias = Ask | Attest | AskEnclave | Models | Native | Hello | SessionRequest
 WorkAnswer: TypeAlias = (
     Quote
     | Attestation

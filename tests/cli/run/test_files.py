@@ -9,13 +9,13 @@ import warnings
 from pathlib import Path
 from unittest.mock import Mock
 
-import msgspec
 import pytest
 
 from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import stage_of
 from noria.batch.map import LineMap
 from noria.cli.run.display import TERMINAL
+from noria.market.requester.status import TransferView
 from noria.work.capture.scripts import read_script
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from tests.cli.command import assert_one_line_error, noria_here
@@ -324,9 +324,9 @@ def test_bad_files_are_refused_before_anything_runs(noria, command, words, messa
 
 def test_the_progress_bar_shows_an_upload_while_it_lasts():
     place = view().places[0]
-    uploading = view(assignments=[msgspec.structs.replace(place, sent_bytes=10**7, upload_bytes=3 * 10**8)])
+    uploading = view(assignments=[place], upload=TransferView(10**7, 3 * 10**8, 150_000))
     stages = [stage_of(Mock(view=Mock(return_value=each))) for each in (uploading, view(assignments=[place]))]
-    assert stages == ["uploading files: 10 of 300 MB", "1 miner"]
+    assert stages == ["uploading 10.0 of 300.0 MB at 0.15 MB/s", "1 miner"]
 
 
 def test_options_that_exclude_files(noria):

@@ -192,8 +192,10 @@ class FakeMiner:
             request.blob in each.chunks for each in assignment.folders.values()
         ):
             await asyncio.sleep(self.behaviour.chunk_seconds)
-            assert blob_id(request.data) == request.blob
-            self.chunks[request.blob] = request.data
+            if not (stored := assignment.put(request)).complete:
+                return encode_message(stored)
+            self.chunks[request.blob] = bytes(assignment.blobs.pop(request.blob))
+            assert blob_id(self.chunks[request.blob]) == request.blob
             self.uploads.append(request.blob)
             return encode_message(Stored(request.size, True))
         if isinstance(request, Put):

@@ -14,13 +14,13 @@ import pytest
 from noria.client.disputes.coverage import unit_problem
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
 from noria.market.messages import FOLDER_MISSING, NO_ROOM, Failure, Ordered, Stored
-from noria.market.requester.assignment import folder_sender
 from noria.market.requester.assignment.folders import UPLOADS_MAX
 from noria.market.requester.errors import JobError, UnitRefused
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.rebalancing import REFUSERS_MAX
 from noria.market.requester.status import explain, progress_note
+from noria.market.requester.transfer.flow import REQUESTS_MAX
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
 from noria.network.errors import RequestRefused
@@ -125,13 +125,9 @@ async def test_the_empty_folder_is_a_folder_too():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("chunk_seconds", "usual"), [(0.1, 4), (2.0, 1)], ids=["fast", "slow"])
 @virtually
-async def test_a_few_chunks_are_in_flight_and_only_one_on_a_slow_line(
-    make, monkeypatch, chunk_seconds, usual
-):
-    monkeypatch.setattr(folder_sender, "IN_FLIGHT_BYTES_MAX", 4 * SMALL_CHUNK)
-    source, only, in_memory = make(chunks=30), miner(0, chunk_seconds=chunk_seconds), []
+async def test_only_a_few_chunks_are_in_memory(make, monkeypatch):
+    source, only, in_memory = make(chunks=30), miner(0, chunk_seconds=0.1), []
     async with job_of(only, replicas=1) as job:
         units, read = job.order(b"unit", folder=source), FolderSource.read
 
@@ -141,7 +137,7 @@ async def test_a_few_chunks_are_in_flight_and_only_one_on_a_slow_line(
 
         monkeypatch.setattr(FolderSource, "read", counted)
         right(await ended(units))
-    assert max(in_memory[4:]) == usual
+    assert max(in_memory[4:]) == REQUESTS_MAX
 
 
 @virtually
@@ -155,7 +151,7 @@ async def test_an_upload_resumes_after_a_lost_connection(make):
         await until(lambda: states(job) != ["ready"])
         only.is_up = True
         right(await ended(units))
-    assert 60 <= len(only.uploads) <= 60 + folder_sender.IN_FLIGHT_MAX
+    assert 60 <= len(only.uploads) <= 60 + REQUESTS_MAX
 
 
 @pytest.mark.long
@@ -183,15 +179,15 @@ async def test_a_miner_that_takes_chunks_far_more_slowly_than_another_holds_up_n
     miners = [miner(0, chunk_seconds=20.0), miner(1, chunk_seconds=0.1), miner(2, chunk_seconds=0.1)]
     async with job_of(*miners) as job:
         right(await ended(job.order(b"unit", folder=make(chunks=6, chunk_bytes=CHUNK_BYTES))))
-    assert [0 < len(each.uploads) < 6 for each in miners] == [True, False, False]
+    assert [len(each.uploads) < 6 for each in miners] == [True, False, False]
 
 
 @virtually
 async def test_the_bar_and_the_explanation_show_an_upload(make):
-    async with job_of(miner(0, chunk_seconds=2.0), replicas=1) as job:
+    async with job_of(miner(0, chunk_seconds=0.5), replicas=1) as job:
         units = job.order(b"unit", folder=make(chunks=4, chunk_bytes=CHUNK_BYTES))
-        await until(lambda: progress_note(job.runner.view()) == "uploading files: 2 of 4 MB")
-        assert reasons(job)["uploading"].endswith("is receiving files: 2 of 4 MB.")
+        await until(lambda: progress_note(job.runner.view()).startswith("uploading 0.1 of 4.2 MB at "))
+        assert reasons(job)["uploading"].endswith("is receiving data: 0.1 of 4.2 MB.")
         assert "all-busy" not in reasons(job)
         await ended(units)
         assert (progress_note(job.runner.view()), list(reasons(job))) == ("", ["idle"])
@@ -201,11 +197,11 @@ async def test_the_bar_and_the_explanation_show_an_upload(make):
 async def test_the_upload_of_a_cancelled_call_stops(make):
     only = miner(0, chunk_seconds=2.0)
     async with job_of(only, replicas=1) as job:
-        [unit] = job.order(b"unit", folder=make(chunks=20))
+        [unit] = job.order(b"unit", folder=make(chunks=60))
         await until(lambda: only.uploads)
         job.runner.stop(unit.unit)
         right(await ended(job.order(b"plain")))
-    assert len(only.uploads) < 5
+    assert len(only.uploads) <= 2 * REQUESTS_MAX
 
 
 @pytest.mark.long
@@ -385,7 +381,7 @@ async def test_a_miner_that_does_not_take_a_folder_is_replaced_free_of_charge(ma
         right(await ended(job.order(*inputs(3), folder=make())))
         assert FAULTS[fault] in job.runner.view().assignments[0].files_problem
         assert ("banned" in states(job), job.runner.assignments[0].budget.received) == (False, 0)
-    assert len(faulty.uploads) <= UPLOADS_MAX * 8 + folder_sender.IN_FLIGHT_MAX
+    assert len(faulty.uploads) <= UPLOADS_MAX * 8 + REQUESTS_MAX
 
 
 @pytest.mark.slow

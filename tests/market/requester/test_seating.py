@@ -11,7 +11,6 @@ from noria.market.messages import Read, decode_request
 from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.scheduling.backlog import PASSING_MAX
 from noria.market.requester.scheduling.bench import STRIKES_MAX, SUSPENSION_SECONDS
-from noria.market.requester.scheduling.overtaking import SLOW_BYTES_PER_SECOND
 from noria.market.requester.scheduling.seating import (
     AWAY_SECONDS,
     GREETING_SECONDS,
@@ -351,17 +350,6 @@ async def test_short_units_that_have_waited_behind_a_long_one_bring_no_strike():
     await work(harness, [quick], int(STUCK_SECONDS) + 10)
     assert all(map(is_right, harness.wanted))
     assert not harness.scheduler.benched
-
-
-async def test_the_upload_of_a_large_input_does_not_make_a_miner_late():
-    runs = TruthfulRuns()
-    harness = by_lot(2, 2, runs)
-    harness.add(shared=bytes(100 * SLOW_BYTES_PER_SECOND))
-    harness.assignments[0].commit()
-    await wait(harness, 100)
-    assert not runs.runs
-    await wait(harness, STUCK_SECONDS + 1)
-    assert runs.runs == 1
 
 
 @virtually

@@ -15,9 +15,9 @@ from noria.client.job import recovery
 from noria.client.stored_jobs.store import failure_values
 from noria.market.messages import Detach, MalformedWorkMessage, decode_request
 from noria.market.miner import assignment as miners_assignment
-from noria.market.requester.assignment.folder_sender import ChunkTransfer
 from noria.market.requester.errors import JobClosed, JobStalled
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.transfer.uploads import Uploader
 from noria.native.client import assignment
 from noria.native.client.detached import job
 from noria.native.client.detached.book import OrderBook, OrderBookError
@@ -366,8 +366,8 @@ async def test_a_missing_input_file_does_not_forfeit_a_paid_result(
     group.pass_deadline()
     await group.miners[0].start()
     (tmp_path / "data").rename(tmp_path / "moved")
-    ask_miner = ChunkTransfer.open
-    monkeypatch.setattr(ChunkTransfer, "open", lacks_all)
+    ask_miner = Uploader.open_folder
+    monkeypatch.setattr(Uploader, "open_folder", lacks_all)
     script = {"payload": b"the same code, with a comment", "folder": source("moved")}
     async with group.client(collects=True) as client:
         await client.until(lambda: client.book.result_count() and client.runner.job.is_empty)

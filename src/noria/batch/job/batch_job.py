@@ -14,7 +14,7 @@ from noria.client.job.settings import JobOptions
 from noria.client.network_executor import Executor
 from noria.client.program_executor import ProgramExecutor
 from noria.client.providers.local_network import NoNode
-from noria.market.requester.status import progress_note
+from noria.market.requester.status import transfer_note
 from noria.primitives.errors import BadArgument, InvalidOption
 from noria.primitives.formatting import count_of
 
@@ -80,6 +80,6 @@ def stage_of(job: JobHandle) -> str:
     view = job.view()
     if view.state != "running":
         return view.state
-    if any(assignment.upload_bytes for assignment in view.assignments) and (note := progress_note(view)):
+    if note := transfer_note(view):
         return note
     return count_of(sum(assignment.state == "ready" for assignment in view.assignments), "miner")

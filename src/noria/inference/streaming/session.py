@@ -8,19 +8,18 @@ from typing import Final
 from noria.inference.streaming import unit_stream
 from noria.inference.streaming.assignment import StreamingAssignment
 from noria.market import messages
-from noria.market.messages import BlobPart, BytesPart, Followed, Ordered
+from noria.market.messages import BlobPart, BytesPart, Followed
 from noria.market.requester.assignment.connection import (
-    ANSWER_SECONDS,
     Connection,
-    fetch_output,
-    put_blob,
 )
 from noria.market.requester.assignment.result_poller import POLLS_MAX
+from noria.market.requester.transfer.downloads import Downloader
+from noria.market.requester.transfer.mover import Mover
+from noria.market.requester.transfer.uploads import Uploader
 from noria.work.units.ids import blob_id
 
 INLINE_PARTS: Final = 8
 """Enough for any model's input. A blob would count against the job's quota until the job ends."""
-UPLOAD_BYTES_PER_SECOND: Final = 100_000
 
 
 class StreamingSession:
@@ -29,6 +28,9 @@ class StreamingSession:
     def __init__(self, assignment: StreamingAssignment, connection: Connection) -> None:
         self._assignment = assignment
         self._connection = connection
+        mover = Mover(connection, assignment.channel)
+        self._uploader = Uploader(mover)
+        self._downloader = Downloader(mover)
         self._applying = asyncio.Lock()
 
     async def exchange(self) -> None:
@@ -56,10 +58,7 @@ class StreamingSession:
             unit = messages.Unit(number, order.fuel_limit, await self._parts(order.input))
             kind = messages.Order if order.fuel_bound is None else messages.Stream
             request = kind(claimant.job, claimant.index, [unit], assignment.next_voucher())
-            timeout = unit_stream.SILENT_SECONDS + len(order.input) / UPLOAD_BYTES_PER_SECOND
-            answer = await self._connection.ask(
-                request, Ordered, timeout_seconds=min(timeout, messages.WORK_SECONDS)
-            )
+            answer = await self._uploader.send_order(request, unit_stream.SILENT_SECONDS)
             assignment.on_ordered(number, answer)
 
     async def _parts(self, data: bytes) -> list[BytesPart | BlobPart]:
@@ -67,7 +66,7 @@ class StreamingSession:
         if len(data) <= INLINE_PARTS * size:
             return [BytesPart(data[start : start + size]) for start in range(0, len(data), size)]
         blob = blob_id(data)
-        await put_blob(self._connection, self._assignment.claimant, blob, data, ANSWER_SECONDS)
+        await self._uploader.send_blob(blob, data)
         return [BlobPart(blob, len(data))]
 
     async def _poll(self, polling: set[int], index: int) -> None:
@@ -87,7 +86,7 @@ class StreamingSession:
                 for result in filter(assignment.wants, answer.collected.results):
                     output = result.output
                     if output is None:
-                        output = await fetch_output(connection, assignment.claimant, result, ANSWER_SECONDS)
+                        output = await self._downloader.fetch_output(result)
                     assignment.on_result(result, output)
                 assignment.on_followed(poll, answer)
             polling.remove(index)

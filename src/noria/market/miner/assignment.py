@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -45,6 +45,7 @@ from noria.market.miner.units import (
     ReceiptSigner,
     UnacknowledgedResult,
     UnitStage,
+    answer_bytes,
     sign_receipt,
     unacknowledged_of,
 )
@@ -63,6 +64,8 @@ UNACKNOWLEDGED_MAX: Final = 2_048
 UNACKNOWLEDGED_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
 """Most bytes of inline input in the unreleased units of one assignment."""
+LEAN_RESPONSE_BYTES_MAX: Final = 256 << 10
+"""Most bytes of new results in a lean answer: two seconds of a line of 1 Mbit/s."""
 RESPONSE_BYTES_MAX: Final = 3 << 20
 FAILURES_MAX: Final = 4_096
 NATIVE_TOTAL_FUEL_MAX: Final = 2**63 - 1
@@ -498,7 +501,7 @@ class Assignment:
             pending = self.results.pop(number, None)
             if pending is not None:
                 self.logs.pop(number, None)
-                self._unacknowledged_bytes -= pending.size
+                self._unacknowledged_bytes -= answer_bytes(pending.result)
                 if pending.result.output is None:
                     self.stale_outputs.append(BlobId(Hash32(pending.result.output_id)))
                 indices.append(pending.result.index)
@@ -567,7 +570,7 @@ class Assignment:
         """Retain a released result until the requester acknowledges it."""
         pending = unacknowledged_of(record)
         self.results[record.number] = pending
-        self._unacknowledged_bytes += pending.size
+        self._unacknowledged_bytes += answer_bytes(pending.result)
 
     # ------------------------------------------------------------ responses
 
@@ -589,25 +592,24 @@ class Assignment:
             wait_seconds, resend_seconds, lambda: bool(self.results or self.failures)
         )
 
-    def collected(self, *, empty: bool = False) -> Collected:
-        """Build the response to `Collect`. With `empty`, omit results, commitments and failures."""
+    def collected(self, *, empty: bool = False, seen: Container[int] | None = None) -> Collected:
+        """Build the response to `Collect`, a lean one if it has `seen`.
+
+        With `empty`, omit results, commitments and failures.
+        """
         results: list[Result] = []
         failures: list[Failure] = []
         commitments: list[ResultCommitment] = []
         if not empty:
-            size = 0
-            for pending in self.results.values():
-                size += pending.size
-                if len(results) == UNITS_MAX or (results and size > RESPONSE_BYTES_MAX):
-                    break
-                results.append(pending.result)
+            unseen = [each for number, each in self.results.items() if seen is None or number not in seen]
+            results = _first_results(unseen, is_lean=seen is not None)
             failures = list(islice(self.failures.values(), UNITS_MAX))
             commitments = [
                 ResultCommitment(unit.number, unit.commitment)
                 for unit in self.units.values()
                 if unit.state is UnitStage.UNREVEALED and unit.commitment is not None
             ]
-            has_more = len(results) < len(self.results) or len(failures) < len(self.failures)
+            has_more = len(results) < len(unseen) or len(failures) < len(self.failures)
             self._poll.mark_sent(has_more=has_more)
         unplaced = min(self.unplaced, self.running)
         return Collected(
@@ -628,6 +630,24 @@ class Assignment:
     def known(self) -> list[int]:
         """Return the numbers of all units that are in flight or unacknowledged."""
         return [*self.units, *self.results, *self.failures]
+
+
+def _first_results(waiting: list[UnacknowledgedResult], *, is_lean: bool) -> list[Result]:
+    """Return as many results as one answer takes."""
+    results: list[Result] = []
+    size = 0
+    new_bytes = 0
+    for pending in waiting[:UNITS_MAX]:
+        result = pending.lean() if is_lean else pending.result
+        size += answer_bytes(result)
+        # Repeats do not count, or results that wait for another replica could keep all others back.
+        if is_lean and not pending.was_sent:
+            new_bytes += answer_bytes(result)
+        if results and (size > RESPONSE_BYTES_MAX or new_bytes > LEAN_RESPONSE_BYTES_MAX):
+            break
+        pending.was_sent = is_lean
+        results.append(result)
+    return results
 
 
 def _number_in_use(number: int) -> Refused:

@@ -7,7 +7,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Protocol
 
 from noria.bindings.market.values import Job
-from noria.market.messages import NATIVE_DETAILS, NATIVE_PROGRAM, Hello, NativeOffer, Read, Refused, Unit
+from noria.market.messages import NATIVE_DETAILS, NATIVE_PROGRAM, Hello, NativeOffer, Refused, Unit
 from noria.market.miner.admission import Declined
 from noria.primitives.types import Address
 from noria.work.units.ids import UnitId
@@ -115,8 +115,11 @@ class NativeHost(Protocol):
     async def prepare(self, assignment: Assignment, unit: Unit) -> NativeOrder | Refused:
         """Check and identify a unit whose input is stored and within the limits."""
 
-    async def read(self, account: Address, unit: bytes, read: Read) -> bytes:
-        """Return a piece of a kept output or one chunk of its files, or raise `Declined`."""
+    async def read_output(self, account: Address, unit: bytes, offset: int, size: int) -> bytes:
+        """Return up to `size` bytes of a kept output, or raise `Declined`."""
+
+    async def read_chunks(self, account: Address, unit: bytes, chunks: Sequence[bytes]) -> bytes:
+        """Return the joined chunks of a kept result's files, or raise `Declined`."""
 
     def acknowledge(self, job: Job, units: Iterable[bytes]) -> None:
         """Let `sweep` delete results that their requester has saved."""

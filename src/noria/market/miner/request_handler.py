@@ -8,20 +8,24 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+from msgspec import UNSET
+
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
 from noria.bindings.typed_data import signer_of
+from noria.market.compression import deflate_if_smaller, inflate
 from noria.market.messages import (
     CONFIDENTIAL_DETAILS,
     FOLDER_REFUSED,
     KEY_MISSING,
-    PIECE_BYTES_MAX,
+    TRANSFER_VERSION,
     VERSION,
     Allow,
     Ask,
     AskEnclave,
     Attest,
     Collect,
+    Deflated,
     Detach,
     Detached,
     EnclaveOffer,
@@ -35,18 +39,21 @@ from noria.market.messages import (
     NativeOffer,
     Order,
     Ordered,
-    Piece,
+    ProveOutput,
     Put,
     PutChunks,
     Quote,
     Read,
+    ReadChunks,
     Refused,
+    SessionRequest,
     Stored,
     Stream,
     TailLogs,
     Unit,
     Welcome,
     WorkAnswer,
+    WorkRequest,
     decode_request,
     encode_message,
     native_digest,
@@ -58,6 +65,7 @@ from noria.market.miner.assignment_table import ActiveAssignment, AssignmentTabl
 from noria.market.miner.confidential import AdmittedKeys, Enclave, check_confidential
 from noria.market.miner.context import MinerContext
 from noria.market.miner.native import NativeHost, NativeOrder, is_native
+from noria.market.miner.output_reads import OutputServer
 from noria.market.miner.storage import journal_records
 from noria.market.miner.storage.journal import MinerJournalError
 from noria.market.miner.storage.order_inputs import OrderInputs
@@ -66,8 +74,7 @@ from noria.market.miner.terms import agreement_hash
 from noria.network.peers import PeerId
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.types import Hash32
-from noria.work.blobs.errors import BlobStoreError
-from noria.work.units.ids import BlobId, ProgramId
+from noria.work.units.ids import ProgramId
 
 HELLOS_MAX: Final = 16
 """Most concurrent `Hello` requests, and `Native` ones. Bounds the load from unauthenticated peers."""
@@ -114,6 +121,7 @@ class WorkRequestHandler:
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
         self._tails = LogTailServer(context)
+        self._outputs = OutputServer(context, self._host)
         self._stopped = False
         self.ask_price: int | None = None
 
@@ -135,11 +143,23 @@ class WorkRequestHandler:
             raise Declined("not-mining", "this miner is shutting down")
         try:
             message = decode_request(request.data)
+            if not isinstance(message, Deflated):
+                return await self._answer(message, request)
+            # Only a job's requester may make this miner unpack anything.
+            self._authorised(request.peer, message)
+            unpacked = decode_request(await asyncio.to_thread(inflate, message.data))
+            answer = await self._answer(unpacked, request)
         except MalformedWorkMessage as error:
             self._transport.score(request.peer, MALFORMED_PENALTY, "a malformed work message")
             raise Declined("malformed", str(error)) from None
+        deflated = await asyncio.to_thread(deflate_if_smaller, answer)
+        return answer if deflated is None else encode_message(Deflated(message.job, message.k, deflated))
+
+    async def _answer(self, message: WorkRequest, request: Request) -> bytes:
         try:
             match message:
+                case Deflated():
+                    raise MalformedWorkMessage("a compressed message cannot hold another")
                 case Ask():
                     answer: WorkAnswer = self._quote()
                 case Attest():
@@ -162,9 +182,11 @@ class WorkRequestHandler:
                 case Collect():
                     active = self._authorised(request.peer, message)
                     is_latest = await self._collect(message, active)
-                    answer = active.assignment.collected(empty=not is_latest)
-                case Read():
-                    answer = await self._read(message, self._authorised(request.peer, message))
+                    seen = None if message.seen is UNSET else set(message.seen)
+                    answer = active.assignment.collected(empty=not is_latest, seen=seen)
+                case Read() | ReadChunks() | ProveOutput():
+                    active = self._authorised(request.peer, message)
+                    answer = await self._outputs.answer(message, active.assignment)
                 case Detach():
                     self._authorised(request.peer, message).assignment.is_detached = True
                     answer = Detached()
@@ -245,9 +267,7 @@ class WorkRequestHandler:
             queued=self._assignments.scheduler.queued,
         )
 
-    def _authorised(
-        self, peer: PeerId, message: Put | PutChunks | Order | Collect | Read | TailLogs | Detach
-    ) -> ActiveAssignment:
+    def _authorised(self, peer: PeerId, message: SessionRequest) -> ActiveAssignment:
         job = message.job
         k = message.k
         active = self._assignments.at(job, k)
@@ -304,7 +324,7 @@ class WorkRequestHandler:
             assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
         return Welcome(
-            version=VERSION,
+            version=TRANSFER_VERSION,
             miner=self._signer.key.address,
             workers=workers,
             window=WINDOW if is_confidential else assignment.window,
@@ -472,21 +492,3 @@ class WorkRequestHandler:
         if assignment.queued and assignment.abandoned >= UNRELEASED_MAX:
             return f"{assignment.abandoned} units were cancelled after starting: new units are delayed"
         return ""
-
-    async def _read(self, read: Read, active: ActiveAssignment) -> Piece:
-        pending = active.assignment.results.get(read.number)
-        if pending is None:
-            raise Declined("malformed", f"unit {read.number} has no unacknowledged result")
-        if active.assignment.is_native:
-            return Piece(await self._host().read(active.assignment.job.requester, pending.unit, read))
-        if read.chunk is not None:
-            raise Declined("malformed", "only the results of native units have chunks")
-        result = pending.result
-        output = result.output
-        if output is None:
-            place = active.assignment.record.id, BlobId(Hash32(result.output_id)), read.offset
-            try:
-                return Piece(await asyncio.to_thread(self._uploads.outputs.read, *place, PIECE_BYTES_MAX))
-            except BlobStoreError as error:
-                raise Declined("busy", f"the output cannot be read: {type(error).__name__}") from error
-        return Piece(output[read.offset : read.offset + PIECE_BYTES_MAX])

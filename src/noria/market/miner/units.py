@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from noria.market.messages import LOG_BYTES_MAX, BlobPart, BytesPart, Result
+from noria.market.messages import LEAN_INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart, Result
 from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 NO_NONCE: Final = Hash32(bytes(32))
 NONCE_TAG: Final = b"noria/nonce/1"
+
+REPEATED_OUTPUT_BYTES_MAX: Final = 1 << 10
+"""So short an output takes about as much traffic as a request for it."""
 
 
 class UnitStage(Enum):
@@ -191,18 +194,30 @@ def sign_receipt(
     )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class UnacknowledgedResult:
-    """A released result that the requester has not acknowledged, and its unit's digest and id."""
+    """A released result that the requester has not acknowledged, and its unit's digest and id.
+
+    `proof` keeps the output's `possession_proof`, and `was_sent` says whether a lean answer has held it.
+    """
 
     result: Result
     digest: bytes
     unit: bytes
+    proof: bytes = b""
+    was_sent: bool = False
 
-    @property
-    def size(self) -> int:
-        """Approximate size in a response, in bytes."""
-        return len(self.result.output or b"") + len(self.result.log) + 320
+    def lean(self) -> Result:
+        """Return the result for a lean answer. A repeat omits the output, which is probably on its way."""
+        most = REPEATED_OUTPUT_BYTES_MAX if self.was_sent else LEAN_INLINE_BYTES_MAX
+        if self.result.output_bytes <= most:
+            return self.result
+        return msgspec.structs.replace(self.result, output=None)
+
+
+def answer_bytes(result: Result) -> int:
+    """Return the approximate size of a result in a response."""
+    return len(result.output or b"") + len(result.log) + 320
 
 
 def unacknowledged_of(record: ReceiptRecord) -> UnacknowledgedResult:

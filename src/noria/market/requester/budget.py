@@ -69,6 +69,8 @@ class AssignmentBudget:
         Fuel limit of the latest unit, up to `court_fuel`; at least its estimate.
     earlier
         The part of `received` that earlier programs have spent, in a job that has lingered.
+    released, committed
+        The price of all receipts as the miner reports it, within its voucher; and of its batches on chain.
     """
 
     price: int
@@ -84,6 +86,13 @@ class AssignmentBudget:
     unit_fuel: int = 0
     court_fuel: int = 0
     earlier: int = 0
+    released: int = 0
+    committed: int = 0
+
+    @property
+    def charged(self) -> int:
+        """What the job has paid the miner, also for results that have not arrived. No voucher rests on it."""
+        return max(self.received, self.released, self.committed)
 
     def receive(self, fuel: int) -> Wei:
         """Count a received receipt and return its price."""
@@ -203,8 +212,8 @@ class JobBudget:
 
     @property
     def spent(self) -> int:
-        """Price of the receipts that this program has received."""
-        return sum(budget.received - budget.earlier for budget in self.assignments.values())
+        """What this program has paid, also for results that have not arrived."""
+        return sum(budget.charged - budget.earlier for budget in self.assignments.values())
 
     @property
     def earlier(self) -> int:

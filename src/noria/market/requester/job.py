@@ -182,7 +182,7 @@ class JobRunner:
             await asyncio.sleep(TICK_SECONDS)
             # New blocks count as progress only while the job waits for the chain.
             head = 0 if self.state == "running" else lifecycle.head
-            signs = (self.state, lifecycle.number, head, lifecycle.roster.pieces)
+            signs = (self.state, lifecycle.number, head, lifecycle.roster.line.new_bytes)
             self._watchdog.tick(signs, lifecycle.chain.confirmation_wait_seconds)
 
     # ------------------------------------------------------------ the workload
@@ -221,9 +221,21 @@ class JobRunner:
                 # Under the lot, a false strike costs an honest miner its seats, which is worse than a delay.
                 if assignment.waits_for_client or (self.scheduler.is_lot and assignment.may_wait_for_client):
                     self.scheduler.excuse(assignment.index)
+            self._excuse_transfers()
             self.scheduler.tick()
             self._rebalancer.tick()
         return TICK_SECONDS if self.scheduler.live else IDLE_SECONDS
+
+    def _excuse_transfers(self) -> None:
+        """Stop the clocks of the replicas that wait for this machine's line, while it carries new bytes."""
+        line = self.lifecycle.roster.line
+        self.scheduler.note_line(is_busy=line.is_busy)
+        if seconds := line.up.take_explained_seconds():
+            for assignment in self.assignments:
+                self.scheduler.on_sending(assignment.behind_uploads(), seconds)
+        if seconds := line.down.take_explained_seconds():
+            for assignment in self.assignments:
+                self.scheduler.on_receiving(assignment.behind_downloads(), seconds)
 
     def on_funded(self) -> None:
         """Distribute a top-up."""

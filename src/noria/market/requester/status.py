@@ -27,7 +27,7 @@ ADOPTED: Final = "adopted"
 SILENT_SECONDS: Final = 5.0
 """The explanation mentions a miner that has not answered for this long."""
 SHOWN_UPLOAD_BYTES: Final = 1_000_000
-"""Smaller uploads end too soon to be shown."""
+"""Smaller transfers end too soon to be shown."""
 _RULES: Final = {"lot": "miners chosen by lot", "best": "miners chosen by speed"}
 _NOT_READY: Final = {
     "finding": ("no-contact", "has no known address yet{because}"),
@@ -39,6 +39,17 @@ _NOT_READY: Final = {
     "closed": ("place-closed", "takes no more units{because}"),
 }
 """The name and the words of the `Reason` for each state of an assignment."""
+
+
+class TransferView(msgspec.Struct, frozen=True):
+    """A snapshot of a job's uploads or downloads since their last pause, in bytes before compression.
+
+    The total covers the transfers that have begun.
+    """
+
+    moved_bytes: int
+    total_bytes: int
+    bytes_per_second: int
 
 
 class AssignmentView(msgspec.Struct, frozen=True):
@@ -74,7 +85,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     relayed
         Whether the miner is connected only through a relay.
     sent_bytes, upload_bytes
-        The progress of the current upload of files; 0 between uploads.
+        The progress of the current upload; 0 between uploads.
     lacks_room
         Whether files wait until the miner has room.
     files_problem
@@ -132,7 +143,8 @@ class JobView(msgspec.Struct, frozen=True):
     balance
         The account's balance; None if unknown.
     budget, free, spent
-        The total in escrow, the part not yet in a cap, and the price of all results so far.
+        The total in escrow, the part not yet in a cap, and what the job has paid, also for results that
+        have not arrived.
     max_price
         Highest price in wei per fuel.
     miners, replicas, sample
@@ -183,6 +195,8 @@ class JobView(msgspec.Struct, frozen=True):
         The rule by which a verified job chooses its miners, ``lot`` or ``best``; empty if it is unknown.
     is_asking
         Whether the client is drawing miners and asking them, before it opens the job.
+    upload, download
+        The progress of the transfers in each direction; None if there is none.
     """
 
     state: str
@@ -227,6 +241,8 @@ class JobView(msgspec.Struct, frozen=True):
     detached: DetachedView | None = None
     choose: str = ""
     is_asking: bool = False
+    upload: TransferView | None = None
+    download: TransferView | None = None
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -275,17 +291,26 @@ def explain(view: JobView) -> Explanation:
 
 
 def progress_note(view: JobView) -> str:
-    """Return a status text for the progress bar; empty once results arrive and no files are uploaded."""
+    """Return a status text for the progress bar; empty once results arrive and little data moves."""
     if view.state == "assigning" or view.is_asking:
         return "drawing miners"
     if view.state in ("new", "opening"):
         return "opening the job"
-    if (total := sum(assignment.upload_bytes for assignment in view.assignments)) >= SHOWN_UPLOAD_BYTES:
-        return f"uploading files: {_megabytes(sum(each.sent_bytes for each in view.assignments), total)}"
+    if note := transfer_note(view):
+        return note
     if view.state == "running" and not view.done:
         notes = {assignment.note for assignment in view.assignments if assignment.note}
         return notes.pop() if notes else "waiting for the first result"
     return ""
+
+
+def transfer_note(view: JobView) -> str:
+    """Return the bytes and rates of a job's long transfers; empty if it has none."""
+    return ", ".join(
+        f"{verb} {_megabytes(each.moved_bytes, each.total_bytes)} at {each.bytes_per_second / 1e6:,.2f} MB/s"
+        for verb, each in (("uploading", view.upload), ("downloading", view.download))
+        if each is not None and each.total_bytes >= SHOWN_UPLOAD_BYTES
+    )
 
 
 def closing_lines(view: JobView) -> list[str]:
@@ -499,6 +524,8 @@ def _while_running(view: JobView) -> Iterator[Reason]:
             f"{len(ready)} of {len(view.assignments)} miners are ready, but each unit needs {view.replicas}."
         )
         yield Reason("too-few-miners", message)
+    if note := transfer_note(view):
+        yield Reason("transfer", f"The job is {note}.")
     for assignment in view.assignments:
         yield from _of_assignment(view, assignment)
     if int(view.free) == 0 and ready and all(map(_is_at_cap, ready)):
@@ -556,7 +583,7 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
         yield Reason("held", f"{miner} holds {assignment.held} results until its next payment voucher.")
     if assignment.upload_bytes >= SHOWN_UPLOAD_BYTES:
         progress = _megabytes(assignment.sent_bytes, assignment.upload_bytes)
-        yield Reason("uploading", f"{miner} is receiving files: {progress}.")
+        yield Reason("uploading", f"{miner} is receiving data: {progress}.")
     if assignment.lacks_room:
         yield Reason("no-room", f"{miner} has no room for further files until some of its units end.")
     if assignment.files_problem:
@@ -575,7 +602,7 @@ def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason
 
 
 def _megabytes(part: int, whole: int) -> str:
-    return f"{part / 1e6:,.0f} of {whole / 1e6:,.0f} MB"
+    return f"{part / 1e6:,.1f} of {whole / 1e6:,.1f} MB"
 
 
 def _money(text: str) -> str:

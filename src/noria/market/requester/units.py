@@ -301,6 +301,8 @@ class Replica:
         Whether its miner has kept the unit waiting beyond the stuck limit.
     is_excused
         Whether the unit may be accepted although this replica has committed and not revealed.
+    announced, download_seconds
+        The result whose output must be downloaded, and the part of its wait that downloads have excused.
     """
 
     state: UnitState
@@ -322,6 +324,8 @@ class Replica:
     is_drawn: bool = False
     is_late: bool = False
     is_excused: bool = False
+    announced: ResultKey | None = None
+    download_seconds: float = 0.0
 
     @property
     def has_answered(self) -> bool:

@@ -128,7 +128,6 @@ class NativeAssignment:
         self.has_files = asyncio.Event()
         self.uploaded: set[bytes] = set()
         self.folder: FolderId | None = None
-        self.sent_bytes = self.upload_bytes = 0
         self.disk_problem = self._note = ""
         self._unsaved: dict[int, int] = {}
         """The bytes that each unacknowledged result takes in an answer, by number."""
@@ -216,6 +215,11 @@ class NativeAssignment:
         return any(each.missing for each in self.attempts.values())
 
     @property
+    def _in_transit(self) -> set[int]:
+        """The numbers of the paid results whose outputs or files are being downloaded."""
+        return self._fetching | {number for number, each in self.attempts.items() if each.missing}
+
+    @property
     def _cores(self) -> int:
         """The cores to order for. A large miner may have grown, and grows only while some calls wait."""
         return max(self.machine.cores, math.ceil(LARGE_SHARE * self.channel.large_workers))
@@ -226,7 +230,7 @@ class NativeAssignment:
 
     def room(self) -> tuple[int, int]:
         """Return the cores and the memory that further calls may take."""
-        downloads = sum(bool(each.missing) for each in self.attempts.values())
+        downloads = len(self._in_transit)
         if not self.channel.is_ready or len(self.attempts) >= self._units_max or downloads > self._cores:
             return 0, 0
         calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
@@ -268,8 +272,6 @@ class NativeAssignment:
             queued=self._queued,
             held=self._held,
             note=self._note,
-            sent_bytes=self.sent_bytes,
-            upload_bytes=self.upload_bytes,
             lacks_room=self.lacks_room and bool(self.pending),
         )
 
@@ -486,6 +488,7 @@ class NativeAssignment:
             ],
             allow=self.next_voucher(),
             flush=self._wants_flush and not self.attempts,
+            seen=self._in_transit,
         )
         self._fresh_polls.append(poll)
         return poll
@@ -547,8 +550,16 @@ class NativeAssignment:
         self.on_output(result, result.output)
         return False
 
+    def known_output(self, result: Result) -> bytes | None:
+        """Return the output that is being downloaded, if another replica has already brought it."""
+        attempt = self.attempts.get(result.number)
+        for other in attempt.unit.attempts if attempt else ():
+            if other.result is not None and other.result.replicas[0].receipt.output_id == result.output_id:
+                return other.result.output
+        return None
+
     def end_download(self, result: Result) -> None:
-        """Record that a download has ended. After a failure, the next answer starts another."""
+        """Record that a download has ended. After a failure, the next answer continues it."""
         self._fetching.discard(result.number)
 
     def on_output_lost(self, result: Result) -> None:

@@ -67,6 +67,8 @@ class Attempt:
         The paid result, whose files may not have arrived yet.
     spool, missing
         The file that takes its chunks, and the sizes of those that it lacks.
+    is_fetching
+        Whether its files are on their way now.
     """
 
     unit: NativeUnit
@@ -85,6 +87,20 @@ class Attempt:
     result: NativeResult | None = None
     spool: Path | None = None
     missing: dict[BlobId, int] = field(default_factory=dict)
+    is_fetching: bool = False
+
+    @property
+    def twins(self) -> list[Attempt]:
+        """The unit's other replicas that have returned the same output, and so the same files."""
+        if (own := self.result) is None:
+            return []
+        others = (each for each in self.unit.attempts if each is not self)
+        return [
+            each
+            for each in others
+            if each.result is not None
+            and (each.result.status, each.result.output) == (own.status, own.output)
+        ]
 
     @property
     def reserved_fuel(self) -> int:

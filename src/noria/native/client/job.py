@@ -501,7 +501,7 @@ class NativeJob:
         self._changed.set()
         if (problem := self._disk_problem) and problem != PAUSED:
             self._warn_once(self._notices.machine, problem)
-        progress = self._counts.done, self._counts.failed, self.lifecycle.roster.pieces
+        progress = self._counts.done, self._counts.failed, self.lifecycle.roster.line.new_bytes
         if (
             progress != self._progress
             or problem

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable
-from functools import partial
-from pathlib import Path
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
-from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Order, Ordered, Piece, Read, Unit
-from noria.market.requester.assignment.connection import KEEPS_INPUTS, Connection, MinerRefused, put_blob
-from noria.market.requester.assignment.folder_sender import CHUNK_SECONDS, ChunkTransfer
+from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Order, Unit
+from noria.market.requester.assignment.connection import KEEPS_INPUTS, Connection, MinerRefused
 from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.result_poller import ResultPoller
 from noria.market.requester.errors import plain_text
+from noria.market.requester.transfer.downloads import Downloader
+from noria.market.requester.transfer.mover import SILENCE_SECONDS, Mover
+from noria.market.requester.transfer.uploads import Uploader
 from noria.market.requester.units import WorkUnit
-from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.native.client.assignment import NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.primitives.concurrency.background import race
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.units.ids import BlobId, blob_id
+from noria.work.units.ids import BlobId
 
 DISK_RETRY_SECONDS: Final = 1.0
 SESSION_REFUSALS: Final = ("no-session", "unknown-job", "busy", "not-mining", "closed")
@@ -44,7 +44,9 @@ class NativeSession:
         self._connection = connection
         self._fail = fail
         self._claimant = assignment.claimant
-        self._up, self._down = (ChunkTransfer(connection, self._claimant) for _ in range(2))
+        mover = Mover(connection, assignment.channel)
+        self._uploader = Uploader(mover)
+        self._downloader = Downloader(mover)
         self._logs = LogPoller(self._claimant, connection, self._ordered_units)
 
     async def exchange(self) -> None:
@@ -87,8 +89,6 @@ class NativeSession:
                 # The call may have been cancelled or moved during the upload.
                 if attempt is assignment.next_order():
                     await self._order(attempt)
-            finally:
-                assignment.sent_bytes = assignment.upload_bytes = 0
 
     async def _order(self, attempt: Attempt) -> None:
         assignment = self._assignment
@@ -96,7 +96,7 @@ class NativeSession:
         number = attempt.number
         unit = Unit(number, work.fuel_limit, [part.message() for part in work.parts], folder=work.folder_id)
         order = Order(self._claimant.job, self._claimant.index, [unit], assignment.begin_order(attempt))
-        answer = await self._connection.ask(order, Ordered, timeout_seconds=CHUNK_SECONDS)
+        answer = await self._uploader.send_order(order, SILENCE_SECONDS)
         if attempt.number != number or attempt.is_released or not attempt.is_sent:
             return  # A poll has brought the outcome first.
         if answer.refused:
@@ -107,34 +107,33 @@ class NativeSession:
     async def _upload(self, attempt: Attempt) -> None:
         assignment = self._assignment
         work = attempt.unit.work
+
+        def is_needed() -> bool:
+            return not attempt.is_cancelled
+
+        def on_chunk() -> None:
+            assignment.lacks_room = False
+
         for part in work.parts:
             if part.blob is not None and part.blob not in assignment.uploaded:
-                await put_blob(self._connection, self._claimant, part.blob, part.data, CHUNK_SECONDS)
+                if not await self._uploader.send_blob(part.blob, part.data, is_needed=is_needed):
+                    return
                 assignment.uploaded.add(part.blob)
         if (source := work.folder) is None or source.folder.id == assignment.folder:
             return
         assignment.folder = None
-        missing = await self._up.open(source.folder, asks_first=assignment.lacks_room)
-        assignment.upload_bytes = sum(missing.values())
-
-        def count(chunk: BlobId) -> None:
-            assignment.sent_bytes += missing[chunk]
-            assignment.lacks_room = False
-
-        if await self._up.run(
-            missing, partial(self._up.put, source), count, lambda: not attempt.is_cancelled
-        ):
+        missing = await self._uploader.open_folder(source.folder, asks_first=assignment.lacks_room)
+        if await self._uploader.send_chunks(source, missing, on_chunk, is_needed):
             assignment.folder = source.folder.id
 
     async def _download_all(self) -> None:
         assignment = self._assignment
         while True:
             assignment.has_files.clear()
-            if (
-                attempt := next((each for each in assignment.attempts.values() if each.missing), None)
-            ) is None:
+            if (attempt := next(filter(_may_fetch, assignment.attempts.values()), None)) is None:
                 await assignment.has_files.wait()
                 continue
+            attempt.is_fetching = True
             try:
                 await self._download(attempt)
             except OSError as error:
@@ -145,33 +144,55 @@ class NativeSession:
                     raise
                 assignment.give_up(attempt, f"has lost the call's files: {plain_text(str(refusal))}")
             finally:
+                attempt.is_fetching = False
+                for twin in attempt.twins:
+                    twin.assignment.has_files.set()
                 if attempt.is_cancelled:
                     attempt.delete_spool()
 
     async def _download(self, attempt: Attempt) -> None:
         assert attempt.result is not None
         assert attempt.result.files is not None
-        missing = attempt.missing
-        fetch = partial(self._fetch, attempt.number, attempt.result.files)
+        files = attempt.result.files
 
-        def count(chunk: BlobId) -> None:
-            del missing[chunk]
-            if not missing and not attempt.is_cancelled:
+        def on_stored(chunks: Iterable[BlobId]) -> None:
+            self._assignment.disk_problem = ""
+            for chunk in chunks:
+                del attempt.missing[chunk]
+            if not attempt.missing and not attempt.is_cancelled:
                 self._assignment.on_progress(attempt)
 
-        await self._down.run(missing, fetch, count, lambda: not attempt.is_cancelled)
+        async def store(chunks: dict[BlobId, bytes]) -> None:
+            await asyncio.to_thread(_write, files, chunks)
+            on_stored(chunks)
 
-    async def _fetch(self, number: int, files: FolderSource, chunk: BlobId) -> None:
-        request = Read(self._claimant.job, self._claimant.index, number, 0, chunk)
-        data = (await self._connection.ask(request, Piece, timeout_seconds=CHUNK_SECONDS)).data
-        if len(data) != files.folder.chunks[chunk] or blob_id(data) != chunk:
-            raise InvalidClaim(f"a file of unit {number} does not match its receipt")
-        await asyncio.to_thread(_write, *files.places[chunk], data)
-        self._assignment.disk_problem = ""
+        # What another replica has brought, perhaps before its miner vanished, need not travel again.
+        for twin in attempt.twins:
+            assert twin.result is not None
+            present = [chunk for chunk in attempt.missing if chunk not in twin.missing]
+            if present and twin.result.files is not None:
+                with suppress(ChunkUnavailable):
+                    await asyncio.to_thread(_copy, twin.result.files, files, present)
+                    on_stored(present)
+        await self._downloader.fetch_chunks(
+            attempt.number, attempt.missing, store, lambda: not attempt.is_cancelled
+        )
 
 
-def _write(path: Path, offset: int, data: bytes) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
-        file.seek(offset)
-        file.write(data)
+def _may_fetch(attempt: Attempt) -> bool:
+    return bool(attempt.missing) and not any(twin.is_fetching for twin in attempt.twins)
+
+
+def _copy(source: FolderSource, files: FolderSource, chunks: list[BlobId]) -> None:
+    for chunk in chunks:
+        _write(files, {chunk: source.read(chunk)})
+
+
+def _write(files: FolderSource, chunks: dict[BlobId, bytes]) -> None:
+    """Write chunks to the one spool that holds all of a result's files."""
+    spool, _ = files.places[next(iter(chunks))]
+    spool.parent.mkdir(parents=True, exist_ok=True)
+    with os.fdopen(os.open(spool, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        for chunk, data in chunks.items():
+            file.seek(files.places[chunk][1])
+            file.write(data)

@@ -16,7 +16,6 @@ from noria.market.messages import (
     UNIT_NUMBERS_MAX,
     BytesPart,
     NativeOffer,
-    Read,
     Refused,
     Unit,
 )
@@ -27,7 +26,7 @@ from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.connections.destinations import InvalidDestination, check_canonical
 from noria.native.gpus.devices import sizes_of
 from noria.native.machine import Machine, MachineSettings
-from noria.native.miner.kept import KeptResults, Key
+from noria.native.miner.kept import KeptResult, KeptResults, Key
 from noria.native.miner.places import (
     NO_MACHINE,
     ClusterTotals,
@@ -262,20 +261,34 @@ class Host:
 
     # ------------------------------------------------------------ results
 
-    async def read(self, account: Address, unit: bytes, read: Read) -> bytes:
-        """Return a piece of a kept output or one chunk of its files, or raise `Declined`."""
-        kept = self._kept.results.get((account, unit))
-        if kept is None:
-            raise Declined("machine", f"this miner has lost the result of unit {read.number}")
+    async def read_output(self, account: Address, unit: bytes, offset: int, size: int) -> bytes:
+        """Return up to `size` bytes of a kept output, or raise `Declined`."""
+        return await self._read((account, unit), lambda kept: self._kept.piece(kept, offset, size))
+
+    async def read_chunks(self, account: Address, unit: bytes, chunks: Sequence[bytes]) -> bytes:
+        """Return the joined chunks of a kept result's files, or raise `Declined`."""
+
+        def join(kept: KeptResult) -> bytes:
+            found = []
+            size = 0
+            for chunk in chunks:
+                if (data := self._kept.chunk(kept, BlobId(Hash32(chunk)))) is None:
+                    raise Declined("malformed", f"the unit's files have no chunk {chunk.hex()}")
+                found.append(data)
+                size += len(data)
+                if size > PIECE_BYTES_MAX:
+                    raise Declined("malformed", f"one answer holds at most {PIECE_BYTES_MAX} bytes of chunks")
+            return b"".join(found)
+
+        return await self._read((account, unit), join)
+
+    async def _read(self, key: Key, read: Callable[[KeptResult], bytes]) -> bytes:
+        if (kept := self._kept.results.get(key)) is None:
+            raise Declined("machine", "this miner has lost the result")
         try:
-            if read.chunk is None:
-                return await asyncio.to_thread(self._kept.piece, kept, read.offset, PIECE_BYTES_MAX)
-            data = await asyncio.to_thread(self._kept.chunk, kept, BlobId(Hash32(read.chunk)))
+            return await asyncio.to_thread(read, kept)
         except (OSError, MalformedResult, ChunkUnavailable) as error:
             raise Declined("machine", f"the result cannot be read: {type(error).__name__}") from error
-        if data is None:
-            raise Declined("malformed", f"the files of unit {read.number} have no chunk {read.chunk.hex()}")
-        return data
 
     def acknowledge(self, job: Job, units: Iterable[bytes]) -> None:
         """Let `sweep` delete results that their requester has saved."""

@@ -18,6 +18,7 @@ The I/O:
 
 - `session` dials and greets the miner through a `connection`, again after each failure.
 - `exchange` then runs the loops: `order_sender` with `folder_sender`, `result_poller` and `log_poller`.
+  They move their data through `noria.market.requester.transfer`.
 
 Invariants:
 
@@ -26,5 +27,5 @@ Invariants:
 - A batch is approved only if all its receipts are verified.
 - An `InvalidClaim` bans the miner. A lost connection never does.
 
-Everything runs on the job's event loop. Only the chunks of a folder are read in other threads.
+Everything runs on the job's event loop.
 """

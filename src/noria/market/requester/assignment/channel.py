@@ -4,17 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterable
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from noria.market.messages import UNIT_NUMBERS_MAX, Allow, Collect, Collected, Result, Welcome
+from noria.market.messages import (
+    TRANSFER_VERSION,
+    UNIT_NUMBERS_MAX,
+    Allow,
+    Collect,
+    Collected,
+    Result,
+    Welcome,
+)
 from noria.market.protocol import LARGE_WINDOW
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.job_config import JobTerms
 from noria.market.requester.status import AssignmentView
+from noria.market.requester.transfer.assembly import Assembly
+from noria.market.requester.transfer.flow import TransferFlow
+from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.addresses import checksum_address
 from noria.work.units.receipts import Receipt
@@ -28,6 +39,8 @@ APPROVAL_WAIT_MILLISECONDS: Final = 100
 FINAL_REFUSALS: Final = ("closed", "wrong-terms", "wrong-signature", "old-version", "malformed", "no-enclave")
 """The refusals that end an assignment of any kind."""
 REASON_LENGTH: Final = 500
+PROOFS_MAX: Final = 4
+"""Most open requests for proofs of outputs."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -86,6 +99,8 @@ class MinerChannel:
         Called with the reason when the miner is banned.
     clock
         Returns monotonic time in seconds.
+    line
+        The traffic of the whole job; by default, of this miner alone.
 
     Attributes
     ----------
@@ -103,6 +118,12 @@ class MinerChannel:
         The miner's work for earlier programs, which snapshots leave out; None unless the job has lingered.
     has_orders, has_news, ended
         Tell the session to send an order, to poll at once, and to stop.
+    has_transfers
+        Whether the miner speaks `TRANSFER_VERSION`.
+    up, down, proofs
+        Limit the open requests that move data.
+    downloads
+        What has arrived of each unit's output and of its unfinished chunks, by number and chunk.
     """
 
     def __init__(
@@ -113,6 +134,7 @@ class MinerChannel:
         *,
         on_ban: Callable[[str], None],
         clock: Callable[[], float],
+        line: ClientLine | None = None,
     ) -> None:
         self.claimant = claimant
         self.terms = terms
@@ -133,6 +155,12 @@ class MinerChannel:
         self.has_orders = asyncio.Event()
         self.has_news = asyncio.Event()
         self.ended = asyncio.Event()
+        self.has_transfers = False
+        self.line = line or ClientLine(clock)
+        self.up = TransferFlow(self.line.up)
+        self.down = TransferFlow(self.line.down)
+        self.proofs = asyncio.Semaphore(PROOFS_MAX)
+        self.downloads: dict[tuple[int, bytes | None], Assembly] = {}
         self._is_suspended = False
         self._committed = 0
         self._paid = 0
@@ -155,6 +183,7 @@ class MinerChannel:
     def view(self) -> AssignmentView:
         """Return a snapshot."""
         earlier = self.budget.earlier
+        uploads = self.up.transfers.copy()
         return AssignmentView(
             index=self.claimant.index,
             miner=checksum_address(self.claimant.miner),
@@ -162,7 +191,7 @@ class MinerChannel:
             cap=str(max(0, self.budget.cap - earlier)),
             state=self.state.value,
             allowed=str(self.budget.allowed - earlier),
-            earned=str(self.budget.received - earlier),
+            earned=str(self.budget.charged - earlier),
             committed=str(max(0, self._committed - earlier)),
             paid=str(max(0, self._paid - earlier)),
             reason=self.reason,
@@ -170,6 +199,8 @@ class MinerChannel:
             done=self.budget.units,
             fuel=self.budget.fuel,
             silent_seconds=round(self.clock() - self.answered_at, 1),
+            sent_bytes=sum(min(each.moved, each.size) for each in uploads),
+            upload_bytes=sum(each.size for each in uploads),
         )
 
     # ------------------------------------------------------------ the connection
@@ -188,6 +219,10 @@ class MinerChannel:
             return
         self.workers = welcome.workers
         self.window = welcome.window
+        has_transfers = welcome.version >= TRANSFER_VERSION
+        if has_transfers != self.has_transfers:
+            self.downloads.clear()  # The other release cuts other pieces.
+        self.has_transfers = has_transfers
         self.sent_total = 0
         self._assignment.on_welcome(welcome)
 
@@ -257,6 +292,7 @@ class MinerChannel:
         self.down_since = None if self.is_ready else self.down_since or self.clock()
         if state in (ChannelState.CLOSED, ChannelState.BANNED):
             self.ended.set()
+            self.downloads.clear()
 
     # ------------------------------------------------------------ vouchers
 
@@ -280,8 +316,12 @@ class MinerChannel:
 
     # ------------------------------------------------------------ polls and receipts
 
-    def poll(self, kind: type[Poll], wait_milliseconds: int, **fields: Any) -> Poll:
+    def poll(
+        self, kind: type[Poll], wait_milliseconds: int, *, seen: Iterable[int] | None = None, **fields: Any
+    ) -> Poll:
         """Return a poll with the pending acknowledgements and approvals, and the assignment's `fields`."""
+        if seen is not None and self.has_transfers:
+            fields["seen"] = list(seen)[:UNIT_NUMBERS_MAX]
         approvals = [] if self.budget.is_banned else self.receipts.approvals()
         return kind(
             self.terms.job,
@@ -297,6 +337,9 @@ class MinerChannel:
         self.answered_at = self.clock()
         self._committed = int(answer.committed)
         self._paid = int(answer.paid)
+        self.budget.released = max(self.budget.released, min(int(answer.earned), self.budget.allowed))
+        for key in [key for key in self.downloads if key[0] in self.to_acknowledge]:
+            del self.downloads[key]
         self.to_acknowledge.difference_update(poll.taken)
         self.receipts.acknowledge(poll.approvals)
 
@@ -310,6 +353,8 @@ class MinerChannel:
         """Count a receipt's price; raise `InvalidClaim` if its index is used or too far ahead."""
         self.receipts.receive(receipt)
         self.budget.receive(receipt.fuel)
+        self.up.on_result()
+        self.down.on_result()
 
     def verify(self, receipt: Receipt) -> None:
         """Accept a received receipt, so that its batch can be approved."""

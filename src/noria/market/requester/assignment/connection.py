@@ -1,4 +1,4 @@
-"""The connection to one miner: dialling, rate-limited requests, and transfers of large data in pieces."""
+"""The connection to one miner: dialling, and rate-limited requests."""
 
 from __future__ import annotations
 
@@ -6,44 +6,34 @@ import asyncio
 import re
 import time
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final, Protocol, TypeVar
 
 from noria.bindings.access import MinerContact
 from noria.market.messages import (
-    PIECE_BYTES_MAX,
     MalformedWorkMessage,
-    Piece,
-    Put,
-    Read,
-    Result,
-    Stored,
     WorkAnswer,
     WorkRequest,
     decode_answer,
     encode_message,
 )
 from noria.market.requester.errors import closed_port, plain_text
-from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.network.errors import TURNED_AWAY, PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.work.units.ids import BlobId, ProgramId
 
 Answer = TypeVar("Answer")
 
-REQUESTS_PER_SECOND: Final = 300.0
+REQUESTS_PER_SECOND: Final = 900.0
 REQUESTS_AT_ONCE: Final = 300.0
 """Both limits are below a miner's limits per peer (`noria.market.protocol.WORK_LIMITS`)."""
 DIAL_SECONDS: Final = 5.0
 ANSWER_SECONDS: Final = 6.0
-"""Timeout for an answer, on top of the time that the request asks the miner to wait."""
+"""How long a miner may be silent, on top of the time that the request asks it to wait."""
 REDIALS_MAX: Final = 2
 """How often one request is repeated over a new circuit."""
-INPUT_KIND = "input"
-PROGRAM_KIND = "program"
-FOLDER_KIND = "folder"
 _TCP_ADDRESS: Final = re.compile(r"/(?:ip[46]|dns[46]?)/([\w.:-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
 KEEPS_INPUTS: Final = "runs an older release, which keeps all inputs of a job: its owner must upgrade Noria"
 
@@ -164,8 +154,8 @@ class Connection:
 
     Attributes
     ----------
-    pieces
-        Number of transferred pieces of large inputs and outputs.
+    latency_seconds
+        The time of the quickest request so far.
     is_relayed
         Whether the miner was connected only through a relay at its latest answer.
     """
@@ -180,7 +170,7 @@ class Connection:
         self._contact = MinerContact("", ())
         self._redialling = asyncio.Lock()
         self.is_relayed = False
-        self.pieces = 0
+        self.latency_seconds = inf
         self._tokens = REQUESTS_AT_ONCE
         self._filled_at = clock()
 
@@ -205,11 +195,18 @@ class Connection:
         MalformedWorkMessage
             If the answer is malformed or not of type `kind`.
         """
+        return expect_answer(
+            decode_answer(await self.exchange(encode_message(request), timeout_seconds)), kind
+        )
+
+    async def exchange(self, request: bytes, timeout_seconds: float) -> bytes:
+        """Send an encoded request and return its answer, or raise `MinerRefused` or `NotReachable`."""
         if self._peer is None:
             raise NotReachable("not connected")
         await self._throttle()
+        began_at = self._clock()
         try:
-            data = await self._request(encode_message(request), timeout_seconds)
+            answer = await self._request(request, timeout_seconds)
         except RequestRefused as error:
             # On the wire, a refusal is only the text "name: message".
             name, _, message = str(error).partition(":")
@@ -219,14 +216,7 @@ class Connection:
             raise NotReachable(str(error)) from error
         except TransportError as error:
             raise NotReachable(str(error)) from error
-        answer: WorkAnswer = decode_answer(data)
-        if not isinstance(answer, kind):
-            raise MalformedWorkMessage(f"the answer is a {type(answer).__name__}, not a {kind.__name__}")
-        # `pieces` counts as the job's progress. A manifest does not, because it is sent repeatedly while a
-        # folder waits for room.
-        is_manifest = isinstance(request, Put) and request.kind == FOLDER_KIND
-        if isinstance(answer, Stored | Piece) and not is_manifest:
-            self.pieces += 1
+        self.latency_seconds = min(self.latency_seconds, self._clock() - began_at)
         if self._contact.relays or self.is_relayed:
             self.is_relayed = any(info.relayed for info in self._transport.peers() if info.peer == self._peer)
         return answer
@@ -259,64 +249,8 @@ class Connection:
             await asyncio.sleep(-self._tokens / REQUESTS_PER_SECOND)
 
 
-async def put_blob(
-    connection: Connection,
-    claimant: Claimant,
-    blob: BlobId | ProgramId,
-    data: bytes,
-    piece_seconds: float,
-    kind: str = INPUT_KIND,
-    *,
-    asks_first: bool = True,
-) -> Stored:
-    """Upload a blob or a program, skipping the bytes that the miner already has; return its last answer.
-
-    Unless it `asks_first`, the first request already holds the first piece.
-
-    Raises
-    ------
-    InvalidClaim
-        If the miner reports impossible progress.
-    """
-    piece = b"" if asks_first else data[:PIECE_BYTES_MAX]
-    answer = await connection.ask(
-        Put(claimant.job, claimant.index, blob, kind, len(data), 0, piece),
-        Stored,
-        timeout_seconds=piece_seconds,
-    )
-    pieces = 0
-    while not answer.complete:
-        have = answer.have
-        if have > len(data) or pieces > len(data) // PIECE_BYTES_MAX + 8:
-            raise InvalidClaim(f"it reported {have} of a blob's {len(data)} bytes and kept asking for more")
-        pieces += 1
-        piece = data[have : have + PIECE_BYTES_MAX]
-        answer = await connection.ask(
-            Put(claimant.job, claimant.index, blob, kind, len(data), have, piece),
-            Stored,
-            timeout_seconds=piece_seconds,
-        )
+def expect_answer(answer: WorkAnswer, kind: type[Answer]) -> Answer:
+    """Return an answer, or raise `MalformedWorkMessage` if it is of another kind."""
+    if not isinstance(answer, kind):
+        raise MalformedWorkMessage(f"the answer is a {type(answer).__name__}, not a {kind.__name__}")
     return answer
-
-
-async def fetch_output(
-    connection: Connection, claimant: Claimant, result: Result, piece_seconds: float
-) -> bytes:
-    """Download an output that is too large for one message. The caller checks its hash.
-
-    Raises
-    ------
-    InvalidClaim
-        If a piece is empty or too long.
-    """
-    output = bytearray()
-    while len(output) < result.output_bytes:
-        piece = await connection.ask(
-            Read(claimant.job, claimant.index, result.number, len(output)),
-            Piece,
-            timeout_seconds=piece_seconds,
-        )
-        if not piece.data or len(output) + len(piece.data) > result.output_bytes:
-            raise InvalidClaim(f"the output of unit {result.number} does not have the announced length")
-        output += piece.data
-    return bytes(output)

@@ -61,15 +61,12 @@ class MinerFolders:
     ----------
     problem
         Why the miner gets no folders, or no large ones; empty if it gets all.
-    sent_bytes, total_bytes
-        The progress of the current upload; 0 between uploads.
     lacks_room
         Whether the miner's latest answer about a folder was that it has no room.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.problem = ""
-        self.sent_bytes = self.total_bytes = 0
         self.lacks_room = False
         self._clock = clock
         self._refused_bytes = inf
@@ -118,9 +115,8 @@ class MinerFolders:
         """Ask about every folder again, because the miner may have restarted."""
         self._uploaded_at.clear()
 
-    def on_chunk(self, folder: Folder, size: int) -> None:
+    def on_chunk(self, folder: Folder) -> None:
         """Record that the miner has stored a chunk."""
-        self.sent_bytes += size
         self.lacks_room = False
         self._full_since = None
         self._chunks[folder.id] += 1

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
-from noria.market.messages import Ordered
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
-    PROGRAM_KIND,
     Connection,
     MinerRefused,
-    put_blob,
 )
 from noria.market.requester.assignment.folder_sender import FolderSender
 from noria.market.requester.assignment.orders import AssignmentOrders
+from noria.market.requester.transfer.mover import Mover
+from noria.market.requester.transfer.uploads import PROGRAM_KIND, Uploader
 from noria.market.requester.units import Replica
 
 
@@ -22,8 +22,8 @@ class OrderSender:
 
     def __init__(self, orders: AssignmentOrders, connection: Connection) -> None:
         self._orders = orders
-        self._connection = connection
-        self._folders = FolderSender(orders, connection)
+        self._uploader = Uploader(Mover(connection, orders.channel))
+        self._folders = FolderSender(orders, self._uploader)
         self._woken = orders.channel.has_orders
 
     async def run(self) -> None:
@@ -38,15 +38,14 @@ class OrderSender:
 
     async def _send(self) -> None:
         orders = self._orders
-        connection = self._connection
         if (module := orders.missing_module()) is not None:
             program = orders.terms.program
-            await put_blob(connection, orders.claimant, program, module, ANSWER_SECONDS, PROGRAM_KIND)
+            await self._uploader.send_blob(program, module, PROGRAM_KIND)
             orders.on_uploaded(program)
         orders.return_refused()
         replicas = await self._upload_blobs(orders.next_replicas())
         if (order := orders.next_order(replicas)) is not None:
-            orders.on_ordered(order, await connection.ask(order, Ordered, timeout_seconds=ANSWER_SECONDS))
+            orders.on_ordered(order, await self._uploader.send_order(order, ANSWER_SECONDS))
         if (source := orders.next_upload()) is not None:
             await self._folders.send(source)
 
@@ -55,8 +54,10 @@ class OrderSender:
         orders = self._orders
         for position, replica in enumerate(replicas):
             for blob, data in orders.missing_blobs(replica):
+                is_needed = partial(orders.needs_blob, blob)
                 try:
-                    await put_blob(self._connection, orders.claimant, blob, data, ANSWER_SECONDS)
+                    if not await self._uploader.send_blob(blob, data, is_needed=is_needed):
+                        return replicas[:position]
                 except MinerRefused as refusal:
                     if not orders.on_blob_refused(replica, refusal):
                         raise

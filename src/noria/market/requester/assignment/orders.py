@@ -82,17 +82,16 @@ class AssignmentOrders:
             replica.state.folder == folder.id for replica in self._replicas.to_order.values()
         )
 
-    def on_chunk(self, folder: Folder, size: int) -> None:
+    def on_chunk(self, folder: Folder) -> None:
         """Record that the miner has stored a chunk."""
-        self.folders.on_chunk(folder, size)
+        self.folders.on_chunk(folder)
         self.channel.answered_at = self._clock()
-        self._events.on_chunk(self._replicas.to_order.values(), size)
 
-    def on_folder_uploaded(self, folder: Folder, seconds: float) -> None:
-        """Record that the miner has all chunks of a folder, and how long the missing ones took."""
+    def on_folder_uploaded(self, folder: Folder, size: int) -> None:
+        """Record that the miner has all chunks of a folder, after an upload of `size` bytes."""
         self.folders.on_uploaded(folder, self._replicas.all.values())
         replicas = [each for each in self._replicas.to_order.values() if each.state.folder == folder.id]
-        self._events.on_uploaded(replicas, self.folders.total_bytes, seconds)
+        self._events.on_uploaded(replicas, size)
 
     def on_no_room(self, folder: Folder, message: str) -> None:
         """Wait until the miner has room for a folder, and cancel the units that would block it for ever."""
@@ -151,16 +150,18 @@ class AssignmentOrders:
         chosen: list[Replica] = []
         size = 0
         uploads: dict[BlobId, int] = {}
+        # On a slow line, a large order would hold up the polls and the miner's first unit.
+        window = self.channel.up.window
         for replica in self.folders.orderable(self._replicas.to_order.values())[: messages.UNITS_MAX]:
             if (unit := replica.state.unit) is None:
                 self._replicas.forget(replica.number)
                 continue
             size += UNIT_OVERHEAD_BYTES + sum(len(part.data) for part in unit.parts if part.blob is None)
-            if chosen and size > ORDER_BYTES_MAX:
+            if chosen and size > min(ORDER_BYTES_MAX, window):
                 break
             chosen.append(replica)
             uploads |= {blob: len(data) for blob, data in self.missing_blobs(replica)}
-            if sum(uploads.values()) >= ORDER_UPLOAD_BYTES:
+            if sum(uploads.values()) >= min(ORDER_UPLOAD_BYTES, window):
                 break
         return chosen
 
@@ -173,6 +174,11 @@ class AssignmentOrders:
         for part in replica.state.unit.parts if replica.state.unit else ():
             if part.blob is not None and part.blob not in self._uploaded:
                 yield part.blob, part.data
+
+    def needs_blob(self, blob: BlobId) -> bool:
+        """Return whether an upload should continue."""
+        units = (replica.state.unit for replica in self._replicas.to_order.values())
+        return any(part.blob == blob for unit in units if unit is not None for part in unit.parts)
 
     def on_blob_refused(self, replica: Replica, refusal: MinerRefused) -> bool:
         """Let a replica wait for room, or give it up at this miner; return False if the session must end."""

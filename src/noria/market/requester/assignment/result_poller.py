@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import Any, Final, Protocol
 
-from noria.market.messages import Ask, Collect, Collected, Quote, Result
+from noria.market.messages import Ask, Collect, Collected, MalformedWorkMessage, Quote, Result
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
     NotReachable,
-    fetch_output,
 )
 from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.errors import JobError
+from noria.market.requester.transfer.downloads import Downloader
+from noria.market.requester.transfer.mover import Mover
 from noria.market.requester.verification.claim_checks import InvalidClaim
 from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
@@ -35,6 +37,7 @@ class _PolledAssignment(Protocol):
     def on_resize(self) -> None: ...
     def next_poll(self) -> Collect: ...
     def on_collected(self, request: Collect, answer: Collected, /) -> Iterable[Result]: ...
+    def known_output(self, result: Result, /) -> bytes | None: ...
     def on_output(self, result: Result, output: bytes, /) -> None: ...
     def end_download(self, result: Result, /) -> None: ...
     def on_invalid_claim(self, reason: str, /) -> None: ...
@@ -57,10 +60,11 @@ class ResultPoller:
         self._assignment = assignment
         self._connection = connection
         self._logs = logs
+        self._downloader = Downloader(Mover(connection, assignment.channel))
         self._woken = assignment.channel.has_news
         self._is_resizing = False
         self._downloads = BackgroundTasks(
-            "assignment", expected=(NotReachable, MinerRefused, InvalidClaim, JobError)
+            "assignment", expected=(NotReachable, MinerRefused, MalformedWorkMessage, JobError)
         )
 
     async def stop(self) -> None:
@@ -122,9 +126,9 @@ class ResultPoller:
             assignment.end_download(result)
 
     async def _fetch(self, result: Result) -> None:
-        claimant = self._assignment.channel.claimant
+        known = partial(self._assignment.known_output, result)
         try:
-            output = await fetch_output(self._connection, claimant, result, ANSWER_SECONDS)
+            output = await self._downloader.fetch_output(result, known)
         except MinerRefused as refusal:
             if refusal.name != "machine" or self._on_lost is None:
                 raise

@@ -215,6 +215,14 @@ class AssignmentState:
         """Return whether the miner has answered since then, and nothing here holds up its results."""
         return self.channel.answered_at >= moment and not self.may_wait_for_client
 
+    def behind_uploads(self) -> list[Replica]:
+        """Return the replicas that cannot be ordered before an upload ends."""
+        return list(self._replicas.to_order.values()) if self.channel.up.is_busy else []
+
+    def behind_downloads(self) -> list[Replica]:
+        """Return the replicas that downloads may hold up. Their results need room and further vouchers."""
+        return self._replicas.uncancelled() if self.is_usable and self.may_wait_for_client else []
+
     def ordered_units(self) -> dict[int, WorkUnit]:
         """Return the units whose results this miner still owes, by number."""
         return {
@@ -272,8 +280,6 @@ class AssignmentState:
             held=self._held,
             units_per_second=round(self._pace.rate, 2),
             relayed=self.is_relayed,
-            sent_bytes=self.folders.sent_bytes,
-            upload_bytes=self.folders.total_bytes,
             lacks_room=self.folders.lacks_room and bool(self._replicas.to_order),
             files_problem=self.folders.problem,
         )
@@ -439,6 +445,7 @@ class AssignmentState:
             cancel=list(self._replicas.to_cancel)[: messages.UNIT_NUMBERS_MAX],
             allow=self.next_voucher(),
             flush=flush,
+            seen=self._replicas.downloading,
         )
         # The program's exit waits for the answer that confirms the last approval.
         return replace(poll, wait_milliseconds=0) if self._is_flushed and poll.approvals else poll
@@ -472,13 +479,20 @@ class AssignmentState:
         self._events.fill()
         return downloads
 
+    def known_output(self, result: Result) -> bytes | None:
+        """Return the output that is being downloaded, if another replica has already brought it."""
+        for replica in self._replicas.downloading[result.number].state.replicas:
+            if replica.claim is not None and replica.claim.signed.receipt.output_id == result.output_id:
+                return replica.claim.output
+        return None
+
     def on_output(self, result: Result, output: bytes) -> None:
         """Complete a result with its downloaded output, or raise `InvalidClaim`."""
         self._receive(self._replicas.downloading[result.number], result, output)
         self._events.fill()
 
     def end_download(self, result: Result) -> None:
-        """Forget a download. If it failed, it restarts when the miner repeats the result."""
+        """Forget a download. If it failed, it continues when the miner repeats the result."""
         del self._replicas.downloading[result.number]
 
     def _on_commitment(self, number: int, commitment: Hash32) -> None:
@@ -513,6 +527,7 @@ class AssignmentState:
             return False
         self.channel.check_length(result.number, result.output_bytes)
         self._replicas.downloading[result.number] = replica
+        replica.announced = result.status, result.output_id, result.fuel
         return True
 
     def _receive(self, replica: Replica, result: Result, output: bytes) -> None:

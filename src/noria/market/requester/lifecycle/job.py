@@ -178,6 +178,8 @@ class JobLifecycle(Generic[A]):
             assign_blocks=self._draw.within_blocks,
             assignments=tuple(assignment.view() for assignment in self.roster.current),
             problem=self.problem,
+            upload=self.roster.line.up.view(),
+            download=self.roster.line.down.view(),
             is_asking=self._client_draw is not None and self._client_draw.is_asking,
             seconds=round(self.clock() - self._began_at, 1),
         )
@@ -415,6 +417,7 @@ class JobLifecycle(Generic[A]):
         added = self.roster.update(job, rows)
         for assignment, row in zip(self.roster.current, rows, strict=True):
             channel = assignment.channel
+            channel.budget.committed = row.committed
             if not channel.budget.raising and channel.budget.cap == former_caps.get(channel):
                 channel.set_cap(row.cap)
         if self._inherited_wei:

@@ -17,6 +17,7 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.parking import ParkedChannel
 from noria.market.requester.lifecycle.workload import A, JobWorkload
+from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address
@@ -36,6 +37,8 @@ class AssignmentRoster(Generic[A]):
         Those of other branches.
     plan
         The plan with which the job is opened. The client's draw replaces it.
+    line
+        The transfers of all assignments.
     """
 
     def __init__(
@@ -53,6 +56,7 @@ class AssignmentRoster(Generic[A]):
         self.current: list[A] = []
         self.superseded: list[A] = []
         self.plan = config.plan
+        self.line = ClientLine(clock)
         self._royalty = 0
         self._workload = workload
         self._chain = chain
@@ -62,7 +66,6 @@ class AssignmentRoster(Generic[A]):
         self._writer = writer
         self._tasks = tasks
         self._clock = clock
-        self._connections: list[Connection] = []
         self._sessions: dict[MinerChannel, asyncio.Task[None]] = {}
         self._parked: dict[tuple[Claimant, int], ParkedChannel] = {}
 
@@ -77,11 +80,6 @@ class AssignmentRoster(Generic[A]):
     def everyone(self) -> list[A]:
         """The current assignments, and then the superseded ones."""
         return [*self.current, *self.superseded]
-
-    @property
-    def pieces(self) -> int:
-        """The number of transferred pieces of large inputs and outputs."""
-        return sum(connection.pieces for connection in self._connections)
 
     def changed(self, job: Job, rows: Sequence[ChainAssignment]) -> list[ChainAssignment]:
         """Return the rows that would add an assignment, or change a cap."""
@@ -117,7 +115,6 @@ class AssignmentRoster(Generic[A]):
             channel.exclude(exclusion)
             return
         connection = Connection(self._transport, self._config.protocol, self._clock)
-        self._connections.append(connection)
         session = MinerSession(assignment, connection, partial(self._chain.contact, channel.claimant.miner))
         self._sessions[channel] = self._tasks.spawn(self._workload.serve(assignment, session))
 
@@ -139,6 +136,7 @@ class AssignmentRoster(Generic[A]):
                 AssignmentBudget(price, row.cap),
                 on_ban=partial(self._on_ban, claimant.miner),
                 clock=self._clock,
+                line=self.line,
             )
             if (parked := self._parked.pop((claimant, price), None)) is not None:
                 parked.restore(channel, row.next_index)

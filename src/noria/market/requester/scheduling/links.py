@@ -104,10 +104,7 @@ class AssignmentEvents(Protocol):
     def on_returned(self, replica: Replica) -> None:
         """Order a replica again that could not start, without counting a failure."""
 
-    def on_chunk(self, replicas: Iterable[Replica], size: int) -> None:
-        """Record that a miner has stored `size` bytes of an upload behind which these replicas wait."""
-
-    def on_uploaded(self, replicas: Iterable[Replica], size: int, seconds: float) -> None:
+    def on_uploaded(self, replicas: Iterable[Replica], size: int) -> None:
         """Record that a miner has the folder of these replicas, after an upload of `size` bytes."""
 
     def on_unreadable(self, replica: Replica, error: ChunkUnavailable) -> None:

@@ -16,8 +16,6 @@ from noria.market.requester.verification.result_verifier import ResultVerifier
 
 REVEAL_SECONDS: Final = 5.0
 """The least wait for a committed result. It takes a few round trips, and being late counts as a strike."""
-SLOW_BYTES_PER_SECOND: Final = 50_000
-"""An input's upload may be as slow as this, because all miners share this machine's line."""
 
 
 class LateReplicaWatch:
@@ -68,13 +66,15 @@ class LateReplicaWatch:
         if replica.waits_since is None or not (replica.is_drawn or replica.commitment is not None):
             return 0.0
         # A miner can provoke excuses for ever, for example by demanding a little more each time.
-        return self._clock() - min(self._due_since(replica), replica.waits_since + self._patience)
+        excused_until = replica.waits_since + self._patience
+        if self._verifier.can_run(replica.state):
+            # It also chooses the size of an invented output, which could take hours to expose.
+            excused_until -= replica.download_seconds
+        return self._clock() - min(self._due_since(replica), excused_until)
 
     def _due_since(self, replica: Replica) -> float:
         """Return the time since which a replica has waited for its miner, and not for this client."""
-        slowest = replica.ordered_at + replica.state.input_bytes / SLOW_BYTES_PER_SECOND
-        uploaded_at = min(replica.sent_at or self._clock(), slowest)
-        return max(replica.waits_since or 0.0, uploaded_at, self._excused_at.get(replica.index, 0.0))
+        return max(replica.waits_since or replica.ordered_at, self._excused_at.get(replica.index, 0.0))
 
     def _drawn_limit(self, state: UnitState, stuck: float) -> float:
         # Without a local run, a late seat gets a duplicate. That weakens the lot, so it is the last resort.
@@ -110,6 +110,8 @@ class LateReplicaWatch:
         """Return whether a miner gets a strike: only if neither client nor unit explains its delay."""
         state = replica.state
         now = self._clock()
+        if state.outcome is not None and replica.announced not in (None, state.accepted):
+            return True
         if now - self._due_since(replica) < REVEAL_SECONDS and not replica.is_dropped:
             return False
         if replica in state.withheld():

@@ -375,18 +375,31 @@ class Scheduler:
         state.tried = failed | {other.index for other in state.live()}
         self._table.request_replica(state)
 
-    def on_chunk(self, replicas: Iterable[Replica], size: int) -> None:
-        """Count a chunk as progress of the replicas that wait for it. Further miners would share the line."""
-        self.ordering.busy_since = None
-        now = self._clock()
-        excused = self._stragglers.chunk_seconds(size)
-        for replica in replicas:
-            if replica.waits_since is not None:
-                replica.waits_since = min(now, replica.waits_since + excused)
+    def note_line(self, *, is_busy: bool) -> None:
+        """Record whether data moves. Every answer may then be slow, and a duplicate would add more data."""
+        self._stragglers.is_line_busy = is_busy
 
-    def on_uploaded(self, replicas: Iterable[Replica], size: int, seconds: float) -> None:
+    def on_sending(self, replicas: Iterable[Replica], seconds: float) -> None:
+        """Excuse so many seconds of the replicas that wait for uploads."""
+        for replica in replicas:
+            self._shorten_wait(replica, seconds)
+
+    def on_receiving(self, replicas: Iterable[Replica], seconds: float) -> None:
+        """Excuse so many seconds of the replicas that wait for downloads."""
+        for replica in replicas:
+            replica.download_seconds += self._shorten_wait(replica, seconds)
+
+    def _shorten_wait(self, replica: Replica, seconds: float) -> float:
+        if replica.waits_since is None:
+            return 0.0
+        # Further miners would only share the line.
+        self.ordering.busy_since = None
+        excused = min(seconds, self._clock() - replica.waits_since)
+        replica.waits_since += excused
+        return excused
+
+    def on_uploaded(self, replicas: Iterable[Replica], size: int) -> None:
         """Start the clocks of the replicas whose folder has arrived."""
-        self._stragglers.record_upload(size, seconds)
         for replica in replicas:
             # A miner could otherwise restart the clock for ever, by ending the session after each manifest.
             if size or not replica.had_folder:

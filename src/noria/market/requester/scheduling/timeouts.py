@@ -5,7 +5,6 @@ from __future__ import annotations
 import statistics
 from collections import deque
 from collections.abc import Callable, Hashable
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -19,13 +18,9 @@ STRAGGLER_SECONDS: Final = 1.0
 """A replica is a straggler if it takes longer than both this and `STRAGGLER_FACTOR` times the median."""
 STUCK_FACTOR: Final = 10.0
 STUCK_SECONDS: Final = 30.0
-"""The `STUCK` limits apply instead while other units wait, or before the first measurement."""
+"""The `STUCK` limits apply instead while other units wait or data moves, and before the first measurement."""
 DURATION_SAMPLES: Final = 128
 """Number of recent replicas from which the median is taken."""
-MEASURED_BYTES_MIN: Final = 4 << 20
-"""A smaller upload says little about the speed of the line."""
-CHUNK_SECONDS_MIN: Final = 0.1
-"""Even the smallest chunk may take this long."""
 
 
 class StallTimer:
@@ -102,22 +97,11 @@ class StragglerDetector:
 
     def __init__(self) -> None:
         self._durations: deque[float] = deque(maxlen=DURATION_SAMPLES)
-        self._seconds_per_byte: deque[float] = deque(maxlen=DURATION_SAMPLES)
+        self.is_line_busy = False
 
     def record(self, seconds: float) -> None:
         """Record the time from a replica's order to its result commitment or result."""
         self._durations.append(seconds)
-
-    def record_upload(self, size: int, seconds: float) -> None:
-        """Record the time that a miner took for the missing chunks of a folder."""
-        if size >= MEASURED_BYTES_MIN:
-            self._seconds_per_byte.append(seconds / size)
-
-    def chunk_seconds(self, size: int) -> float:
-        """Return the wait that a chunk excuses. Only other uploads can show that a miner is slow."""
-        if not self._seconds_per_byte:
-            return inf
-        return max(CHUNK_SECONDS_MIN, STUCK_FACTOR * size * statistics.median(self._seconds_per_byte))
 
     @property
     def usual_seconds(self) -> float:
@@ -127,6 +111,6 @@ class StragglerDetector:
     def timeout(self, *, others_wait: bool) -> float:
         """Return the seconds to wait for a replica before also ordering the unit from another miner."""
         usual = self.usual_seconds
-        if others_wait or not self._durations:
+        if others_wait or self.is_line_busy or not self._durations:
             return max(STUCK_SECONDS, STUCK_FACTOR * usual)
         return max(STRAGGLER_SECONDS, STRAGGLER_FACTOR * usual)

@@ -102,4 +102,6 @@ def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
 
 def _is_occupied(assignment: PrepaidAssignment) -> bool:
     """Return whether a miner is receiving a call's files, or has accepted a call."""
-    return assignment.sent_bytes > 0 or any(each.is_accepted for each in assignment.attempts.values())
+    return any(each.moved for each in assignment.channel.up.transfers) or any(
+        each.is_accepted for each in assignment.attempts.values()
+    )

@@ -1,0 +1,148 @@
+"""Uploads over slow lines, and to miners that abuse them. In virtual time."""
+
+import asyncio
+import re
+
+import pytest
+
+from noria.market.messages import Ordered, PutChunks, Refused, Stored
+from noria.market.requester.errors import JobStalled
+from noria.market.requester.status import progress_note
+from noria.primitives.concurrency.background import loop_time
+from noria.work.files.manifest import CHUNK_BYTES
+from tests.market.requester.fakes import FakeAssignment
+from tests.market.requester.job_inputs import inputs
+from tests.market.requester.transfer.lines import (
+    MEGABIT,
+    Line,
+    LineMiner,
+    OlderMiner,
+    SizedRuns,
+    Wire,
+    assert_no_blame,
+    job_of,
+    noise,
+    outputs,
+    states,
+    until,
+)
+from tests.market.requester.verification.audited_jobs import virtually
+from tests.work.files.folders import source_of
+
+pytestmark = pytest.mark.long
+SIZE = 2_000_000
+
+
+@pytest.fixture(params=["blob", "file"])
+def data(request, tmp_path):
+    """The keyword with which an order gets `SIZE` random bytes."""
+    if request.param == "blob":
+        return {"shared": noise(SIZE)}
+    return {"folder": source_of(tmp_path, {"data": noise(SIZE)}, CHUNK_BYTES)}
+
+
+@pytest.mark.parametrize(("kind", "choose"), [(LineMiner, "lot"), (OlderMiner, "best")])
+@virtually
+async def test_a_slow_line_only_makes_a_job_slower(data, kind, choose):
+    line, told, began = Line(up=Wire(MEGABIT)), [], loop_time()
+    miners = [kind(number, line) for number in range(3)]
+    async with job_of(*miners, choose=choose, patience=15, told=told, local_runs=SizedRuns(10)) as job:
+        await outputs(job.order(*inputs(12), **data))
+        assert loop_time() - began < 1.25 * 3 * SIZE / MEGABIT
+        assert_no_blame(job)
+    assert told == []
+    assert line.up.carried < 1.05 * 3 * SIZE
+    assert line.up.longest_wait < 6
+
+
+@virtually
+async def test_inputs_inside_orders_are_progress_and_do_not_queue():
+    line = Line(up=Wire(MEGABIT))
+    async with job_of(LineMiner(0, line), LineMiner(1, line), local_runs=SizedRuns(10)) as job:
+        await outputs(job.order(*(noise(200_000, seed) for seed in range(12))))
+        assert_no_blame(job)
+    assert line.up.carried < 1.05 * 2 * 12 * 200_000
+    assert line.up.longest_wait < 5
+
+
+@virtually
+async def test_work_starts_before_every_miner_has_its_copy():
+    line = Line(up=Wire(MEGABIT))
+    async with job_of(*(LineMiner(number, line) for number in range(5)), replicas=1) as job:
+        units = job.order(*inputs(10), shared=noise(SIZE))
+        await until(lambda: any(unit.future.done() for unit in units))
+        assert line.up.carried < 3 * SIZE
+
+
+@virtually
+async def test_slow_miners_that_come_first_do_not_hold_up_a_quicker_one():
+    line, began = Line(up=Wire(2 * MEGABIT)), loop_time()
+    slow = [LineMiner(number, line, own=Line(down=Wire(20_000))) for number in range(2)]
+    async with job_of(*slow, LineMiner(2, line), replicas=1) as job:
+        units = job.order(*inputs(30), shared=noise(SIZE))
+        await until(lambda: any(unit.future.done() for unit in units))
+        assert loop_time() - began < 20
+
+
+@virtually
+async def test_a_miner_that_trickles_loses_its_units_to_a_quicker_one(data):
+    line, began = Line(), loop_time()
+    async with job_of(LineMiner(0, line, own=Line(down=Wire(9_000))), LineMiner(1, line), replicas=1) as job:
+        await outputs(job.order(*inputs(4), **data))
+        assert job.runner.scheduler.counts.replaced > 0
+        assert loop_time() - began < 60
+
+
+@virtually
+async def test_an_upload_shows_its_rate_and_resumes_after_a_cut(data):
+    only = LineMiner(0, line := Line(up=Wire(MEGABIT)))
+    async with job_of(only, replicas=1) as job:
+        units = job.order(b"unit", **data)
+        await until(lambda: line.up.carried > 0.9 * SIZE)
+        assert re.fullmatch(r"uploading 1\.\d of 2\.0 MB at 0\.12 MB/s", progress_note(job.runner.view()))
+        only.is_up = False
+        await until(lambda: states(job) != ["ready"])
+        only.is_up = True
+        await outputs(units)
+    assert line.up.carried < 1.2 * SIZE
+
+
+@virtually
+async def test_text_travels_compressed_on_a_slow_line():
+    text = b"".join(b"%d,north,2026-01\n" % row for row in range(100_000))
+    async with job_of(LineMiner(0, line := Line(up=Wire(MEGABIT))), replicas=1) as job:
+        await outputs(job.order(b"unit", shared=text))
+    assert line.up.carried < len(text) / 3
+
+
+@virtually
+async def test_small_files_share_a_request(tmp_path):
+    source = source_of(tmp_path, {str(number): noise(100, number) for number in range(500)}, CHUNK_BYTES)
+    async with job_of(only := LineMiner(0, Line()), replicas=1) as job:
+        await outputs(job.order(b"unit", folder=source))
+    assert only.received.count(PutChunks) == 2
+
+
+@pytest.mark.parametrize("have", [0, 1, CHUNK_BYTES, SIZE, 2**53])
+@virtually
+async def test_a_miner_that_keeps_asking_for_the_same_bytes_is_banned(data, have):
+    class Insatiable(LineMiner):
+        async def put(self, assignment, request):
+            return Stored(have, False)
+
+    async with job_of(Insatiable(0, line := Line(up=Wire(10 * MEGABIT))), replicas=1) as job:
+        job.order(b"unit", **data)
+        await until(lambda: states(job) == ["banned"])
+    assert line.up.carried < 10 * SIZE
+
+
+@virtually
+async def test_patience_ends_uploads_that_bring_nothing_new(monkeypatch):
+    def forget(assignment, order):
+        assignment.blobs.clear()
+        return Ordered([Refused(unit.number, "blob-missing") for unit in order.units])
+
+    monkeypatch.setattr(FakeAssignment, "order", forget)
+    async with job_of(LineMiner(0, Line()), replicas=1, patience=10) as job, asyncio.timeout(20):
+        with pytest.raises(JobStalled):
+            await outputs(job.order(b"unit", shared=noise(100_000)))
