@@ -4,6 +4,7 @@
 """
 
 import asyncio
+import random
 import re
 from collections import deque
 from concurrent.futures import CancelledError
@@ -12,7 +13,7 @@ from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.connections.destinations import AllowList
 from noria.native.machine import Ended, Run
 from noria.native.outputs import pack_output
-from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
+from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
 from noria.work.pool.handle import Outcome
@@ -25,15 +26,23 @@ SANDBOX_FUEL = FUEL_PER_CORE_SECOND // 10
 """What each call in a sandbox burns. It is below the first fuel limit, so no call needs a second attempt."""
 OUTPUTS: dict[bytes, int] = {}
 """The number of each call that has ended in this run, by the id of its output, which receipts name."""
-_ARGUMENT = re.compile(rb"call (\d+) takes (\d+) s")
+_ARGUMENT = re.compile(rb"call (\d+) takes (\d+) s(?: and returns (\d+) bytes)?")
 
 
-def argument(number: int, seconds: int) -> str:
-    return f"call {number} takes {seconds} s"
+def argument(number: int, seconds: int, size: int = 0) -> str:
+    return f"call {number} takes {seconds} s" + (f" and returns {size} bytes" if size else "")
+
+
+def noise(name: object, size: int) -> bytes:
+    return random.Random(str(name)).randbytes(size)
 
 
 def value(number: int) -> bytes:
     return b"the result of call %d" % number
+
+
+def long_value(number: int, size: int) -> bytes:
+    return value(number) + noise(number, size)
 
 
 def files(number: int) -> dict[str, bytes]:
@@ -41,13 +50,23 @@ def files(number: int) -> dict[str, bytes]:
     return {f"picture-{number}": b"the picture of call %d" % number} if number % 2 else {}
 
 
-def _read(data: bytes) -> tuple[int, int]:
-    """Return the number and the seconds of the call with this input."""
-    return tuple(map(int, _ARGUMENT.search(data).groups()))
+def native_result(number: int, size: int) -> tuple[bytes, dict[str, bytes]]:
+    """Return what a native call prints and writes. Its `size` bytes go into its file, if it has one."""
+    written = {name: data + noise(number, size) for name, data in files(number).items()}
+    return long_value(number, 0 if written else size), written
+
+
+def _read(data: bytes) -> tuple[int, int, int]:
+    """Return the number, the seconds and the result's size of the call with this input."""
+    return tuple(map(int, _ARGUMENT.search(data).groups(0)))
 
 
 def number_of(data: bytes) -> int:
     return _read(data)[0]
+
+
+def _chunk_ids(data: bytes) -> tuple[bytes, ...]:
+    return tuple(blob_id(data[at : at + CHUNK_BYTES]) for at in range(0, len(data), CHUNK_BYTES))
 
 
 def _note_end(number: int, output: bytes) -> None:
@@ -76,13 +95,13 @@ class Jails:
         """The host has stopped the calls."""
 
     def start(self, _owner, call, _payload, _folder, spool, _on_log, _gpus, _allowed_bytes=0, **_) -> Run:
-        number, seconds = _read(call.command[-1].encode())
+        number, seconds, size = _read(call.command[-1].encode())
         run = Run()
 
         def end() -> None:
-            written = files(number)
-            entries = [Entry(name, len(data), (blob_id(data),)) for name, data in written.items()]
-            output = pack_output(value(number), Folder(entries) if entries else EMPTY_FOLDER)
+            printed, written = native_result(number, size)
+            entries = [Entry(name, len(data), _chunk_ids(data)) for name, data in written.items()]
+            output = pack_output(printed, Folder(entries) if entries else EMPTY_FOLDER)
             try:
                 spool.write_bytes(b"".join(written.values()))
             except OSError as error:
@@ -140,12 +159,12 @@ class Sandboxes:
         while self._queued and len(self._running) < self._workers:
             unit = self._queued.popleft()
             unit.set_running_or_notify_cancel()
-            number, seconds = _read(unit.input)
-            self._running[unit] = self._loop.call_later(seconds, self._end, unit, number, seconds)
+            number, seconds, size = _read(unit.input)
+            self._running[unit] = self._loop.call_later(seconds, self._end, unit, number, seconds, size)
 
-    def _end(self, unit: UnitFuture, number: int, seconds: int) -> None:
+    def _end(self, unit: UnitFuture, number: int, seconds: int, size: int) -> None:
         del self._running[unit]
-        output = OUTPUT_MAGIC + b"V" + encode(value(number))
+        output = OUTPUT_MAGIC + b"V" + encode(long_value(number, size))
         _note_end(number, output)
         unit.settle(Outcome(Status.OK, output, b"", SANDBOX_FUEL, seconds))
         self._fill()

@@ -3,3 +3,7 @@
 
 def compute(argument):
     return argument
+
+
+def compute_on(data, argument):
+    return argument

@@ -7,6 +7,7 @@ accounts are audited.
 import asyncio
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 from tests.simulation.jobs import invariants
 from tests.simulation.jobs.steps import (
@@ -21,6 +22,7 @@ from tests.simulation.jobs.steps import (
     Reorganise,
     Restart,
     Skew,
+    Slow,
     Stall,
     StallFinality,
     StayAway,
@@ -95,7 +97,16 @@ def draw(dice: random.Random) -> list:
     if kind == "detached" and dice.random() < 0.3:
         # A user who expects only paid results returns with the budget of one call.
         steps += [Run(1), Wait()]
-    return steps
+    return _with_a_slow_line(dice, *steps) if dice.random() < 0.2 else steps
+
+
+def _with_a_slow_line(dice: random.Random, sweep: Sweep, *steps: object) -> list:
+    """Give the calls data, and one computer a line on which the largest takes 9 s."""
+    sizes = 0, 200_000, 1_100_000
+    sweep = replace(sweep, shared_bytes=dice.choice(sizes), result_bytes=dice.choice(sizes))
+    computer = dice.choice(("laptop", f"miner{dice.randrange(len(sweep.cores))}"))
+    at = dice.choice((0, dice.randrange(len(steps))))
+    return [sweep, *steps[:at], Slow(computer, 1, dice.choice((1, 8))), *steps[at:]]
 
 
 def _budget(dice: random.Random, sweep: Sweep) -> float | None:

@@ -178,6 +178,18 @@ class Lose:
 
 
 @dataclass(frozen=True)
+class Slow:
+    """Give a computer a slow line for the rest of the story. It is no trouble, and so excuses nothing."""
+
+    computer: str
+    up_mbit: float
+    down_mbit: float
+
+    async def play(self, user: User) -> None:
+        user.world.network.shape(user.computer(self.computer), self.up_mbit, self.down_mbit)
+
+
+@dataclass(frozen=True)
 class Skew:
     """Set a computer's wall clock ahead, until the weather is calm."""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import reprlib
 import signal
 import time
 from collections import Counter
@@ -21,7 +22,7 @@ from noria.native.client.detached.collecting import CollectSummary, collect
 from noria.primitives.errors import Error
 from tests.hosting.chain import PRICE
 from tests.simulation.jobs import calls
-from tests.simulation.jobs.functions import compute
+from tests.simulation.jobs.functions import compute, compute_on
 from tests.simulation.jobs.laptop import WALLET, Laptop
 from tests.simulation.jobs.miners import Miner, start_chain
 from tests.simulation.kernel.chain import ChainView
@@ -34,6 +35,7 @@ LIMIT = TIME_LIMIT * FUEL_PER_CORE_SECOND * PRICE
 """The wei that a native call reserves. Stories give all money in this unit."""
 GAS_WEI = LIMIT // 100
 DAY = 86_400
+SHARED_FILE = Path("shared.bin")
 EXIT_SECONDS = 120
 """An interrupted script ends within this time: it waits 30 s for its calls, and 30 s for the chain."""
 BLAME = ("expel", "lost a paid", "banned", "old copy")
@@ -46,6 +48,7 @@ class Sweep:
 
     `seconds` has each call's time, and `cores` each miner's size. The script waits `pause` seconds after each
     submission. With `collects`, the user fetches a detached job's results by command at the end.
+    The calls share an argument or a file of `shared_bytes`, and each returns `result_bytes` more.
     """
 
     kind: str = "detached"
@@ -54,6 +57,8 @@ class Sweep:
     collects: bool = False
     pause: float = 0
     wallet: float = 200_000
+    shared_bytes: int = 0
+    result_bytes: int = 0
 
 
 @dataclass(frozen=True)
@@ -96,6 +101,7 @@ class Program:
     errors: list[Exception] = field(default_factory=list)
     left_until: int | None = None
     collection: CollectSummary | None = None
+    executor: Executor | NativeExecutor | None = None
 
 
 class User:
@@ -124,12 +130,15 @@ class User:
         self.troubles: dict[tuple[Computer, str], float] = {}
         self.faults = 0
         self.wallet_wei = round(sweep.wallet * LIMIT) + GAS_WEI
+        self._shared = calls.noise("shared", sweep.shared_bytes)
 
     async def prepare(self) -> None:
         # The scenario of lingering has guards. Here, job recovery closes the job of a killed script.
         os.environ[GUARD_VARIABLE] = "off"
         alloc = {WALLET.address: GenesisAccount(balance=self.wallet_wei)}
         self.chain = await start_chain(self.world, len(self.miners), alloc=alloc)
+        if self._shared:
+            SHARED_FILE.write_bytes(self._shared)
         self.laptop = Laptop(self.world)
         self.laptop.listeners.append(self._hear)
         self._watch_receipts()
@@ -228,6 +237,7 @@ class User:
     def script(self, program: Program) -> None:
         run = program.step
         with self._executor(run, program.process.name) as executor:
+            program.executor = executor
             futures = {self._submit(executor, program, number): number for number in self.numbers}
             if run.top_up and wait(futures, timeout=4).not_done:
                 executor.top_up(round(run.top_up * LIMIT))
@@ -255,11 +265,14 @@ class User:
         return NativeExecutor(miners=miners, memory="1 GiB", time_limit=TIME_LIMIT, output="out", **options)
 
     def _submit(self, executor: Executor | NativeExecutor, program: Program, number: int) -> Future:
-        argument = calls.argument(number, self.sweep.seconds[number])
-        if self.sweep.kind == "verified":
-            future = executor.submit(compute, argument)
+        argument = calls.argument(number, self.sweep.seconds[number], self.sweep.result_bytes)
+        if self.sweep.kind != "verified":
+            files = [SHARED_FILE] if self._shared else []
+            future = executor.submit_command(["compute", *files, argument])
+        elif self._shared:
+            future = executor.submit(compute_on, self._shared, argument)
         else:
-            future = executor.submit_command(["compute", argument])
+            future = executor.submit(compute, argument)
         if number in self.seen:
             self.world.require(future.done(), "a result that the script has seen is saved", number)
         else:
@@ -274,7 +287,10 @@ class User:
             self._note_error(program, error)
             return
         say("has the result of call", number)
-        written = {} if self.sweep.kind == "verified" else calls.files(number)
+        if self.sweep.kind == "verified":
+            value, written = calls.long_value(number, self.sweep.result_bytes), {}
+        else:
+            value, written = calls.native_result(number, self.sweep.result_bytes)
         got = future.result(), {name: Path("out", name).read_bytes() for name in written}
-        self.world.require(got == (calls.value(number), written), "each call gets its own result", got)
+        self.world.require(got == (value, written), "each call gets its own result", reprlib.repr(got))
         self.seen.add(number)

@@ -1,0 +1,110 @@
+"""A slow line makes a job slower, and nothing else. Each story ends with the audit of all stories."""
+
+from dataclasses import dataclass
+
+import pytest
+
+from tests.simulation.jobs.invariants import own_jobs
+from tests.simulation.jobs.scenario import play
+from tests.simulation.jobs.shared_stories import check, has_said
+from tests.simulation.jobs.steps import Cut, Slow
+from tests.simulation.jobs.sweep import Run, Sweep, User
+from tests.simulation.kernel.trace import now, say
+
+pytestmark = pytest.mark.long
+MB = 1_000_000
+WASTE_MAX = 1.2
+SLOW_LAPTOP = Slow("laptop", 1, 1)
+BYTES_PER_SECOND = MB / 8
+OVERHEAD_SECONDS = 20
+"""Opening the job, the calls themselves, and closing."""
+
+
+@dataclass(frozen=True)
+class Moved:
+    """Wait until the laptop has sent or received so many bytes."""
+
+    size: int
+
+    async def play(self, user: User) -> None:
+        line = user.world.network.line(user.laptop.computer)
+        assert await user.world.until(lambda: max(line.up.bytes, line.down.bytes) >= self.size, 100)
+
+
+@dataclass(frozen=True)
+class Watch:
+    """Read the job's status until the script ends. `slow_miner` may sit out, because it is really late."""
+
+    seconds: float
+    slow_miner: int | None = None
+
+    async def play(self, user: User) -> None:
+        program = user.running
+        excused = [each.key.address.hex() for each in user.miners if each.number == self.slow_miner]
+        while user.running:
+            assert now() < program.began + self.seconds, "the job does not end in time"
+            paid = await committed_wei(user)
+            # The answer that tells of a payment can wait behind the data in the sockets.
+            await user.wait(8)
+            view = program.executor.stats()
+            assert int(view.spent) >= paid, f"the status omits payments: {view.spent} of {paid} wei"
+            for place in view.assignments:
+                assert place.state != "banned", place
+                assert not place.sits_out or place.miner[2:].lower() in excused, place
+                assert place.state != "silent" or user.faults, place
+
+
+async def committed_wei(user: User) -> int:
+    return sum(row.committed for job in await own_jobs(user) for row in job.assignments)
+
+
+async def play_and_count(world, steps) -> User:
+    """Check that one run gets all results, that each byte travels once, and that it knows its cost."""
+    user = await play(world, steps)
+    (program,) = user.programs
+    assert not program.errors
+    shown, paid = int(program.executor.stats().spent), await committed_wei(user)
+    assert shown == paid > 0, f"the final status shows {shown} of {paid} wei"
+    line = world.network.line(user.laptop.computer)
+    workers = {miner for _, _, miner, _ in user.receipts}
+    for carried, necessary in (
+        (line.up.bytes, len(workers) * user.sweep.shared_bytes),
+        (line.down.bytes, len(user.numbers) * user.sweep.result_bytes),
+    ):
+        if necessary:
+            say("the line has carried", carried / necessary, "times the necessary bytes")
+            assert necessary <= carried <= WASTE_MAX * necessary, (carried, necessary)
+    return user
+
+
+def sweep_with(kind: str, data: str) -> tuple[Sweep, float]:
+    """Return a sweep that moves up to 9 MB, and its time limit at 1 Mbit/s."""
+    sizes = {"shared_bytes": 3 * MB} if data == "input" else {"result_bytes": 9 * MB // 4}
+    return Sweep(kind, (1,) * 4, (2, 2, 2), **sizes), WASTE_MAX * 9 * MB / BYTES_PER_SECOND + OVERHEAD_SECONDS
+
+
+async def a_slow_client(world, kind, data):
+    sweep, seconds = sweep_with(kind, data)
+    user = await play_and_count(world, [sweep, SLOW_LAPTOP, Run(12), Watch(seconds)])
+    assert set(user.paid_calls().values()) == {2 if kind == "verified" else 1}, user.paid_calls()
+    assert not has_said(user, "Trouble"), user.said
+    assert not has_said(user, "nothing has happened"), user.said
+
+
+async def one_slow_miner(world, kind, data):
+    sweep, seconds = sweep_with(kind, data)
+    await play_and_count(world, [sweep, Slow("miner0", 1, 1), Run(12), Watch(seconds, slow_miner=0)])
+
+
+async def a_cut_in_mid_transfer(world, kind, data):
+    sweep, seconds = sweep_with(kind, data)
+    cut = [Moved(5 * MB // 2), Cut("laptop", 6)]
+    await play_and_count(world, [sweep, SLOW_LAPTOP, Run(12), *cut, Watch(seconds + 2 * 6)])
+
+
+@pytest.mark.sampled(3)
+@pytest.mark.parametrize("data", ["input", "results"])
+@pytest.mark.parametrize("kind", ["native", "verified"])
+@pytest.mark.parametrize("story", [a_slow_client, one_slow_miner, a_cut_in_mid_transfer])
+def test_a_job_ends_without_waste_or_blame(story, kind, data):
+    check(story, kind, data)
