@@ -33,6 +33,7 @@ from tests.lab.public_network import (
     wrong_clock,
 )
 from tests.lab.scenario_lab import lab as lab
+from tests.lab.weak_job import run_weak_job
 from tests.lab.wiring import Lab, missing_requirement
 
 pytestmark = NEEDS_NGINX
@@ -46,7 +47,7 @@ CONTACT = "mailto:coins@founder1.test"
 @pytest.fixture(scope="module", autouse=True)
 def lab_is_possible() -> None:
     """Replace the folder's fixture, because the short form needs no nftables."""
-    if reason := missing_requirement(firewalls=False):
+    if reason := missing_requirement(firewalls=False, links=True):
         pytest.skip(reason)
 
 
@@ -58,7 +59,7 @@ def network(lab: Lab, tmp_path: Path) -> PublicLab:
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_a_stranger_gets_a_result_from_a_launched_network(network: PublicLab) -> None:
-    rehearse(network, found, publish, get_first_result)
+    rehearse(network, found, publish, get_first_result, work_on_a_weak_link)
 
 
 @pytest.mark.soak
@@ -117,6 +118,10 @@ def get_first_result(network: PublicLab) -> None:
     """This step's time is a stranger's time to a result. The target is two minutes."""
     assert "The faucet has paid 10 NOR" in network.use()
     network.run_job()
+
+
+def work_on_a_weak_link(network: PublicLab) -> None:
+    run_weak_job(network.lab, network.requester)
 
 
 def register_miners(network: PublicLab) -> None:
