@@ -428,9 +428,17 @@ async def test_the_equal_files_of_two_replicas_travel_once(tmp_path, slowness):
     content = b"".join(b"%8d" % number for number in range(20_000))
     miners = Miner(1, content=content), Miner(2, content=content, slowness=slowness)
     async with native_job(*miners, replicas=2, spool=tmp_path) as world:
-        (unit,) = await world.run(call_of())
-    assert content_of(unit.result().files) == content
-    assert sorted(miners[0].reads + miners[1].reads) == sorted(unit.result().files.folder.chunks)
+        result = await world.submit(call_of(), releases=False)[0]
+    assert content_of(result.files) == content
+    assert sorted(len(each.reads) for each in miners) == [1, len(result.files.folder.chunks)]
+
+
+@virtual
+async def test_a_replica_that_has_only_the_list_of_its_files_is_banned(tmp_path):
+    copier = Miner(2, content=b"file", slowness=3, change_chunk=lambda data: bytes(len(data)))
+    async with native_job(Miner(1, content=b"file"), copier, replicas=2, spool=tmp_path) as world:
+        await world.run(call_of())
+        assert [place.state for place in world.job.view().assignments] == ["ready", "banned"]
 
 
 @virtual

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
@@ -172,6 +173,9 @@ class NativeSession:
             present = [chunk for chunk in attempt.missing if chunk not in twin.missing]
             if present and twin.result.files is not None:
                 with suppress(ChunkUnavailable):
+                    sample = secrets.choice(present)
+                    data = await asyncio.to_thread(twin.result.files.read, sample)
+                    await self._downloader.check_sample(attempt.number, sample, data)
                     await asyncio.to_thread(_copy, twin.result.files, files, present)
                     on_stored(present)
         await self._downloader.fetch_chunks(

@@ -6,6 +6,7 @@ id to anybody, so a miner that has not sent all of it must prove that it has mor
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from functools import partial
 from typing import Any, Final
@@ -27,6 +28,7 @@ from noria.work.units.ids import BlobId, blob_id
 
 OTHERS_SECONDS: Final = 5.0
 """After this wait, a miner also sends the last pieces that another has taken on. A piece needs about 1 s."""
+SAMPLE_BYTES: Final = 4 << 10
 
 
 class Downloader:
@@ -140,6 +142,17 @@ class Downloader:
 
         with self._flow.transfer(sum(missing.values())) as transfer:
             await self._mover.run(self._flow, transfer, steps(), is_needed)
+
+    async def check_sample(self, number: int, chunk: BlobId, data: bytes) -> None:
+        """Raise `InvalidClaim` unless the miner has a random piece of a chunk that another has sent."""
+        claimant = self._claimant
+        request = Read(claimant.job, claimant.index, number, 0, chunk)
+        if self._channel.has_transfers:
+            offset = secrets.choice(range(0, len(data), SAMPLE_BYTES))
+            request = Read(claimant.job, claimant.index, number, offset, chunk, SAMPLE_BYTES)
+            data = data[offset : offset + SAMPLE_BYTES]
+        if (await self._mover.ask(self._flow, request, Piece)).data != data:
+            raise _wrong_file(number)
 
     # ------------------------------------------------------------ pieces
 
