@@ -21,6 +21,7 @@ from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, STUCK_S
 from noria.market.requester.units import Claim
 from noria.work.units.receipts import Status
 from tests.market.requester.fakes import FakeMiner, TruthfulRuns
+from tests.market.requester.far_miner import FarMiner
 from tests.market.requester.jobs import running_job
 from tests.market.requester.scheduler_harness import Harness
 from tests.market.requester.verification.audited_jobs import virtually
@@ -353,14 +354,13 @@ async def test_short_units_that_have_waited_behind_a_long_one_bring_no_strike():
 
 
 @virtually
-async def test_a_slow_download_costs_no_seat(monkeypatch):
-    class SlowLine(FakeMiner):
+async def test_a_slow_download_costs_no_seat():
+    class SlowLine(FarMiner):
         async def handle(self, data, *sender):
             if isinstance(decode_request(data), Read):
                 await asyncio.sleep(2 * STUCK_SECONDS)
             return await super().handle(data, *sender)
 
-    monkeypatch.setattr("noria.market.requester.assignment.result_poller.ANSWER_SECONDS", 600)
     async with running_job([FakeMiner(0), SlowLine(1)], local_runs=TruthfulRuns(), choose="lot") as job:
         units = job.order(*(b"long %d" % number for number in range(STRIKES_MAX)))
         results = await asyncio.gather(*(unit.future for unit in units))

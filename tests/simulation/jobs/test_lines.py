@@ -67,13 +67,15 @@ async def play_and_count(world, steps) -> User:
     assert shown == paid > 0, f"the final status shows {shown} of {paid} wei"
     line = world.network.line(user.laptop.computer)
     workers = {miner for _, _, miner, _ in user.receipts}
+    # During a cut, units also go to a spare miner, which may get a copy and then no call.
+    spare_bytes = (len(user.miners) - len(workers)) * user.sweep.shared_bytes if user.faults else 0
     for carried, necessary in (
         (line.up.bytes, len(workers) * user.sweep.shared_bytes),
         (line.down.bytes, len(user.numbers) * user.sweep.result_bytes),
     ):
         if necessary:
             say("the line has carried", carried / necessary, "times the necessary bytes")
-            assert necessary <= carried <= WASTE_MAX * necessary, (carried, necessary)
+            assert necessary <= carried <= WASTE_MAX * necessary + spare_bytes, (carried, necessary)
     return user
 
 

@@ -79,6 +79,7 @@ async def test_slow_miners_that_come_first_do_not_hold_up_a_quicker_one():
     line, began = Line(up=Wire(2 * MEGABIT)), loop_time()
     slow = [LineMiner(number, line, own=Line(down=Wire(20_000))) for number in range(2)]
     async with job_of(*slow, LineMiner(2, line), replicas=1) as job:
+        await until(lambda: states(job) == ["ready"] * len(job.miners))
         units = job.order(*inputs(30), shared=noise(SIZE))
         await until(lambda: any(unit.future.done() for unit in units))
         assert loop_time() - began < 20
@@ -88,6 +89,7 @@ async def test_slow_miners_that_come_first_do_not_hold_up_a_quicker_one():
 async def test_a_miner_that_trickles_loses_its_units_to_a_quicker_one(data):
     line, began = Line(), loop_time()
     async with job_of(LineMiner(0, line, own=Line(down=Wire(9_000))), LineMiner(1, line), replicas=1) as job:
+        await until(lambda: states(job) == ["ready"] * len(job.miners))
         await outputs(job.order(*inputs(4), **data))
         assert job.runner.scheduler.counts.replaced > 0
         assert loop_time() - began < 60
