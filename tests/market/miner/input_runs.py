@@ -35,4 +35,6 @@ async def approve_next(requester):
         while not (offers := (await requester.collect(1_000)).offers):
             pass
     await requester.collect(0, approvals=requester.approvals(offers))
-    await requester.miner.wait_until(lambda: not requester.miner.uploads.inputs(1).weighted_bytes)
+    # An offer can come between the last unit's end and its receipt. That input waits for the next commit.
+    later = len(requester.results) - offers[-1].first_index - offers[-1].count
+    await requester.miner.wait_until(lambda: requester.miner.uploads.inputs(1).weighted_bytes <= later * SIZE)
