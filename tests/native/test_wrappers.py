@@ -66,9 +66,9 @@ class Unpicklable(ReduceMixin):
 
 
 @pytest.mark.slow
-def test_no_fingerprint_of_release_4_is_kept_that_omits_what_calls_now_get():
+def test_no_fingerprint_of_release_4_is_kept_that_omits_what_calls_now_get(tmp_path):
     require_jail()
-    with NativeExecutor.local(1) as executor:
+    with NativeExecutor.local(1, resume=tmp_path / "run") as executor:
         tier = executor._backend.resume_tier()
 
     def kept(value):

@@ -64,8 +64,8 @@ def test_files_go_in_and_out_and_only_the_requester_has_them(world, tmp_path, ca
     assert written == dict.fromkeys(["a", "b", "c", "ward-eighteen"], SECRET)
     assert banned(world) == {}
 
-    puts = [(miner, put) for miner, put in world.requests if isinstance(put, Put) and len(put.data) > 400_000]
-    assert sorted(miner for miner, _ in puts) == [BONDED, UNBONDED]
+    puts = [(miner, put) for miner, put in world.requests if isinstance(put, Put) and put.size > 400_000]
+    assert sorted(miner for miner, put in puts if put.data and not put.offset) == [BONDED, UNBONDED]
     future.receipt.save(receipt := tmp_path / "home/receipt.json")
     assert len(verify_receipt(receipt.read_bytes()).replicas) == 2
     # Closing a database file in this process would drop SQLite's locks, so another process reads the files.

@@ -92,7 +92,8 @@ class AssignmentBudget:
     @property
     def charged(self) -> int:
         """What the job has paid the miner, also for results that have not arrived. No voucher rests on it."""
-        return max(self.received, self.released, self.committed)
+        # A banned miner's own report is worthless, so only the chain shows what it takes.
+        return max(self.received, 0 if self.is_banned else self.released, self.committed)
 
     def receive(self, fuel: int) -> Wei:
         """Count a received receipt and return its price."""
