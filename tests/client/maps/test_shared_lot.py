@@ -51,7 +51,9 @@ def test_a_group_that_stops_early_continues_on_the_same_miners(monkeypatch, tmp_
 @pytest.mark.parametrize(("choose", "believed"), [("lot", 0), ("best", 1)])
 def test_under_the_lot_no_claimed_time_changes_the_number_of_units(monkeypatch, tmp_path, choose, believed):
     times = set()
-    monkeypatch.setattr(ChunkSizer, "note", lambda _, calls, fuel, milliseconds: times.add(milliseconds))
+    monkeypatch.setattr(
+        ChunkSizer, "note", lambda _, calls, fuel, milliseconds, size: times.add(milliseconds)
+    )
     with world(monkeypatch, tmp_path, [Behaviour() for _ in range(4)]), executor(choose=choose) as made:
         assert list(made.map(tasks.multiply, [1, 2], [2, 2])) == [2, 4]
     assert times == {believed}
