@@ -29,7 +29,8 @@ from noria.operate.miner.folder import MineFolder
 from noria.primitives.disk.databases import open_database
 from noria.primitives.disk.file_lock import lock_as_owner, try_lock
 from noria.primitives.errors import BadArgument, OperationError
-from noria.work.blobs.files import BlobFiles
+from noria.work.blobs.files import BlobFiles, HashedBlob
+from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
 from tests.native.jails import Bench, require_jail
 
@@ -54,9 +55,9 @@ def test_on_nfs_a_killed_writers_file_goes_and_a_living_ones_stays(tmp_path, mon
     (tmp_path / "store" / ".nfs0000000100000002").touch()
     files = BlobFiles(tmp_path / "store", durable=False)
     (files.partials / "killed").touch(0o400)
-    with files.partial(b"half", 0) as living:
+    with files.partial(HashedBlob(blob_id(b"half"), b"half"), 0) as living:
         files.clean_partials()
-        assert list(files.partials.iterdir()) == [living]
+        assert list(files.partials.iterdir()) == [Path(living)]
     files.close()
 
 
