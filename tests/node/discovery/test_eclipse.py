@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from dataclasses import replace
 from ipaddress import ip_address
 from types import SimpleNamespace
@@ -199,6 +200,18 @@ def test_a_seed_needs_a_peer_id() -> None:
         NodeConfig(seeds=("/dns4/seed.example/tcp/30400",))
 
 
+async def cut_until_it_returns(transport, peer) -> None:
+    """Wait for a younger connection, because the gap can be too short to see."""
+    cut_at = time.monotonic()
+    transport.disconnect(peer)
+
+    def has_returned() -> bool:
+        since = time.monotonic() - cut_at
+        return any(each.peer == peer and each.connected_seconds < since for each in transport.peers())
+
+    await eventually(has_returned)
+
+
 @pytest.mark.long
 async def test_a_node_joins_through_a_named_seed_and_dials_no_advertised_address(tmp_path) -> None:
     machines = Machines(tmp_path)
@@ -217,9 +230,7 @@ async def test_a_node_joins_through_a_named_seed_and_dials_no_advertised_address
                 await eventually(lambda: not new.transport.is_connected(stranger.peer_id))
                 # The transport would redial within a second. The seed's return takes several dials longer.
                 for _ in range(3):
-                    seed.transport.disconnect(new.transport.peer_id)
-                    await eventually(lambda: not new.transport.is_connected(seed.transport.peer_id))
-                    await eventually(lambda: new.transport.is_connected(seed.transport.peer_id))
+                    await cut_until_it_returns(seed.transport, new.transport.peer_id)
                 assert stranger.peers() == []
 
 

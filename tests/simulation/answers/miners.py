@@ -79,7 +79,7 @@ class FakeMiner:
                 await self.channel.has_orders.wait()
 
     def _greet(self) -> None:
-        welcome = SimpleNamespace(miner=self.address, workers=self._workers, window=0, known=())
+        welcome = SimpleNamespace(version=1, miner=self.address, workers=self._workers, window=0, known=())
         self.channel.on_welcome(welcome)
 
     async def _work_honestly(self, number: int, unit: UnitStream) -> None:
