@@ -48,7 +48,8 @@ def test_a_program_runs_as_documented(tmp_path: Path, language: object) -> None:
         pytest.skip("rustup target add wasm32-wasip1")
     assert callable(language)
     target = tmp_path / "words.wasm"
-    done = subprocess.run(language(target), cwd=FOLDER, capture_output=True, text=True, timeout=110)
+    # With an empty cache, Zig first builds its C library, which takes two minutes on a busy machine.
+    done = subprocess.run(language(target), cwd=FOLDER, capture_output=True, text=True, timeout=280)
     assert done.returncode == 0, done.stderr
     program = Sandbox(tmp_path / "cache").load(target.read_bytes())
     for text, words in TEXTS:
