@@ -105,6 +105,7 @@ class RangeSync:
         self._penalties = PeerPenalties(transport, heads)
         self._behind = asyncio.Event()
         self._flush_deferred = False
+        self._blocks_since_flush = 0
         self._block_bytes = 0
         """The mean size of the last imported chunk's blocks, or 0 before the first."""
 
@@ -179,6 +180,7 @@ class RangeSync:
 
     async def flush(self) -> None:
         """Flush deferred writes and resume flushing after each block."""
+        self._blocks_since_flush = 0
         if self._flush_deferred:
             self._flush_deferred = False
             try:
@@ -231,8 +233,9 @@ class RangeSync:
                 encoded = task.result()
                 blocks = self._decode(peer, encoded)
                 verifier.add(blocks)
-                # A second chunk shows that the node is far behind, and many more blocks will follow.
-                if number == 1:
+                self._blocks_since_flush += len(blocks)
+                # More than one chunk shows that the node is far behind, and many more blocks will follow.
+                if self._blocks_since_flush > CHUNK:
                     await self._defer_flush()
                 try:
                     await self._import_chunk(peer, blocks, verifier)
