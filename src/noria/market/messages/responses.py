@@ -1,0 +1,158 @@
+"""A miner's responses to the requests of a session."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container
+from typing import Annotated, TypeVar
+
+from msgspec import Meta
+
+from noria.market.messages.fields import (
+    BLOBS_MAX,
+    PIECE_BYTES_MAX,
+    UNIT_NUMBERS_MAX,
+    UNITS_MAX,
+    Count,
+    MalformedWorkMessage,
+    Message,
+    Miner,
+    Numbers,
+    Reason,
+    WeiText,
+)
+from noria.market.messages.parts import (
+    BatchOffer,
+    Failure,
+    LogPiece,
+    Partial,
+    Refused,
+    Result,
+    ResultCommitment,
+)
+
+T = TypeVar("T")
+
+
+class Welcome(Message, frozen=True, tag="welcome"):
+    """The miner has accepted the session and is ready for units.
+
+    Attributes
+    ----------
+    version
+        The highest version that the miner speaks.
+    miner
+        Address of the miner's account, which receives payment.
+    workers
+        Number of units that the miner runs in parallel.
+    window
+        Most units of this assignment that may be ordered but not yet released.
+    next_index
+        Index of the next receipt.
+    earned, committed
+        Price in wei of all released receipts, and of those committed on chain.
+    known
+        Units that are in flight or unacknowledged. The requester does not need to order these again.
+    """
+
+    version: Count
+    miner: Miner
+    workers: Count
+    window: Count
+    next_index: Count
+    earned: WeiText
+    committed: WeiText
+    known: Numbers
+
+
+class Stored(Message, frozen=True, tag="stored", omit_defaults=True):
+    """Upload progress: the miner has the first `have` bytes of the blob, or all of it if `complete`.
+
+    Only the answer to a complete manifest has the field `missing`. See `missing_chunks`.
+    """
+
+    have: Count
+    complete: bool
+    missing: Annotated[bytes, Meta(max_length=BLOBS_MAX // 8)] | None = None
+
+
+def missing_bits(chunks: Collection[T], missing: Container[T]) -> bytes:
+    """Return `Stored.missing`: one bit for each of a folder's distinct chunks, lowest bit first."""
+    bits = bytearray(-(-len(chunks) // 8))
+    for index, chunk in enumerate(chunks):
+        if chunk in missing:
+            bits[index // 8] |= 1 << index % 8
+    return bytes(bits)
+
+
+def missing_chunks(chunks: Collection[T], stored: Stored) -> list[T]:
+    """Return those of a folder's distinct `chunks` that the miner lacks, or raise `MalformedWorkMessage`."""
+    bits = stored.missing
+    if bits is None or len(bits) != -(-len(chunks) // 8):
+        raise MalformedWorkMessage(f"the answer to a manifest needs a bit for each of {len(chunks)} chunks")
+    return [chunk for index, chunk in enumerate(chunks) if bits[index // 8] >> index % 8 & 1]
+
+
+class Ordered(Message, frozen=True, tag="ordered"):
+    """The refused units of an order. The miner has accepted all others."""
+
+    refused: Annotated[list[Refused], Meta(max_length=UNITS_MAX)]
+
+
+class Collected(Message, frozen=True, tag="collected"):
+    """The results and status of an assignment.
+
+    Attributes
+    ----------
+    results, seals, failures
+        The miner repeats results and failures until acknowledged, and result commitments until revealed.
+    running, queued
+        Number of this assignment's units in each state.
+    held
+        Number of results that wait for a higher payment voucher.
+    needed
+        The voucher total in wei that releases the next result; 0 if no result is held.
+    earned
+        Price of all released receipts in wei.
+    offers
+        Batches that wait for approval.
+    committed, paid
+        Price in wei of the committed and of the paid batches, according to the miner's node.
+    note
+        Human-readable reason for a delay, such as ``compiling the program, 40 %``.
+    """
+
+    results: Annotated[list[Result], Meta(max_length=UNITS_MAX)]
+    seals: Annotated[list[ResultCommitment], Meta(max_length=UNIT_NUMBERS_MAX)]
+    failures: Annotated[list[Failure], Meta(max_length=UNITS_MAX)]
+    running: Count
+    queued: Count
+    held: Count
+    needed: WeiText
+    earned: WeiText
+    offers: Annotated[list[BatchOffer], Meta(max_length=64)]
+    committed: WeiText
+    paid: WeiText
+    note: Reason = ""
+
+
+class Piece(Message, frozen=True, tag="piece"):
+    """Part of an output."""
+
+    data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)]
+
+
+class Followed(Message, frozen=True, tag="followed"):
+    """The status of an assignment, and the unconfirmed output of its streamed units."""
+
+    collected: Collected
+    partials: Annotated[list[Partial], Meta(max_length=UNITS_MAX)]
+
+
+class Tailed(Message, frozen=True, tag="tailed"):
+    """The newest bytes of each requested log that has grown. No receipt covers them."""
+
+    pieces: Annotated[list[LogPiece], Meta(max_length=UNITS_MAX)]
+
+
+class Detached(Message, frozen=True, tag="detached"):
+    """The answer to `Detach`: the miner will end the running calls if the job closes early."""
