@@ -98,9 +98,9 @@ class Links:
 
 
 def _is_transfer(call: Struct) -> bool:
-    """Return whether a call may last while its bytes move.
+    """Return whether moving bytes extend a call's time limit.
 
-    A write or a question about a status may not: no other host can answer in place of one that trickles.
+    Writes and status requests keep a fixed limit, because no other host can answer in place of a slow one.
     """
     if not isinstance(call, Call):
         return False

@@ -178,7 +178,7 @@ class _Transfer:
     def reserve(self, peer: PeerId) -> int | None:
         """Pick the next piece for a peer: an unrequested one, or one that another peer is slow to send."""
         now = loop_time()
-        # If this peer is no quicker, the own line is slow, and a second request would only burden it.
+        # If this peer is no quicker, our line is the bottleneck, and a second request adds to it.
         patience = max(SLOW_SECONDS, 2 * self.piece_seconds.get(peer, 0))
         free = next((index for index in self.missing if index not in self.requested), None)
         if free is None:
@@ -309,7 +309,7 @@ async def _download_pieces(transport: TransportProtocol, transfer: _Transfer, pe
 
 
 async def _download_next(transport: TransportProtocol, transfer: _Transfer, peer: PeerId) -> None:
-    # A quick peer needs no place, so slow ones cannot hold it up.
+    # Only slow peers share the limit on open requests, so they cannot hold up a quick one.
     is_quick = transfer.piece_seconds.get(peer, SLOW_SECONDS) < SLOW_SECONDS
     async with nullcontext() if is_quick else transfer.slow_places:
         if (index := transfer.reserve(peer)) is not None:

@@ -11,7 +11,7 @@ MEBIBYTE: Final = 1 << 20
 FLOOR_BYTES_PER_SECOND: Final = 8 << 10
 """The slowest accepted transfer. Fifteen peers can share a line of 1 Mbit/s at this rate."""
 BUFFERED_BYTES: Final = 256 << 10
-"""So many sent bytes can be on their way without a sign of progress. ``time_limit.rs`` has both values."""
+"""This many sent bytes can be in transit without a sign of progress. ``time_limit.rs`` has both values."""
 
 
 @dataclass(frozen=True, slots=True)

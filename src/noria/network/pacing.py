@@ -11,13 +11,13 @@ from typing import Final, TypeVar
 SLOW_LINE_BYTES_PER_SECOND: Final = 64 << 10
 """Half of 1 Mbit/s, the slowest supported line. A peer below this rate must not keep others waiting."""
 BATCH_SECONDS: Final = 2.0
-"""Long beside a round trip, and short beside the 10 s for which a heartbeat may wait behind data."""
+"""Much longer than a round trip, and well below the 10 s for which a heartbeat may wait behind data."""
 BATCH_BYTES_MIN: Final = 16 << 10
 """One frame of the multiplexer. A smaller batch lets no other message pass sooner."""
 GROWTH_MAX: Final = 8
 """A small batch may fit into a router's burst, and so overstate the line."""
 CAPTION_SECONDS: Final = 10.0
-"""Without a terminal, each new caption takes a line."""
+"""Time between updates of a caption. Without a terminal, each update prints a line."""
 
 _Item = TypeVar("_Item")
 
@@ -33,7 +33,7 @@ class BatchPace:
         self._bytes_max = bytes_max
 
     def record(self, size_bytes: int, seconds: float) -> None:
-        """Learn from a request that has moved so many bytes in this time."""
+        """Learn from a request that has moved this many bytes in this time."""
         fitting = int(size_bytes * BATCH_SECONDS / max(seconds, BATCH_SECONDS / GROWTH_MAX))
         if seconds <= BATCH_SECONDS:
             self.size_bytes = min(max(fitting, self.size_bytes), self._bytes_max)

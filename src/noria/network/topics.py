@@ -127,7 +127,7 @@ def protocol_specs(topics: Topics, parameters: ChainParameters) -> tuple[Protoco
         ProtocolSpec(topics.status_2, STATUS_2_BYTES_MAX, STATUS_2_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.spec, 1, SPEC_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.range, RANGE_BYTES, answer, REQUEST_SECONDS, is_bulk=True),
-        # Tricklers could keep all lookups open. Range sync fetches a block that takes longer than this.
+        # Slow peers could occupy all lookups. Range sync fetches a block that takes longer than this.
         ProtocolSpec(topics.roots, ROOTS_BYTES_MAX, answer, REQUEST_SECONDS),
         ProtocolSpec(topics.peers, REQUEST_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SECONDS),
         ProtocolSpec(topics.cards, PAGE_REQUEST_BYTES_MAX, PAGE_BYTES_MAX, REQUEST_SECONDS),

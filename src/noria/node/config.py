@@ -37,7 +37,7 @@ PUBLIC_READ_MB_PER_SECOND: Final = 16
 """Reading and storing a MiB takes about 10 ms, so a stranger's connection gets about a sixth of a core."""
 READ_MB_PER_SECOND_MAX: Final = 100_000
 READ_BURST_BYTES: Final = 32 << 20
-"""So much arrives at full speed under any limit, so that a low one does not delay a large block."""
+"""This many bytes always arrive at full speed, so that a low limit does not delay a large block."""
 KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500

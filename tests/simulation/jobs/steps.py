@@ -179,7 +179,7 @@ class Lose:
 
 @dataclass(frozen=True)
 class Slow:
-    """Give a computer a slow line for the rest of the story. It is no trouble, and so excuses nothing."""
+    """Give a computer a slow line for the rest of the story. All invariants must still hold."""
 
     computer: str
     up_mbit: float

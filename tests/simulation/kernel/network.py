@@ -63,7 +63,7 @@ class Network:
         return self._lines[computer]
 
     def shape(self, computer: Computer, up_mbit: float, down_mbit: float) -> Line:
-        """Limit a computer's line to some Mbit/s. A slow line is no fault, so `heal` leaves it."""
+        """Limit a computer's line to some Mbit/s. A slow line is not a fault, so `heal` leaves it."""
         say(f"{computer.name} has a line of {up_mbit:g} Mbit/s up and {down_mbit:g} down")
         line = self.line(computer)
         line.up.bytes_per_second = up_mbit * 1e6 / 8

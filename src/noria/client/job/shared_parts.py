@@ -20,11 +20,11 @@ RECENT_MAX: Final = 256
 BUFFERS_MAX: Final = PARTS_MAX - 2
 """The function and the arguments each take one part."""
 SOUGHT_BYTES: Final = 256
-"""The start by which a moved part is found. A search for all of it would take longer than hashing it."""
+"""The length of the prefix that locates a moved part. Searching for the whole is slower than hashing it."""
 
 
 def edited(parts: Sequence[Part], data: bytes) -> tuple[Part, ...]:
-    """Return the parts of an input that has got further steps, and is now `data`.
+    """Return the parts of `data`, which is an earlier input with added steps.
 
     Unchanged parts stay, so miners need not get them again. The number of parts does not grow.
     """

@@ -42,7 +42,7 @@ class AgentFileStore:
     """An agent's cache of fetched files, which are named by their hashes. Use it from one event loop.
 
     A task *pins* its files while it runs. When room is needed, the unpinned file that has been unused for
-    longest is deleted. An interrupted file stays likewise, and the next task continues it.
+    longest is deleted. A partly received file is kept too, and the next task continues it.
     """
 
     def __init__(self, folder: Path, bytes_max: int) -> None:

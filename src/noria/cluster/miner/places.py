@@ -235,7 +235,7 @@ class WorkLease:
 
     def note_piece(self, name: bytes | None, offset: int, size: int) -> None:
         """Count a piece of a named file, or of the output. A repeated piece earns no time."""
-        # Short answers, as to questions about wheels, come under any number of names.
+        # Short answers earn none either, because an agent can ask about any number of wheels.
         if size >= BATCH_BYTES_MIN and offset >= self._file_ends.get(name, 0):
             self._file_ends[name] = offset + size
             self.transfer_seconds = min(self.transfer_seconds + size / FLOOR_BYTES_PER_SECOND, self.seconds)

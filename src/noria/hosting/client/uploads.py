@@ -20,7 +20,7 @@ from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
 
 LAST_HOST_BYTES_PER_SECOND: Final = SLOW_LINE_BYTES_PER_SECOND // 2
-"""The floor once two hosts have everything. They suffice, so a third that trickles must not delay them."""
+"""The lowest accepted rate once two hosts have everything. Two suffice, so a slow third is left behind."""
 
 
 class FolderUpload:

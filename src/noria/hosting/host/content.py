@@ -45,7 +45,7 @@ class Content:
     """Fills one application's store with whole folders, from the owner's uploads or from the other hosts.
 
     A *pin* keeps a folder that no head names yet from being swept. `ask` calls one of the `others`, or raises
-    `TransportError`. `on_give` hears of the chunks that leave this host.
+    `TransportError`. `on_give` is called with the chunks that this host sends.
     """
 
     def __init__(

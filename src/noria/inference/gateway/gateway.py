@@ -91,7 +91,7 @@ class Gateway:
             )
 
     def note_ignored_hints(self, names: Sequence[str]) -> None:
-        """Tell the user once of each hint or limit that a client sends in vain."""
+        """Tell the user once of each hint or limit that the gateway ignores."""
         for name in names:
             if name not in self._noted_hints:
                 self._noted_hints.add(name)

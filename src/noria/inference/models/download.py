@@ -34,7 +34,7 @@ SILENCE_SECONDS: Final = 30
 TRICKLE_SECONDS: Final = 300
 """How far a download may fall behind the transport's floor. It outlasts a passing congestion."""
 RESUME_BYTES_MIN: Final = 1 << 20
-"""A broken connection is replaced if it has brought so many new bytes, which bounds the attempts."""
+"""A broken connection is retried if it has brought this many new bytes, which bounds the attempts."""
 TOKEN_VARIABLE: Final = "HF_TOKEN"
 PAUSES_MAX: Final = 5
 PAUSE_SECONDS_MAX: Final = 310

@@ -23,7 +23,7 @@ class OutputServer:
         self._outputs = context.uploads.outputs
         self._miner = context.signer.key.address
         self._host = host
-        # A proof needs a whole output in memory, and a short request must not cost that many times over.
+        # Proofs run one at a time, because each holds a whole output in memory.
         self._proving = asyncio.Lock()
 
     async def answer(self, request: Read | ReadChunks | ProveOutput, assignment: Assignment) -> Piece:

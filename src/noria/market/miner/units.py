@@ -29,7 +29,7 @@ NO_NONCE: Final = Hash32(bytes(32))
 NONCE_TAG: Final = b"noria/nonce/1"
 
 REPEATED_OUTPUT_BYTES_MAX: Final = 1 << 10
-"""So short an output takes about as much traffic as a request for it."""
+"""Largest output that a repeated result includes. A request for it would take about as much traffic."""
 
 
 class UnitStage(Enum):

@@ -38,7 +38,7 @@ class _PeerSyncState:
     is_chosen: bool = False
     """Whether this node has chosen the peer, so that it is less likely to be an attacker's."""
     is_slow: bool = False
-    """Whether its last range took long. It may be honest, so that costs it only its turn."""
+    """Whether its last range took long. It may be honest, so it is asked last but not penalised."""
 
     @property
     def is_preferred(self) -> bool:

@@ -207,7 +207,7 @@ class RangeSync:
         if only_peer is not None:
             heights = {peer: at for peer, at in heights.items() if peer == only_peer}
         best = max(heights.values(), default=0)
-        # A single block would start no further round, so this one takes it along.
+        # Sync starts no round for a single remaining block, so this round may be one block longer.
         if best > first + self._round_blocks():
             best = first + self._round_blocks() - 1
         tasks = []
@@ -274,7 +274,7 @@ class RangeSync:
         """
         block_seconds = self._block_bytes / SLOW_LINE_BYTES_PER_SECOND
         await asyncio.wait([asking], timeout=LATE_SECONDS + blocks_due * block_seconds)
-        # A trickler may have lured sync below the head, where honest peers have nothing new.
+        # A hostile peer may have led sync below the head, where honest peers have nothing new.
         height = max(first, self._chain.head.node.height + 1)
         attempts = {peer: asking}
         pending = {asking}

@@ -170,7 +170,7 @@ class BlobStore:
             raise BlobTooLarge(f"{size} bytes are too many for one blob: at most {self.blob_bytes_max}")
         until = NO_EXPIRY if holder is None else self._expiry(holder, lease_seconds)
         with named_errors(self.folder), ExitStack() as stack:
-            # Only a sync is worth keeping out of the lock: each file that waits needs a descriptor.
+            # Only files that need a sync are written before the lock, because each holds a descriptor.
             synced = {
                 blob.id: stack.enter_context(self._files.partial(blob, self._now_ns()))
                 for blob in blobs

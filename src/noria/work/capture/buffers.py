@@ -15,7 +15,7 @@ BUFFER_MIN: Final = 64 << 10
 GROUP_BUFFER_MIN: Final = 512
 """The same in a group of calls, which may repeat an argument thousands of times."""
 WRAPPER_VALUES_MAX: Final = 32
-"""A container with up to so many values may only wrap what calls share. A longer one is data itself."""
+"""A container up to this length is searched for values that calls share. A longer one stays whole."""
 
 
 class DataTooLarge(CannotTravel):

@@ -47,7 +47,7 @@ class FolderSource:
     folder: Folder
     places: Mapping[BlobId, tuple[Path, int]] = field(repr=False, hash=False)
     owners: tuple[object, ...] = field(default=(), repr=False, compare=False)
-    """The objects whose end would remove temporary files among the places."""
+    """References that keep the temporary files in `places` from being deleted."""
 
     def read(self, chunk: BlobId) -> bytes:
         """Return a chunk after checking its hash, or raise `ChunkUnavailable`."""

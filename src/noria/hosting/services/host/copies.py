@@ -272,7 +272,7 @@ class DataCopier:
 
         def on_give(chunks: Mapping[BlobId, bytes]) -> None:
             given.update(chunks.keys())
-            # Each follower needs a chunk once. Further requests are no progress.
+            # Each follower needs a chunk once. Further requests do not count as progress.
             new_bytes = sum(len(data) for chunk, data in chunks.items() if given[chunk] < SEATS)
             earn(new_bytes / FLOOR_BYTES_PER_SECOND)
 

@@ -221,7 +221,7 @@ class MinerChannel:
         self.window = welcome.window
         has_transfers = welcome.version >= TRANSFER_VERSION
         if has_transfers != self.has_transfers:
-            self.downloads.clear()  # The other release cuts other pieces.
+            self.downloads.clear()  # The two versions use different piece sizes.
         self.has_transfers = has_transfers
         self.sent_total = 0
         self._assignment.on_welcome(welcome)

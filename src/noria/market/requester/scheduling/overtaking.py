@@ -68,7 +68,7 @@ class LateReplicaWatch:
         # A miner can provoke excuses for ever, for example by demanding a little more each time.
         excused_until = replica.waits_since + self._patience
         if self._verifier.can_run(replica.state):
-            # It also chooses the size of an invented output, which could take hours to expose.
+            # It can also announce a huge false output, whose download could take hours.
             excused_until -= replica.download_seconds
         return self._clock() - min(self._due_since(replica), excused_until)
 

@@ -380,12 +380,12 @@ class Scheduler:
         self._stragglers.is_line_busy = is_busy
 
     def on_sending(self, replicas: Iterable[Replica], seconds: float) -> None:
-        """Excuse so many seconds of the replicas that wait for uploads."""
+        """Give the replicas that wait for uploads this much more time."""
         for replica in replicas:
             self._shorten_wait(replica, seconds)
 
     def on_receiving(self, replicas: Iterable[Replica], seconds: float) -> None:
-        """Excuse so many seconds of the replicas that wait for downloads."""
+        """Give the replicas that wait for downloads this much more time."""
         for replica in replicas:
             replica.download_seconds += self._shorten_wait(replica, seconds)
 

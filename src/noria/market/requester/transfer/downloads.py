@@ -1,7 +1,7 @@
 """Fetch outputs and native files from a miner. The channel keeps what has arrived, so a download resumes.
 
 Miners that announce the same output each send a part of it, the quicker one more. A receipt shows an output's
-id to anybody, so a miner that has not sent all of it must prove that it has more than that id.
+id to anyone, so a miner that has not sent all of it must prove that it has the bytes.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ LATENCY_SECONDS_MAX: Final = 2.0
 REQUESTS_MAX: Final = 10
 """Both flows, the proofs and the polls stay below the 32 requests that a miner keeps open for one peer."""
 PIECE_BYTES_MIN: Final = 16 << 10
-"""A request's own traffic is a few hundredths of this."""
+"""At this size, a request's overhead is still only a few per cent."""
 QUICK_PIECE_BYTES: Final = BUFFERED_BYTES - 1024
 """A larger piece needs further round trips, so it is used only if `REQUESTS_MAX` cannot fill the window."""
 PIECES_PER_WINDOW: Final = 4
@@ -32,7 +32,7 @@ FIRST_WINDOW_BYTES: Final = 128 << 10
 """One second of a line of 1 Mbit/s."""
 WINDOW_BYTES_MAX: Final = REQUESTS_MAX * PIECE_BYTES_MAX
 GROWTH_MAX: Final = 8
-"""A window is at most so many times what has just arrived, because a short burst can be much too quick."""
+"""A window is at most this multiple of what has just arrived, because a short burst overstates the rate."""
 IDLE_SECONDS: Final = 5.0
 """After this time without a request, the line is measured again."""
 COMPRESSION_GAIN_MAX: Final = 4

@@ -14,7 +14,7 @@ from noria.market.requester.transfer.assembly import Assembly
 from noria.network.config import FLOOR_BYTES_PER_SECOND
 
 SLOW_FACTOR: Final = 10.0
-"""The line explains a wait unless it carries this many times less than it has just carried for one miner."""
+"""A wait is blamed on the line unless the total rate is this many times below one miner's recent rate."""
 RATE_SECONDS: Final = 120.0
 """An older measurement proves nothing, because the machine may have changed its network."""
 PAUSE_SECONDS: Final = 2.0
@@ -22,7 +22,7 @@ PAUSE_SECONDS: Final = 2.0
 LEADERS: Final = 2
 """The oldest uploads never give way. Two copies of an input let a verified job begin."""
 TRIAL_SECONDS: Final = 4.0
-"""An upload runs for so long before it gives way, which measures what the line carries for all."""
+"""An upload runs this long before it pauses for older ones, which measures the line's total rate."""
 FULL_SHARE: Final = 0.8
 RECOVERY_SECONDS: Final = 2.0
 """The others fill the line if they reach `FULL_SHARE` of that rate, after this time to speed up."""

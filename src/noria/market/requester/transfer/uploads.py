@@ -161,7 +161,7 @@ class Uploader:
         return not unsent
 
     async def send_order(self, order: Order, silence_seconds: float) -> Ordered:
-        """Send an order. One with much data of its own is a transfer, with the time limit of those."""
+        """Send an order. One with much data of its own is a transfer, and gets a transfer's time limit."""
         parts = (part for unit in order.units for part in unit.parts)
         size = sum(len(part.data) for part in parts if isinstance(part, BytesPart))
         if size < PIECE_BYTES_MIN:

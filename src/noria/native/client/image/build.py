@@ -425,7 +425,7 @@ def _room(plan: ImagePlan, taken_bytes: int) -> int:
 
 
 def _is_needed(owner: Hashable, plan: ImagePlan) -> bool:
-    """Whether the largest part of an image has no cheaper remedy than a large image."""
+    """Return whether an image's largest part must be copied, although it exceeds a payload."""
     if not isinstance(owner, ModuleVariable) or owner in plan.left_out:
         return True
     if owner.is_cache or owner in plan.replaced:

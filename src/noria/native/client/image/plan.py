@@ -92,7 +92,7 @@ class ImagePlan:
     sends_whole
         Whether a module is sent with all its variables if code computes their names.
     is_large
-        Whether the image may exceed a payload. What a call can do without never makes it so.
+        Whether the image may exceed a payload. Only values that the call needs justify that.
     """
 
     origins: ModuleTransferPolicy

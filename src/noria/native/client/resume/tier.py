@@ -96,7 +96,7 @@ class NativeTier:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
         value, listed = split_output(result.output)
         if sent is not None:
-            # A prepaid result has only just arrived.
+            # A prepaid result comes from its miner, so its appendix is not in the resume folder yet.
             files = (
                 result.files if isinstance(result, NativeResult) else saved_appendix(listed, self._private)
             )

@@ -17,7 +17,7 @@ PIECE_BYTES: Final = 64 << 10
 SEPARATE_MAX: Final = 6
 """More such chunks in a row are joined, because a unit has only 16 parts."""
 INLINE_BYTES: Final = 16 << 20
-"""After this many bytes in pieces, all but scraps become files, so that a payload stays within its limit."""
+"""After this many bytes in pieces, data above `SCRAP_BYTES` goes into files, so that the payload fits."""
 SCRAP_BYTES: Final = 1024
 MAPS_MAX: Final = 64
 """The most arrays that a jail maps, for a function and for its arguments. Each takes a file descriptor."""

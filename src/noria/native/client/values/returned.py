@@ -19,7 +19,7 @@ from noria.work.units.ids import BlobId
 
 
 def appendix_of(files: Folder) -> Folder:
-    """Return a folder with only the appendix among a call's new files. One beyond the limit is none."""
+    """Return a folder with only the appendix among a call's new files. It omits an oversized one."""
     entries = [entry for entry in files.entries if entry.path == NAME and entry.size <= VALUE_BYTES_MAX]
     return Folder(entries, files.chunk_bytes, bytes_max=VALUE_BYTES_MAX) if entries else EMPTY_FOLDER
 

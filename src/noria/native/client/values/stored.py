@@ -19,7 +19,7 @@ from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId
 
 RECENT_MAX: Final = 4
-"""So many values outlast their calls, for a script that waits for each result before its next call."""
+"""This many values outlast their calls, for a script that waits for each result before its next call."""
 
 
 _recent: Final = deque[StoredValue](maxlen=RECENT_MAX)

@@ -33,9 +33,9 @@ QUICK_SECONDS: Final = 1.0
 STALL_FACTOR: Final = 3
 """A request that takes this many times longer than usual also goes to another peer."""
 SLOW_ANSWER_SECONDS: Final = 20.0
-"""Twice the time of 1 MiB at 1 Mbit/s. Slow peers can make no more seem usual for each open request."""
+"""Twice the time of 1 MiB at 1 Mbit/s. It caps the usual answer time for each open request."""
 CROWD: Final = 8
-"""With so many open requests, the own line may be what stalls them. Further ones then leave
+"""With this many open requests, this node's line may be the bottleneck. Further ones then start
 `SLOW_ANSWER_SECONDS` apart, unless their peer has proved quick."""
 REST_SECONDS: Final = 0.5
 REST_SECONDS_MAX: Final = 8.0

@@ -21,7 +21,7 @@ def cut_head(head: bytes) -> list[bytes]:
 
 
 def cut_part(data: bytes, start: int = 0) -> list[bytes]:
-    """Cut a function part or an arguments part that begins at `start`. The last piece is no large value."""
+    """Cut a function part or an arguments part that begins at `start`. The last piece has no large value."""
     if len(data) < BUFFER_MIN:
         return [data]
     cuts = [cut for value in _encoded_values(data, start) for cut in _cuts(value)]

@@ -98,7 +98,7 @@ class ArrayFileWriter(ValueFileWriter, ScienceWriter):
 
 
 def _reader(graph: FunctionCapture) -> StepRef:
-    """Return the step of `read_value`. A walk of it would take its use of files for the user's."""
+    """Build the step of `read_value` directly. A walk would report its file access as the user's."""
     source = _source()
     if id(source) not in graph.numbers:
         home = graph.user_module("noria_calls", "")

@@ -1,4 +1,4 @@
-"""Recognise the pinned encoder's refusals for size. It has only text to say what it refuses."""
+"""Recognise the pinned encoder's refusals for size. Only their text identifies them."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ def visit_repeated(graph: FunctionCapture, value: Any) -> int:
         return graph.numbers[id(value)]
     if type(value) is frozenset:
         graph.seen.sets.append(value)
-    # No kind of step only holds a value. The least of one value is that value.
+    # The format has no step for a constant, so this one computes ``min([value])``.
     least = StepRef(graph.add((container.IMPORT, "builtins", "min")))
     return graph.add((container.CALL, encode_with_refs((least, ([value],), {}))), value)
 

@@ -18,7 +18,7 @@ from noria.work.files.manifest import CHUNK_BYTES, Entry
 from noria.work.units.ids import BlobId, blob_id
 
 SAMPLES: Final = 256
-"""So many bytes of a value choose the stored one with which it is compared."""
+"""The number of bytes that are sampled from a value to find a stored one that may equal it."""
 COMPARED_BYTES: Final = 256 << 10
 """A comparison reads this much at once, which fits in a processor's cache."""
 
@@ -93,7 +93,7 @@ def store(parts: Iterable[bytes | bytearray | memoryview], *, is_array: bool = F
     """
     views = [memoryview(part) for part in parts]
     size = sum(map(len, views))
-    # An odd step meets all bytes of a number, and not only its lowest, which is often 0.
+    # An odd stride samples all bytes of a number, and not only its lowest, which is often 0.
     sample = b"".join(bytes(view[:: size // SAMPLES | 1]) for view in views)
     # A forked process cannot rely on its parent's files.
     key = os.getpid(), size, sample, is_array
