@@ -218,6 +218,13 @@ async def test_an_acknowledged_replica_stays_free_until_its_room_is_needed(world
     assert world.status("kept") == 0
 
 
+@pytest.mark.parametrize(("replicas", "env"), [(1, ()), (2, (("NORIA_REPLICATED", "1"),))])
+async def test_the_miner_tells_its_machine_that_a_job_has_replicas(world, replicas, env):
+    boss = await world.hire(1, replicas=replicas)
+    await boss.order(call(boss, 0), voucher=RICH)
+    assert (await world.run(0)).call.env == env
+
+
 async def test_two_jobs_that_hold_one_result_pay_for_it_once(world):
     jobs = await world.hire(1), await world.hire(2)
     for boss in jobs:

@@ -12,8 +12,8 @@ import pytest
 
 from noria import NativeExecutor, RepeatedRandomNumbers, RunChanged
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint
+from noria.native.client.backend import NativeBackend, NativeCalls
 from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
-from noria.native.client.limits import NativeCallOptions
 from noria.native.jail.process import Jail
 from tests.native.jails import require_jail
 
@@ -46,9 +46,19 @@ def test_workers_differ_in_all_that_differs_in_a_pool():
 @pytest.mark.long
 @pytest.mark.parametrize("read", [lambda: (os.getpid(), threading.get_native_id()), name_and_number])
 def test_the_workers_of_replicas_agree_and_bring_a_warning(monkeypatch, read):
-    header_with = NativeCallOptions.header_with
+    # This machine's jail stands for the miners of a job with two replicas.
+    def as_replica(backend, *given, **named):
+        call = header(backend, *given, **named)
+        assert not call.env, "miners of 0.3.0 refuse variables"
+        return call.as_replica()
+
+    header = NativeBackend._header
+    with_options = NativeCalls.with_options
+    monkeypatch.setattr(NativeBackend, "_header", as_replica)
     monkeypatch.setattr(
-        NativeCallOptions, "header_with", lambda options, env: header_with(replace(options, replicas=2), env)
+        NativeCalls,
+        "with_options",
+        lambda calls, options, *rest: with_options(calls, replace(options, replicas=2), *rest),
     )
     (one, other), (warning,) = in_two_workers(read)
     assert one == other

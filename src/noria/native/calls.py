@@ -53,6 +53,8 @@ SENT: Final = "@source"
 """Follows the name of a package that the call brings itself, so that the miner does not install it."""
 JAILS_VARIABLES: Final = frozenset({"HOME", "PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONPLATLIBDIR"})
 """These lead to the jail's programs, packages and caches, so no call may set them."""
+REPLICATED_VARIABLE: Final = "NORIA_REPLICATED"
+"""With it, a miner tells its machine or agent that a call's process ids must equal those of its replicas."""
 
 Requirement: TypeAlias = Annotated[
     str,
@@ -138,6 +140,13 @@ class Call(Message, frozen=True, omit_defaults=True):
     def fuel_limit(self) -> int:
         """The fuel of the whole time limit."""
         return self.priced_cores * self.seconds * FUEL_PER_CORE_SECOND
+
+    def as_replica(self) -> Call:
+        """Return this call with `REPLICATED_VARIABLE`, unless an agent would refuse one more variable."""
+        if len(self.env) == ENV_COUNT_MAX:
+            return self
+        env = dict(self.env) | {REPLICATED_VARIABLE: "1"}
+        return msgspec.structs.replace(self, env=tuple(sorted(env.items())))
 
     def fuel(self, milliseconds: int) -> int:
         """Return the fuel of a run that took this long."""

@@ -17,8 +17,7 @@ from typing import Final, Protocol
 
 from noria._core import MachineFailure
 from noria.market.messages import GPU_CORES
-from noria.native.bootstrap.processes import REPLICATED_VARIABLE
-from noria.native.calls import MEMORY_BYTES_MIN, Call
+from noria.native.calls import MEMORY_BYTES_MIN, REPLICATED_VARIABLE, Call
 from noria.native.connections.call_relay import CallRelay
 from noria.native.connections.destinations import AllowList
 from noria.native.connections.policy import ConnectionPolicy

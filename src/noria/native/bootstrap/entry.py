@@ -40,14 +40,12 @@ def _runner(*, is_child: bool) -> Any:
     # The sandbox's modules look for one another under this name.
     for suffix in ("", ".harness", ".encoder", ".kinds", ".extensions"):
         sys.modules[f"noria_guest{suffix}"] = importlib.import_module(f"noria.work.guest{suffix}")
-    from noria.native.bootstrap import misses, modules, processes, results, runner
+    from noria.native.bootstrap import misses, modules, results, runner
 
     runner.IMAGE.parent.mkdir(exist_ok=True)
     _let_children_load_site()
     results.install()
     misses.watch_environment()
-    if not is_child:
-        processes.identify_worker()
     absent = modules.AbsentNoria()
     absent.exec_module(sys.modules["noria"])
     finders: list[Any] = sys.meta_path

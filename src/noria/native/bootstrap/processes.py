@@ -23,18 +23,16 @@ from noria.native.bootstrap import misses
 
 NUMBER_BITS: Final = 30
 """Two workers rarely draw one number, and a seed that adds to it still fits NumPy's 32 bits."""
-REPLICATED_VARIABLE: Final = "NORIA_REPLICATED"
-"""The client sets it for calls with several replicas. Released miners would refuse a new field instead."""
 JAILS_SCRIPT: Final = "/noria/worker.py"
 """It reads the id too, and is called ``__main__`` like the user's script."""
 
 
-def identify_worker() -> None:
+def identify_worker(*, is_replicated: bool) -> None:
     """Give this process a name and a number like a pool's worker, and watch who reads its id."""
     number = 1 + int.from_bytes(os.urandom(4)) % 2**NUMBER_BITS
     process = multiprocessing.current_process()
     shown = number
-    if REPLICATED_VARIABLE in os.environ:
+    if is_replicated:
         shown = 1
         for name, key in ("name", "_name"), ("_identity", "_identity"):
             setattr(type(process), name, _watched_attribute(key, number))

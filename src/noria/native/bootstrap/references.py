@@ -56,6 +56,7 @@ class Facts(NamedTuple):
     """The number of units after which the process ends; 0 for no limit."""
     getters: dict[str, str]
     """For each of the call's settings that is named after its setter, the name of its getter."""
+    is_replicated: bool
 
 
 def split(rest: bytes) -> Sections:

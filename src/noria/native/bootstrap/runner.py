@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from noria.native.bootstrap import misses, rebuild, references, results, settings
+from noria.native.bootstrap import misses, processes, rebuild, references, results, settings
 from noria.native.bootstrap.layers import Layers
 from noria.native.bootstrap.modules import MODULES, show_lines
 from noria.native.bootstrap.references import (
@@ -48,6 +48,7 @@ class Runner:
 
     def __init__(self, *, is_child: bool) -> None:
         self._is_child = is_child
+        self._needs_name = not is_child
         self._layers = Layers()
         self._sources = b""
         self._lines = b""
@@ -73,6 +74,9 @@ class Runner:
     def load_image(self, sections: Sections) -> tuple[Facts, dict[str, Any]]:
         """Give this process the user's modules and the client's settings, and return the latter too."""
         facts = Facts(*marshal.loads(sections[FACTS][0]))
+        if self._needs_name:
+            self._needs_name = False
+            processes.identify_worker(is_replicated=facts.is_replicated)
         if sections[SOURCES][0] != self._sources:
             self._sources = sections[SOURCES][0]
             if not MODULES.replace(pickle.loads(self._sources), writes_files=not self._is_child):

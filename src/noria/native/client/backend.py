@@ -79,7 +79,7 @@ class NativeCalls:
         self.trusts = trust_results
         check_env(setup.env)
         self.options = options
-        self.limits = options.header_with(setup.env)
+        self.limits = msgspec.structs.replace(options.header(), env=setup.env)
         self.streams = RandomStreams(seed)
         self._builder = ImageBuilder(origins, setup, is_seeded=self.streams.is_seeded)
         self.files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
@@ -98,7 +98,7 @@ class NativeCalls:
         setup = self.setup.with_variables(env, secrets)
         check_env(setup.env)
         other.options = options
-        other.limits = options.header_with(setup.env)
+        other.limits = msgspec.structs.replace(options.header(), env=setup.env)
         if setup.env != self.setup.env:
             other._builder = ImageBuilder(self._builder.origins, setup, is_seeded=self.streams.is_seeded)
             # The initializer's arguments stay as they were when the executor copied them.
@@ -149,6 +149,7 @@ class NativeCalls:
             streams=self.streams,
             units_per_process=self.units_per_process,
             is_pool=self.is_pool,
+            is_replicated=self.options.replicas not in (None, 1),
         )
 
     def prepare_map(

@@ -114,6 +114,8 @@ class NativeFunction:
         The most units that one process of a jail runs; 0 for no limit.
     is_pool
         Whether the calls are a `Pool`'s, whose results return as `pickle` would copy them.
+    is_replicated
+        Whether several miners run each call, and their results must agree.
 
     Raises
     ------
@@ -132,6 +134,7 @@ class NativeFunction:
         streams: RandomStreams | None = None,
         units_per_process: int = 0,
         is_pool: bool = False,
+        is_replicated: bool = False,
     ) -> None:
         if not callable(fn):
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
@@ -141,6 +144,7 @@ class NativeFunction:
         self._trusts = trusts
         self._streams = streams
         self._units_per_process = units_per_process
+        self._is_replicated = is_replicated
         self._builder = (
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
         )
@@ -252,7 +256,15 @@ class NativeFunction:
         numbers = shared.numbers | {ARGUMENTS: _numbers(arguments, image)}
         lists_subclasses = "__subclasses__" in image.reach.names
         getters = {name: GETTERS[name] for name in image.settings if name in GETTERS}
-        facts = Facts(image.argv, numbers, seeded, lists_subclasses, self._units_per_process, getters)
+        facts = Facts(
+            image.argv,
+            numbers,
+            seeded,
+            lists_subclasses,
+            self._units_per_process,
+            getters,
+            self._is_replicated,
+        )
         packer = PicklePacker()
         *own, last = packer.pieces(arguments.sink.section(ARGUMENTS))
         pieces = *shared.pieces, *own, b"".join([last, *section(FACTS, marshal.dumps(tuple(facts), 2))])

@@ -12,7 +12,6 @@ from typing import Final
 import msgspec
 
 from noria.market.messages import GPU_CORES_MAX, GPUS_MAX
-from noria.native.bootstrap.processes import REPLICATED_VARIABLE
 from noria.native.calls import CHECKPOINT_PATH, CORES_MAX, MEMORY_BYTES_MIN, SIGNALS, Call, pack_header
 from noria.primitives.errors import InvalidOption
 from noria.primitives.sizes import BYTE_UNITS, quantity
@@ -71,13 +70,6 @@ class NativeCallOptions:
         return msgspec.structs.replace(
             limits, memory_bytes=size, checkpoint=self._checkpoint_name(), connect=self.connect
         )
-
-    def header_with(self, env: tuple[tuple[str, str], ...]) -> Call:
-        """Return `header` with the user's variables, and with the one that gives replicas equal ids."""
-        variables = dict(env)
-        if self.replicas not in (None, 1):
-            variables[REPLICATED_VARIABLE] = "1"
-        return msgspec.structs.replace(self.header(), env=tuple(sorted(variables.items())))
 
     def _with_gpus(self, limits: Call) -> Call:
         """Add the GPUs. Their price stays 0 if the offers are to decide it."""

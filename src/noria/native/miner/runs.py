@@ -319,7 +319,7 @@ class Runs:
 
     async def _run_and_keep(self, key: Key, running: Running, unit: OrderedUnit, spool: Path) -> bool:
         """Return whether the call has an outcome, which a stopped one has not."""
-        call = running.call
+        call = running.call.as_replica() if unit.assignment.job.replicas > 1 else running.call
         record = unit.assignment.record
         pieces = await load_parts(self._uploads, unit.parts[1:])
         # A turn in another thread takes longer than copying or hashing a little data.
