@@ -354,8 +354,10 @@ def shortfalls(view: JobView) -> list[str]:
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
             f"{view.replicas} miners ran them"
         )
-    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in view.assignments)
-    if view.is_native and view.state == "closing" and unanswered:
+    # A verified job's vouchers run ahead of its results, and only a dishonest miner collects that advance.
+    charging = [each for each in view.assignments if view.is_native or each.state == "banned"]
+    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in charging)
+    if view.state == "closing" and unanswered:
         amount = _money(str(unanswered))
         lines.append(
             f"until the refund, a dishonest miner could take prepayments, which total {amount}"

@@ -1,15 +1,17 @@
 """Downloads over slow lines, and from miners that copy, lie or stall. In virtual time."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.market.messages import possession_proof
-from noria.market.requester.status import progress_note
+from noria.market.requester.status import progress_note, shortfalls
 from noria.market.requester.transfer.assembly import Assembly
 from noria.network.errors import RequestRefused
+from noria.primitives.amounts import short_amount
 from noria.primitives.concurrency.background import loop_time
 from noria.work.units.ids import blob_id
 from tests.market.requester.fakes import key_of
@@ -127,6 +129,23 @@ async def test_a_cheat_is_banned_without_an_approval_and_its_partner_is_not(chea
         await assert_right(job.order(b"unit"))
         assert states(job) == ["banned", "ready"]
         assert [each.budget.units for each in job.runner.assignments] == [0, 1]
+
+
+@pytest.mark.parametrize("commits_before_closing", [True, False])
+@virtually
+async def test_the_status_shows_the_voucher_that_a_banned_miner_can_collect(commits_before_closing):
+    line = Line(down=Wire(8 * MEGABIT))
+    async with job_of(CopiesId(0, line, SIZE), LineMiner(1, line, SIZE), local_runs=SizedRuns(SIZE)) as job:
+        await assert_right(job.order(b"unit"))
+        cheat, honest = (each.budget for each in job.runner.assignments)
+        assert cheat.allowed > cheat.received == 0
+        taken = cheat.allowed if commits_before_closing else 0
+        job.chain.rows[0] = replace(job.chain.rows[0], committed=taken)
+        await job.runner.close()
+        view = job.runner.view()
+    assert (int(view.spent), int(view.assignments[0].committed)) == (honest.received + taken, taken)
+    warning = f"miners may charge {short_amount(cheat.allowed)} more, for results that did not arrive"
+    assert [each for each in shortfalls(view) if "may charge" in each] == ([] if taken else [warning])
 
 
 @virtually

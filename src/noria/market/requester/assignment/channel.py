@@ -183,6 +183,8 @@ class MinerChannel:
     def view(self) -> AssignmentView:
         """Return a snapshot."""
         earlier = self.budget.earlier
+        # A banned or silent miner no longer reports its batches, but the chain shows them.
+        committed = max(self._committed, self.budget.committed)
         uploads = self.up.transfers.copy()
         return AssignmentView(
             index=self.claimant.index,
@@ -192,7 +194,7 @@ class MinerChannel:
             state=self.state.value,
             allowed=str(self.budget.allowed - earlier),
             earned=str(self.budget.charged - earlier),
-            committed=str(max(0, self._committed - earlier)),
+            committed=str(max(0, committed - earlier)),
             paid=str(max(0, self._paid - earlier)),
             reason=self.reason,
             workers=self.workers,
