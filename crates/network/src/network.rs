@@ -132,6 +132,7 @@ impl Network {
             ),
             inbound_bytes: Permits::new(quota, Arc::new(Semaphore::new(quota * config.limits.connections as usize))),
             open_bytes: HashMap::new(),
+            time_limits: HashMap::new(),
             reputations: Reputations::new(config.limits.clone()),
             dialer: Dialer::new(own, &config.bootstrap, backoff),
             dials: HashMap::new(),
@@ -192,16 +193,28 @@ impl Network {
     }
 
     /// Send a request to a connected peer. The outcome is the response.
-    pub fn request(&self, peer: PeerId, protocol: &str, data: Vec<u8>, time: Option<Duration>) -> Result<u64, Failure> {
+    pub fn request(
+        &self,
+        peer: PeerId,
+        protocol: &str,
+        data: impl AsRef<[u8]> + Send + Sync + 'static,
+        time: Option<Duration>,
+    ) -> Result<u64, Failure> {
         let protocol = self.protocol(protocol)?.clone();
-        if data.len() > protocol.request_bytes_max {
+        let length = data.as_ref().len();
+        if length > protocol.request_bytes_max {
             let most = protocol.request_bytes_max;
-            let message = format!("a request on {} may have at most {most} bytes, not {}", protocol.name, data.len());
+            let message = format!("a request on {} may have at most {most} bytes, not {length}", protocol.name);
             return Err(Failure::new(FailureKind::Malformed, message));
         }
         let longest = Duration::from_secs_f64(protocol.timeout_seconds);
         let time = time.unwrap_or(longest).min(longest);
-        self.ticketed(|ticket| Command::Request { ticket, peer, protocol, data, time })
+        self.ticketed(|ticket| Command::Request { ticket, peer, protocol, data: Box::new(data), time })
+    }
+
+    /// Say that nobody waits for a request's outcome, so that further bytes buy it no more time.
+    pub fn abandon(&self, ticket: u64) -> Result<(), Failure> {
+        self.send(Command::Abandon { ticket })
     }
 
     /// Replace the set of protocols for which this node accepts requests.

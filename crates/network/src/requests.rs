@@ -33,8 +33,13 @@ const OVER_QUOTA: &str = "more bytes than your budget allows: wait until answers
 pub const TOO_MANY: &str = "more requests than your budget allows";
 /// Time limit for sending a refusal.
 const REFUSAL_TIME: Duration = Duration::from_secs(2);
-/// Minimum allocation step. The buffer grows as bytes arrive, regardless of the announced length.
+/// The buffer is filled in such steps as bytes arrive, so an announced length takes no memory.
 const STEP_BYTES: usize = 64 << 10;
+/// So much address space is reserved at once, which saves copying a transfer's piece as its buffer grows.
+const RESERVED_BYTES_MAX: usize = 2 << 20;
+
+/// The data of an outbound request, which stays in its owner's memory.
+pub type Body = Box<dyn AsRef<[u8]> + Send + Sync>;
 
 /// A response, or the reason for a refusal.
 pub type Answer = Result<Vec<u8>, String>;
@@ -199,9 +204,9 @@ async fn read_length<S: AsyncRead + Unpin>(stream: &mut S, bytes_max: usize) -> 
 }
 
 async fn read_body<S: AsyncRead + Unpin>(stream: &mut S, length: usize) -> io::Result<Vec<u8>> {
-    let mut data = Vec::new();
+    let mut data = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     while data.len() < length {
-        let (filled, step) = (data.len(), STEP_BYTES.max(data.len()).min(length - data.len()));
+        let (filled, step) = (data.len(), STEP_BYTES.min(length - data.len()));
         data.resize(filled + step, 0);
         stream.read_exact(&mut data[filled..]).await?;
     }

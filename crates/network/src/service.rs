@@ -1,7 +1,7 @@
 //! The swarm task, which executes commands and emits events.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -26,7 +26,7 @@ use crate::punching;
 use crate::relay_client::RelayClient;
 use crate::relay_server::Allowed;
 use crate::reputation::{MessageRate, Reputations};
-use crate::requests::{self, Caller, OpenRequests};
+use crate::requests::{self, Body, Caller, OpenRequests};
 use crate::streams::Opened;
 use crate::time_limit::{OpenBytes, TimeLimit};
 use crate::view::{View, count};
@@ -36,7 +36,8 @@ pub enum Command {
     Publish { ticket: u64, topic: String, data: Vec<u8> },
     Subscribe { topic: String, wanted: bool },
     Verdict { handle: u64, verdict: Verdict },
-    Request { ticket: u64, peer: PeerId, protocol: Protocol, data: Vec<u8>, time: Duration },
+    Request { ticket: u64, peer: PeerId, protocol: Protocol, data: Body, time: Duration },
+    Abandon { ticket: u64 },
     Dial { ticket: u64, address: Multiaddr },
     CallRelay { ticket: u64, relay: PeerId, address: Multiaddr, target: Option<PeerId> },
     RelayFor { peers: HashSet<PeerId>, addresses: Vec<Multiaddr> },
@@ -72,6 +73,8 @@ pub struct Service {
     pub inbound_requests: Permits,
     pub inbound_bytes: Permits,
     pub open_bytes: HashMap<PeerId, OpenBytes>,
+    /// The time limits of the outbound requests, by ticket.
+    pub time_limits: HashMap<u64, Weak<TimeLimit>>,
     pub reputations: Reputations,
     pub dialer: Dialer,
     pub dials: HashMap<ConnectionId, Target>,
@@ -115,6 +118,7 @@ impl Service {
                 Some(command) = commands.recv() => self.on_command(command),
                 _ = tick.tick() => {
                     ticks = ticks.wrapping_add(1);
+                    self.time_limits.retain(|_, limit| limit.strong_count() > 0);
                     self.on_tick(ticks.is_multiple_of(TICKS_PER_SCORES));
                 }
                 _ = &mut shutdown => break,
@@ -160,6 +164,11 @@ impl Service {
             Command::Verdict { handle, verdict } => self.on_verdict(handle, verdict),
             Command::Request { ticket, peer, protocol, data, time } => {
                 self.request(ticket, peer, protocol, data, time);
+            }
+            Command::Abandon { ticket } => {
+                if let Some(limit) = self.time_limits.get(&ticket).and_then(Weak::upgrade) {
+                    limit.abandon();
+                }
             }
             Command::Dial { ticket, address } => {
                 let (peer, addresses) = (addresses::peer(&address), vec![addresses::bare(&address)]);
@@ -243,7 +252,7 @@ impl Service {
 
     // ------------------------------------------------------------ requests
 
-    fn request(&mut self, ticket: u64, peer: PeerId, protocol: Protocol, data: Vec<u8>, time: Duration) {
+    fn request(&mut self, ticket: u64, peer: PeerId, protocol: Protocol, data: Body, time: Duration) {
         let Some(permit) = self.outbound_requests.take(peer) else {
             let message = "too many requests are in flight: wait for some to complete";
             self.events.push(Event::Outcome { ticket, result: Err(Failure::new(FailureKind::Busy, message)) });
@@ -256,12 +265,13 @@ impl Service {
             self.swarm.behaviour_mut().streams.open(peer, name, reply);
         }
         let events = self.events.clone();
-        let limit = self.time_limit(peer, &protocol, time);
+        let limit = Arc::new(self.time_limit(peer, &protocol, time));
+        self.time_limits.insert(ticket, Arc::downgrade(&limit));
         tokio::spawn(async move {
             let gone = || Failure::new(FailureKind::NotConnected, format!("{peer} was disconnected"));
             let work = async {
                 let mut stream = limit.watch(opened.await.map_err(|_| gone())??);
-                requests::ask(&mut stream, &data, protocol.response_bytes_max).await
+                requests::ask(&mut stream, (*data).as_ref(), protocol.response_bytes_max).await
             };
             let result = limit.run(work).await.unwrap_or_else(|| {
                 Err(Failure::new(FailureKind::Timeout, format!("no answer within {} seconds", time.as_secs_f64())))

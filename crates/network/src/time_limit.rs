@@ -5,7 +5,7 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -35,12 +35,19 @@ pub struct TimeLimit {
     /// `None` unless the protocol is a bulk protocol.
     open: Option<OpenBytes>,
     progress: Mutex<Progress>,
+    is_abandoned: AtomicBool,
 }
 
 impl TimeLimit {
     pub fn new(time: Duration, open: Option<OpenBytes>) -> Self {
         let began = Instant::now();
-        Self { time, began, open, progress: Mutex::new(Progress { bytes: 0, at: began, queued: 0 }) }
+        let progress = Mutex::new(Progress { bytes: 0, at: began, queued: 0 });
+        Self { time, began, open, progress, is_abandoned: AtomicBool::new(false) }
+    }
+
+    /// Never extend the time again. The request goes on until then, because its sender may count on its arrival.
+    pub fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
     }
 
     /// Run `work` until it ends, or return `None` when the time is over.
@@ -50,7 +57,7 @@ impl TimeLimit {
             if let Ok(result) = timeout_at(self.deadline(), &mut work).await {
                 return Some(result);
             }
-            if self.deadline() <= Instant::now() {
+            if self.is_abandoned.load(Ordering::Relaxed) || self.deadline() <= Instant::now() {
                 return None;
             }
         }

@@ -151,9 +151,13 @@ impl Network {
     }
 
     #[pyo3(signature = (peer, protocol, data, timeout_seconds = None))]
-    fn request(&self, peer: &str, protocol: &str, data: &[u8], timeout_seconds: Option<f64>) -> PyResult<u64> {
+    fn request(&self, peer: &str, protocol: &str, data: PyBackedBytes, timeout_seconds: Option<f64>) -> PyResult<u64> {
         let time = timeout_seconds.map(seconds).transpose()?;
-        self.0.request(convert::peer(peer)?, protocol, data.to_vec(), time).map_err(errors::network)
+        self.0.request(convert::peer(peer)?, protocol, data, time).map_err(errors::network)
+    }
+
+    fn abandon(&self, ticket: u64) -> PyResult<()> {
+        self.0.abandon(ticket).map_err(errors::network)
     }
 
     fn serve(&self, protocols: Vec<String>) -> PyResult<()> {
