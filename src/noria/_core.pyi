@@ -1138,6 +1138,8 @@ class Network:
         """Report ``"accept"``, ``"ignore"`` or ``"reject"``. A verdict after the timeout has no effect."""
     def request(self, peer: str, protocol: str, data: bytes, timeout_seconds: float | None = None) -> int:
         """Send a request and return the ticket of the outcome."""
+    def abandon(self, ticket: int) -> None:
+        """Say that nobody waits for a request's outcome, so that further bytes buy it no more time."""
     def serve(self, protocols: list[str]) -> None:
         """Replace the set of protocols for which this node accepts requests."""
     def respond(self, handle: int, data: bytes) -> bool:

@@ -295,6 +295,29 @@ async def test_own_requests_are_bounded() -> None:
         )
 
 
+@pytest.mark.long
+async def test_a_slow_peer_cannot_prolong_a_cancelled_bulk_request() -> None:
+    protocols = (ProtocolSpec(ECHO, 64, 8 << 20, 0.5, is_bulk=True),)
+    # The whole answer would take four minutes, at four times the slowest accepted rate.
+    slow = config(own_requests_open=1, connection_bytes=Budget(32 << 10, 32 << 10), protocols=protocols)
+
+    async def answer(_: Request) -> bytes:
+        asked.cancel()
+        return bytes(8 << 20)
+
+    async def has_room() -> bool:
+        with pytest.raises((TransportBusy, PeerNotConnected)) as raised:
+            await client.request(STRANGER, ECHO, b"")
+        return raised.type is PeerNotConnected
+
+    async with connected(config(protocols=protocols), slow) as (server, client), asyncio.timeout(60):
+        server.serve(ECHO, answer)
+        asked = asyncio.create_task(client.request(server.peer_id, ECHO, b""))
+        await asyncio.gather(asked, return_exceptions=True)
+        while not await has_room():
+            await asyncio.sleep(0.05)
+
+
 async def test_closing_the_transport_fails_pending_requests() -> None:
     async with connected(config(), config()) as (server, client):
         server.serve(ECHO, hang)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeVar
 
 from noria._core import NetworkError, NetworkOutcome
@@ -32,9 +33,11 @@ class Outcomes:
     """The futures of the commands that the swarm has accepted and not finished.
 
     A *ticket* is the number that the swarm gives a command, and repeats in the event with its outcome.
+    `abandon` gets the ticket of a command whose caller has stopped waiting.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, abandon: Callable[[int], None]) -> None:
+        self._abandon = abandon
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._closed = False
@@ -48,7 +51,10 @@ class Outcomes:
 
         def ended(future: asyncio.Future[bytes]) -> None:
             self._waiting.pop(ticket, None)
-            if not future.cancelled():
+            if future.cancelled():
+                with suppress(NetworkError):  # The swarm is closed or busy, and its own limit remains.
+                    self._abandon(ticket)
+            else:
                 future.exception()  # The caller may be gone. This stops asyncio from logging the error.
 
         outcome.add_done_callback(ended)

@@ -135,7 +135,7 @@ class Transport:
         self._extra_seconds = {protocol.name: protocol.extra_seconds_max for protocol in config.protocols}
         self._validators: dict[str, Validator] = {}
         self._handlers: dict[str, Handler] = {}
-        self._outcomes = Outcomes()
+        self._outcomes = Outcomes(network.abandon)
         self._tasks = BackgroundTasks("network")
         self._feed: Topic[PeerEvent] = Topic()
         self._closing: asyncio.Task[None] | None = None

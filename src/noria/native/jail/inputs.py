@@ -8,11 +8,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from noria.primitives.disk.files import write_all
 from noria.primitives.hashes import blake3
+from noria.work.blobs.store import BLOCK_BYTES
 from noria.work.files.manifest import Entry
 from noria.work.files.source import FolderSource
 
 SHARED_BYTES_MIN: Final = 1 << 20
+CHECKED_BYTES: Final = 256 << 10
+"""A check asks for the disk's free space, which would take as long as writing a small file."""
 
 
 class Inputs:
@@ -31,18 +35,30 @@ class Inputs:
     def lay_out(self, source: FolderSource, target: Path, check: Callable[[], None]) -> int:
         """Fill the empty folder `target`, and return the bytes that it does not share.
 
-        `check` is called between chunks, and may raise.
+        `check` is called before each `CHECKED_BYTES`, and may raise.
         """
-        for entry in source.folder.entries:
+        unchecked = CHECKED_BYTES
+
+        def on_chunk(size: int) -> None:
+            nonlocal unchecked
+            unchecked += max(size, BLOCK_BYTES)
+            if unchecked >= CHECKED_BYTES:
+                unchecked = 0
+                check()
+
+        for parent in {entry.path.rpartition("/")[0] for entry in source.folder.entries}:
             folder = target
-            for name in entry.path.split("/")[:-1]:
+            for name in parent.split("/"):
                 if not (folder := folder / name).exists():
                     folder.mkdir()
                     folder.chmod(0o755)
+        for entry in source.folder.entries:
+            # For small files, `Path` objects cost more than the system calls.
+            path = f"{target}/{entry.path}"
             if entry.size >= SHARED_BYTES_MIN:
-                self._link(source, entry, target / entry.path, check)
+                self._link(source, entry, path, check)
             elif not entry.path.endswith("/"):
-                _assemble(source, entry, target / entry.path, check)
+                _assemble(source, entry, path, on_chunk)
         return sum(entry.size for entry in source.folder.entries if entry.size < SHARED_BYTES_MIN)
 
     def trim(self, bytes_max: int) -> int:
@@ -55,7 +71,7 @@ class Inputs:
                     total -= self._sizes.pop(path)
             return total
 
-    def _link(self, source: FolderSource, entry: Entry, target: Path, check: Callable[[], None]) -> None:
+    def _link(self, source: FolderSource, entry: Entry, target: str, check: Callable[[], None]) -> None:
         kept = self._folder / blake3(b"".join(entry.chunks)).hex()
         with self._changed:
             while kept in self._writing:
@@ -68,7 +84,7 @@ class Inputs:
             self._writing.add(kept)
         try:
             self.trim(self._bytes_max - entry.size)
-            _assemble(source, entry, target, check)
+            _assemble(source, entry, target, lambda _: check())
             with self._changed:
                 os.link(target, kept)
                 self._sizes[kept] = entry.size
@@ -78,10 +94,14 @@ class Inputs:
                 self._changed.notify_all()
 
 
-def _assemble(source: FolderSource, entry: Entry, target: Path, check: Callable[[], None]) -> None:
-    with target.open("xb") as file:
-        # Modes are not sent, and a command may be one of the files.
-        os.fchmod(file.fileno(), 0o555)
+def _assemble(source: FolderSource, entry: Entry, target: str, on_chunk: Callable[[int], None]) -> None:
+    descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o555)
+    try:
+        # Modes are not sent, and a command may be one of the files. This undoes the umask.
+        os.fchmod(descriptor, 0o555)
         for chunk in entry.chunks:
-            check()
-            file.write(source.read(chunk))
+            data = source.read(chunk)
+            on_chunk(len(data))
+            write_all(descriptor, data)
+    finally:
+        os.close(descriptor)

@@ -55,6 +55,13 @@ def atomic_file(
         sync_folder(path.parent)
 
 
+def write_all(descriptor: int, data: bytes) -> None:
+    """Write all of `data`, of which one system call may take only a part."""
+    rest = memoryview(data)
+    while rest:
+        rest = rest[os.write(descriptor, rest) :]
+
+
 def sync_folder(folder: Path) -> None:
     """Flush a folder, so that files created in it or renamed into it survive a power loss."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.primitives.disk.file_lock import NFS_LEFTOVER, try_lock
-from noria.primitives.disk.files import sync_folder
+from noria.primitives.disk.files import sync_folder, write_all
 from noria.primitives.errors import Error
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import HASH_BYTES, Hash32
@@ -203,9 +203,7 @@ class BlobFiles:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
         try:
             if blob.file is None:
-                rest = memoryview(blob.data)
-                while rest:
-                    rest = rest[os.write(descriptor, rest) :]
+                write_all(descriptor, blob.data)
             else:
                 os.fchmod(descriptor, 0o400)
             os.utime(descriptor, ns=(now_ns, now_ns))

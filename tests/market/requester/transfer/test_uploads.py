@@ -118,6 +118,18 @@ async def test_text_travels_compressed_on_a_slow_line():
 
 
 @virtually
+async def test_a_pause_of_a_fast_line_does_not_start_compression():
+    line = Line()
+    async with job_of(LineMiner(0, line), replicas=1) as job:
+        await outputs(job.order(b"first", shared=noise(2 * SIZE)))
+        line.up.rate = SIZE
+        await outputs(job.order(b"second", shared=noise(SIZE, 1)))
+        before = line.up.carried
+        await outputs(job.order(b"third", shared=bytes(SIZE)))
+    assert line.up.carried - before > SIZE
+
+
+@virtually
 async def test_small_files_share_a_request(tmp_path):
     source = source_of(tmp_path, {str(number): noise(100, number) for number in range(500)}, CHUNK_BYTES)
     async with job_of(only := LineMiner(0, Line()), replicas=1) as job:

@@ -40,6 +40,8 @@ COMPRESSION_GAIN_MAX: Final = 4
 FAST_BYTES_PER_SECOND: Final = 8_000_000
 FAST_REQUEST_SECONDS: Final = 0.04
 """Compression would hold up a flow with this rate, or with such quick requests."""
+FAST_SECONDS: Final = 10.0
+"""A flow counts as fast for so long after it had that rate, because a busy processor also delays requests."""
 COPIES_MAX: Final = 3
 """How often the same data counts as new between two results. An honest miner can lose it in a restart."""
 
@@ -67,6 +69,7 @@ class TransferFlow:
         self._rate = 0.0
         self._open: dict[asyncio.Task[None], int] = {}
         self._answered_at = -inf
+        self._fast_at = -inf
         self._carried_bytes = 0
         self._wire_bytes = 0
         self._copies: Counter[Hashable] = Counter()
@@ -144,7 +147,9 @@ class TransferFlow:
                 return
             self._answered_at = self._clock()
             seconds = self._answered_at - began_at
-            is_slow = self._wire_bytes - wire_before < FAST_BYTES_PER_SECOND * seconds
+            if self._wire_bytes - wire_before >= FAST_BYTES_PER_SECOND * max(seconds, FAST_REQUEST_SECONDS):
+                self._fast_at = self._answered_at
+            is_slow = self._answered_at - self._fast_at > FAST_SECONDS
             self.wants_compression = is_slow and seconds > FAST_REQUEST_SECONDS
             self._resize(self._carried_bytes - carried_before, seconds, latency_seconds)
 
