@@ -30,6 +30,7 @@ from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEv
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.subscriptions import Subscription, Topic
 from noria.primitives.lazy_log import LazyLogger
+from noria.primitives.system.allocator import keep_freed_buffers
 
 BATCH: Final = 256
 """Maximum number of events handled before yielding to the event loop."""
@@ -163,6 +164,7 @@ class Transport:
         TransportError
             If the system cannot create threads or sockets.
         """
+        keep_freed_buffers()
         try:
             network = await asyncio.to_thread(Network, seed, config.encode())
         except NetworkError as error:
