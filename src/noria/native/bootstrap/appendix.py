@@ -135,9 +135,13 @@ def _text_blocks(text: str) -> Iterator[bytes]:
         yield text[start : start + BLOCK_BYTES].encode("utf-8", "surrogatepass")
 
 
-def _array_blocks(array: Any) -> Iterator[bytes]:
+def _array_blocks(array: Any) -> Iterator[Block]:
     ordered = array.T if array.flags.fnc else array
     elements = ordered.reshape(-1) if ordered.flags.c_contiguous else ordered.flat
+    if ordered.flags.c_contiguous and array.dtype.kind != "b" and array.dtype.isnative:
+        # `to_bytes` would change nothing.
+        yield memoryview(elements.view("u1"))
+        return
     step = max(1, BLOCK_BYTES // array.itemsize)
     for start in range(0, array.size, step):
         yield arrays.to_bytes(elements[start : start + step])[2]

@@ -14,8 +14,8 @@ from noria.work.guest import extensions
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import MAX_BYTES, MAX_CONTAINERS, MAX_VALUES
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.results.tables import own_table
-from noria.work.science_guest.codec import ScienceDecoder
+from noria.work.results.tables import large_frame, own_table
+from noria.work.science_guest.codec import MAKERS, ScienceDecoder
 from noria.work.science_guest.libraries import LIBRARIES, package_of
 
 ITERATED: Final[dict[str, tuple[int, type]]] = {
@@ -103,6 +103,8 @@ class _ResultDecoder(ScienceDecoder):
         self.budget.values = self.values
 
     def checked(self, what: str, function: Callable[..., Any], *parts: Any) -> Any:
+        if self.budget.appended_bytes > MAX_BYTES and function is MAKERS["frame"]:
+            function = large_frame
         try:
             return super().checked(what, function, *parts)
         except MalformedValue as error:

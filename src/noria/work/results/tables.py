@@ -1,13 +1,40 @@
-"""Rebuild the user's subclasses of pandas' tables from a checked plain table and its ``_metadata``."""
+"""Rebuild large tables in little memory, and the user's subclasses from a plain table and ``_metadata``."""
 
 from __future__ import annotations
 
+import math
 import sys
 import weakref
 from collections.abc import Mapping
 from copy import deepcopy
 from functools import partial
-from typing import Any, Self
+from typing import Any, Final, Self
+
+from noria.work.science_guest import tables as plain_tables
+from noria.work.science_guest.libraries import expect, library
+
+BATCHES: Final = 8
+"""Columns are joined in so many batches. Each has a block per type, and pandas warns of over 100 blocks."""
+
+
+def large_frame(content: Any, index: Any, names: Any, attributes: Any) -> Any:
+    """Act like the pinned codec's maker of a frame, which holds all columns twice while it joins them."""
+    pandas = library("pandas")
+    if type(content) is not list or not content:
+        return plain_tables._frame(content, index, names, attributes)
+    expect(isinstance(index, pandas.Index) and isinstance(names, pandas.Index), "two indexes")
+    rows = pandas.RangeIndex(len(index))
+    width = math.ceil(len(content) / BATCHES)
+    batches = []
+    while content:
+        series = [plain_tables._series(column, rows, None, {}) for column in content[:width]]
+        # This frees the columns as soon as their batch has copied them.
+        del content[:width]
+        batches.append(pandas.DataFrame(dict(enumerate(series)), index=rows, copy=width > 1))
+    frame = pandas.concat(batches, axis=1, ignore_index=True)
+    frame.index = index
+    frame.columns = names
+    return plain_tables._with_attributes(frame, attributes)
 
 
 def own_tables(classes: Mapping[str, type]) -> dict[str, type]:

@@ -12,9 +12,10 @@ from noria.native.bootstrap.references import VALUE_BYTES_MAX
 from noria.native.outputs import spooled
 from noria.primitives.disk.files import atomic_file, sync_folder
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
-from noria.work.files.source import FolderSource
+from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_guest import arrays
+from noria.work.science_guest.libraries import library
 from noria.work.units.ids import BlobId
 
 
@@ -71,11 +72,13 @@ class AppendixReader:
         self._bytes_left -= size
         if kind == "array" and layout:
             name, is_fortran, shape = layout
-            return arrays.from_bytes(name, is_fortran, shape, self._byte_array(offset, size))
+            # Unlike a byte array, NumPy's memory is not cleared first, and comes in huge pages.
+            data = self._filled(library("numpy").empty(size, "u1"), offset)
+            return arrays.from_bytes(name, is_fortran, shape, data)
         if kind == "bytearray":
-            return self._byte_array(offset, size)
+            return self._filled(bytearray(size), offset)
         if kind == "str":
-            return self._byte_array(offset, size).decode("utf-8", "surrogatepass")
+            return self._filled(bytearray(size), offset).decode("utf-8", "surrogatepass")
         if kind != "bytes":
             raise MalformedValue("malformed result: its data is of an unknown kind")
         # Unlike a join, this never holds the bytes twice.
@@ -83,10 +86,9 @@ class AppendixReader:
         stream.writelines(self._blocks(offset, size))
         return stream.getvalue()
 
-    def _byte_array(self, offset: int, size: int) -> bytearray:
-        data = bytearray(size)
+    def _filled(self, data: Any, offset: int) -> Any:
         rest = memoryview(data)
-        for block in self._blocks(offset, size):
+        for block in self._blocks(offset, len(data)):
             rest[: len(block)] = block
             rest = rest[len(block) :]
         return data
@@ -108,4 +110,7 @@ class AppendixReader:
         path, offset = self._files.places[chunk]
         with path.open("rb") as file:
             file.seek(offset + start)
-            return file.read(length)
+            data = file.read(length)
+        if len(data) != length:
+            raise ChunkUnavailable(chunk, path, "the file has become shorter")
+        return data
