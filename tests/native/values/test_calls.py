@@ -1,11 +1,13 @@
 """Large arguments, globals and results in this machine's jail."""
 
 import os
+import tracemalloc
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from noria import NativeExecutor
@@ -60,6 +62,41 @@ def test_each_call_may_change_its_own_copy_from_the_time_of_its_submit(executor)
     assert set(executor.map(partial(bump, ones), range(30))) == {2 * COUNT + 3}
     twins = executor.submit(lambda one, two: (bump(one), bump(two)), ones, ones.copy())
     assert twins.result() == (2 * COUNT + 3,) * 2
+
+
+@pytest.mark.long
+def test_long_arguments_keep_their_identities_and_their_state_at_the_submit(executor):
+    def look(row, holder, rows, arrays):
+        is_same = rows[7] is row and holder["rows"] is rows and rows[-1] is holder and arrays[0] is arrays[-1]
+        row[0] += 100
+        return is_same, rows[7][0], sum(int(array.sum()) for array in arrays)
+
+    rows = [[number] for number in range(40_000)]
+    holder = {"rows": rows}
+    rows.append(holder)
+    arrays = [np.full(10_000, number) for number in range(9)]
+    futures = []
+    for _ in range(2):
+        futures.append(executor.submit(look, rows[7], holder, rows, [*arrays, arrays[0]]))
+        rows[7][0] += 1
+        arrays[8][5] += 1
+    assert [future.result() for future in futures] == [(True, 107, 360_000), (True, 108, 360_001)]
+
+
+@pytest.mark.long
+def test_a_large_table_is_held_once_while_it_is_decoded(executor, monkeypatch):
+    monkeypatch.setattr("noria.work.results.decoder.MAX_BYTES", 1 << 20)
+    table = pd.DataFrame(
+        {number: np.arange(COUNT // 2, dtype="dq"[number % 2]) + number for number in range(17)}
+    )
+    executor.submit(lambda given: given, table[:1]).result()
+    tracemalloc.start()
+    back = executor.submit(lambda given: given, table).result()
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < 1.5 * table.memory_usage().sum()
+    back.iloc[3, 2] = table.iloc[3, 2] = -1
+    pd.testing.assert_frame_equal(back, table)
 
 
 @pytest.mark.long

@@ -7,9 +7,11 @@ import tracemalloc
 from functools import partial
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from noria import ArchiveTooLarge, CannotTravel
+from noria.client.files.hashing import Version, hash_file
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.native.bootstrap.appendix import APPENDED, EXTENSION, NAME
 from noria.native.client.functions import NativeFunction
@@ -19,6 +21,7 @@ from noria.native.client.pickling import Parcel
 from noria.native.client.values import stored
 from noria.native.client.values.returned import appendix_of
 from noria.native.outputs import spooled
+from noria.work.capture.large.stored import ValueNotStored
 from noria.work.files.manifest import Entry, Folder
 from noria.work.guest.container import OUTPUT_MAGIC
 from noria.work.guest.encoder import encode
@@ -52,10 +55,44 @@ def test_equal_bytes_travel_once_wherever_a_call_has_them(value):
     assert 0 < sent_bytes(calls) - memoryview(value).nbytes < 50_000
 
 
-def test_of_a_long_list_only_the_ends_travel_again():
-    numbers = ARRAY.tolist()
-    calls = [NativeFunction(print).call((number, numbers, number)) for number in range(4)]
-    assert sent_bytes(calls) < 1.2 * sent_bytes(calls[:1])
+NUMBERS = ARRAY[:60_000].tolist()
+WORDS = [f"word {number}" for number in range(20_000)] * 3
+LONG = {
+    "list": NUMBERS,
+    "dictionary": dict(zip(NUMBERS, WORDS, strict=True)),
+    "table": pd.DataFrame({"word": WORDS, "number": NUMBERS}),
+    "two lists": (WORDS, NUMBERS),
+    "20 arrays": dict(enumerate(np.array_split(ARRAY, 20))),
+    "40 arrays": np.array_split(ARRAY, 40),
+    "100 short arrays": np.array_split(ARRAY, 100),
+}
+
+
+@pytest.mark.parametrize("name", LONG)
+def test_a_long_argument_travels_once_whatever_surrounds_it(name):
+    function = NativeFunction(print)
+    value = LONG[name]
+    calls = [
+        function.call((1, value)),
+        function.call((["a", "label"], value, 2.5)),
+        function.call((), {"options": {"rate": 0.1, "data": value}}),
+        function.chunk([(str(number), value) for number in range(50)], 50),
+    ]
+    # A piece below 64 KiB becomes a blob only when it comes again.
+    assert sent_bytes(calls) - sent_bytes(calls[:1]) < 80_000
+
+
+def test_a_chain_that_has_a_pickle_only_in_its_order_is_sent():
+    links = [()]
+    for number in range(20_000):
+        links.append((links[-1], number))
+    assert NativeFunction(print).call((links, links[-1])).own_bytes > 100_000
+
+
+def test_a_value_has_the_chunks_of_a_file_with_its_bytes(tmp_path):
+    (path := tmp_path / "data").write_bytes(DATA)
+    [value] = NativeFunction(len).call((DATA,)).values
+    assert value.entry.chunks == hash_file(str(path), Version.of(path.stat()), lambda _: None)
 
 
 @pytest.mark.parametrize("position", [1, 200_001, -1])
@@ -87,15 +124,24 @@ def test_a_copy_takes_little_memory_and_goes_with_its_last_call():
     assert not path.exists()
 
 
-def test_too_large_a_value_and_a_full_disk_are_named(monkeypatch):
-    def fail():
-        raise OSError(errno.ENOSPC, "No space left on device")
-
-    monkeypatch.setattr("noria.work.capture.large.stored.process_folder", fail)
+def test_too_large_a_value_is_named():
     with pytest.raises(ArchiveTooLarge, match="at most 2,147,483,648 in all: pass large data as a Path"):
         NativeFunction(len).call((bytes(3 << 30),))
-    with pytest.raises(CannotTravel, match=r"No space.*TMPDIR"):
-        NativeFunction(len).call((DATA[1:],))
+
+
+def test_a_full_disk_is_named_and_keeps_no_part_of_the_value(monkeypatch, tmp_path):
+    def fill(_):
+        yield DATA
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("noria.work.capture.large.stored.process_folder", lambda: tmp_path)
+    monkeypatch.setattr("noria.work.capture.large.stored._in_chunks", fill)
+    data = DATA[1:]
+    for function, arguments in (len, [data]), (lambda: data, []):
+        with pytest.raises(ValueNotStored, match=r"No space.*TMPDIR") as raised:
+            NativeFunction(function).call(arguments)
+        assert not isinstance(raised.value, CannotTravel)
+        assert not list(tmp_path.iterdir())
 
 
 def test_large_arguments_keep_the_digest_of_released_resume_folders():

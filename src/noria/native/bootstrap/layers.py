@@ -20,7 +20,7 @@ from typing import Any, Final
 from noria.native.bootstrap import copies
 from noria.native.bootstrap.copies import SCRIPT, Changes, Copy, namespace
 from noria.native.bootstrap.modules import MODULES
-from noria.native.bootstrap.segments import open_pickle
+from noria.native.bootstrap.segments import open_pickles
 
 _REMEMBER: Final = pickle.NONE + pickle.BINPERSID + pickle.MEMOIZE + pickle.POP
 IMPORTS_SCRIPT: Final = re.compile(r"(?:import|from) __main__")
@@ -92,7 +92,7 @@ class Layers:
         """Add a layer."""
         self._assign_sources()
         objects = self._layers[-1].objects()
-        unpickler: Any = open_pickle(data, _REMEMBER * len(objects) + _END)
+        unpickler: Any = open_pickles(_REMEMBER * len(objects) + _END, data)
         # Python offers no way to continue a memo, so a first pickle enters its objects.
         unpickler.persistent_load = partial(next, iter(objects))
         unpickler.load()

@@ -34,7 +34,7 @@ from noria.native.bootstrap.references import (
     Sections,
     split,
 )
-from noria.native.bootstrap.segments import open_pickle
+from noria.native.bootstrap.segments import open_pickles
 
 IMAGE: Final = Path(FOLDER, "image")
 """The running call's sections without its function and arguments, for the Python processes that it starts."""
@@ -131,7 +131,11 @@ class Runner:
         code = self._layers.code
         references.code[:] = [code[number] for number in facts.numbers[kind]]
         try:
-            return open_pickle(sections[kind][0]).load()
+            unpickler = open_pickles(*sections[kind])
+            # The earlier pickles put the value's long parts into the memo.
+            for _ in sections[kind][:-1]:
+                unpickler.load()
+            return unpickler.load()
         finally:
             references.code.clear()
 

@@ -20,11 +20,13 @@ INLINE, COPIED, MAPPED, MAPPED_READ_ONLY = range(4)
 """A segment has bytes of the pickle, or names a file with such bytes or with an out-of-band buffer."""
 
 
-def open_pickle(data: bytes, before: bytes = b"") -> pickle.Unpickler:
-    """Return an unpickler for the plain pickles `before`, and then for a section's pickle."""
-    if data.startswith(pickle.PROTO):
-        return pickle.Unpickler(io.BytesIO(before + data))
-    segments = [(INLINE, before), *each_section(data)]
+def open_pickles(*pickles: bytes) -> pickle.Unpickler:
+    """Return one unpickler for some pickles, each of which is plain or in segments."""
+    segments: list[tuple[int, bytes]] = []
+    for data in pickles:
+        segments += each_section(data) if data[0] <= MAPPED_READ_ONLY else [(INLINE, data)]
+    if all(kind == INLINE for kind, _ in segments):
+        return pickle.Unpickler(io.BytesIO(b"".join(data for _, data in segments)))
     buffers = (_mapped(kind, name) for kind, name in segments if kind in (MAPPED, MAPPED_READ_ONLY))
     return pickle.Unpickler(io.BufferedReader(_JoinedStreams(_streams(segments))), buffers=buffers)
 

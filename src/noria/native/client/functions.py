@@ -40,6 +40,7 @@ from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
+from noria.native.client.values.arguments import pickle_arguments
 from noria.native.client.values.packing import PicklePacker
 from noria.work.capture.analysis.libraries import GETTERS
 from noria.work.capture.large.stored import StoredValue
@@ -236,7 +237,9 @@ class NativeFunction:
         return tuple(orders_in(picklers, self._builder.origins, has_hash_seed=has_hash_seed))
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
-        arguments = Parcel((calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins)
+        arguments = pickle_arguments(
+            (calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins
+        )
         fn, given = _without_wrappers(self._fn, calls)
         if is_dask_task(fn):
             refuse_disk_shuffle(fn, b"".join(one for one in arguments.sink.chunks if type(one) is bytes))
@@ -266,8 +269,14 @@ class NativeFunction:
             self._is_replicated,
         )
         packer = PicklePacker()
+        long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]
         *own, last = packer.pieces(arguments.sink.section(ARGUMENTS))
-        pieces = *shared.pieces, *own, b"".join([last, *section(FACTS, marshal.dumps(tuple(facts), 2))])
+        pieces = (
+            *shared.pieces,
+            *long,
+            *own,
+            b"".join([last, *section(FACTS, marshal.dumps(tuple(facts), 2))]),
+        )
         values = *shared.values, *packer.values
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:
             raise too_large(f"{self.name} without its large values", size, PAYLOAD_BYTES_MAX)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import pickle
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -16,10 +17,11 @@ from noria.native.bootstrap.references import VALUE_BYTES_MAX
 from noria.native.calls import HEADER_BYTES_MAX
 from noria.native.client.image.origins import ModuleTransferPolicy, TransferMode, is_global, module_of
 from noria.native.client.image.reducers import CACHED, PickleDependencies, reduce_object
-from noria.native.client.image.sink import PickleSink, PickleTooLarge
+from noria.native.client.image.sink import PickleInterrupted, PickleSink, PickleTooLarge
 from noria.work import pool_guest
 from noria.work.capture.analysis.libraries import is_made_class
 from noria.work.capture.archive import ArchiveTooLarge
+from noria.work.capture.large.stored import ValueNotStored
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickling_hooks import guest_text
 from noria.work.guest.container import MAX_ARCHIVE_BYTES
@@ -48,6 +50,7 @@ class Parcel(pickle.Pickler):
     """The pickle of a call's function, its arguments or a setting. Messages call the value `what`.
 
     The user's functions and classes are not in it. It refers to them by number, and the image holds them.
+    The parts of the value in `first` precede it, each in a pickle of its own.
 
     Attributes
     ----------
@@ -60,16 +63,27 @@ class Parcel(pickle.Pickler):
         If the value cannot be pickled, or is too large.
     """
 
-    def __init__(self, value: object, what: str, origins: ModuleTransferPolicy) -> None:
-        self.sink = PickleSink(VALUE_BYTES_MAX, Counter())
+    def __init__(
+        self,
+        value: object,
+        what: str,
+        origins: ModuleTransferPolicy,
+        *,
+        first: Sequence[object] = (),
+        sink: PickleSink | None = None,
+    ) -> None:
+        self.sink = sink or PickleSink(VALUE_BYTES_MAX, Counter())
         super().__init__(self.sink, 5)
         self.what = what
         self.roots: list[Any] = []
         self.notes = PickleDependencies()
         self._origins = origins
         try:
+            for part in first:
+                self.dump(part)
+                self.sink.begin_pickle()
             self.dump(value)
-        except (CannotTravel, MemoryError):
+        except (CannotTravel, MemoryError, PickleInterrupted, ValueNotStored):
             raise
         except PickleTooLarge:
             raise too_large(what, self.sink.size) from None

@@ -38,6 +38,7 @@ from noria.native.client.image.reducers import Reduced
 from noria.native.client.image.sink import PickleSink, PickleTooLarge
 from noria.native.client.image.walk import OwnedStep, ReferenceWalker
 from noria.native.client.pickling import CODE, reason_of
+from noria.work.capture.large.stored import ValueNotStored
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import Pickled
 from noria.work.capture.schedulers import starts_calls
@@ -122,7 +123,7 @@ class LayerPickler(pickle.Pickler):
             # The jail evaluates the stages in order, and keeps only the last item: the list of the layer's
             # code.
             self.dump(RebuildStep(operator.getitem, (*parts, DeferredReduction(self._end)), -1))
-        except (CannotTravel, MemoryError, PickleTooLarge, Uncopyable):
+        except (CannotTravel, MemoryError, PickleTooLarge, Uncopyable, ValueNotStored):
             raise
         except Exception as error:
             if self._walk.owner is not None:

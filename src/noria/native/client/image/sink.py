@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Sequence
+from itertools import pairwise
 from pickle import PickleBuffer
 from typing import Final, TypeAlias, TypeVar
 
@@ -29,6 +30,10 @@ class PickleTooLarge(Error):
         self.sizes = sizes
 
 
+class PickleInterrupted(Error):
+    """A sink has seen enough of a pickle."""
+
+
 class PickleSink:
     """The file to which a pickler writes. It keeps the chunks, and stops the pickler at a limit on the size.
 
@@ -42,6 +47,7 @@ class PickleSink:
         self.owner: Hashable = None
         self.size = 0
         self.chunks: list[PickleChunk] = []
+        self._starts = [0]
         self._room = room
         self._sizes = sizes
 
@@ -58,9 +64,21 @@ class PickleSink:
             is_array = package_of(type(memoryview(data).obj)) == "numpy"
             self.chunks.append(store([view], is_array=is_array))
 
+    def begin_pickle(self) -> None:
+        """Give the next bytes a section of their own."""
+        self._starts.append(len(self.chunks))
+
     def section(self, kind: int) -> list[PickleChunk]:
-        """Return the pickle as a section of a payload."""
-        return [SECTION.pack(kind, self.size), *self.chunks]
+        """Return the last pickle as a section of a payload."""
+        return _as_section(kind, self.chunks[self._starts[-1] :])
+
+    def earlier_sections(self, kind: int) -> list[list[PickleChunk]]:
+        """Return a section for each pickle before the last."""
+        return [_as_section(kind, self.chunks[start:end]) for start, end in pairwise(self._starts)]
+
+
+def _as_section(kind: int, chunks: list[PickleChunk]) -> list[PickleChunk]:
+    return [SECTION.pack(kind, sum(map(len, chunks))), *chunks]
 
 
 def section(kind: int, data: bytes) -> list[bytes]:

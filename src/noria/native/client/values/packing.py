@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import pickle
+import re
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Final
 
 from noria.native.bootstrap.references import FILE_BYTES, SECTION
@@ -14,8 +16,11 @@ from noria.work.capture.large.stored import StoredValue
 
 PIECE_BYTES: Final = 64 << 10
 """A pickler writes a value of this size on its own, and smaller ones in frames of at least this size."""
-SEPARATE_MAX: Final = 6
-"""More such chunks in a row are joined, because a unit has only 16 parts."""
+PIECES_MAX: Final = 3
+"""Further such chunks become files. Each takes two of a unit's 16 parts, and a unit has two packers."""
+FILES_MAX: Final = 32
+"""Beyond so many files, neighbouring values are joined, because a miner writes small files for each call."""
+FRAME_HEAD: Final = re.compile(rb"(\x80\x05)?\x95...\0{5}", re.DOTALL)
 INLINE_BYTES: Final = 16 << 20
 """After this many bytes in pieces, data above `SCRAP_BYTES` goes into files, so that the payload fits."""
 SCRAP_BYTES: Final = 1024
@@ -35,6 +40,7 @@ class PicklePacker:
     def __init__(self) -> None:
         self.values: list[StoredValue] = []
         self._inline_bytes = 0
+        self._pieces = 0
         self._maps = 0
 
     def pieces(self, sections: Sequence[PickleChunk]) -> list[bytes]:
@@ -46,28 +52,39 @@ class PicklePacker:
         return list(filter(None, pieces_of(packed, PIECE_BYTES)))
 
     def _regrouped(self, chunks: list[PickleChunk]) -> list[PickleChunk]:
+        is_crowded = len(self.values) + sum(not is_framed(chunk) for chunk in chunks) > FILES_MAX
+
+        def may_join(chunk: PickleChunk) -> bool:
+            return isinstance(chunk, bytes) and (is_crowded or is_framed(chunk))
+
         regrouped: list[PickleChunk] = []
-        run: list[bytes] = []
-        for chunk in chunks:
-            if isinstance(chunk, bytes):
-                run.append(chunk)
-            else:
-                regrouped += *self._joined(run), chunk
-                run = []
-        return regrouped + self._joined(run)
+        for is_run, group in groupby(chunks, may_join):
+            run = list(group)
+            regrouped += self._joined(list(map(bytes, run))) if is_run else map(self._placed, run)
+        return regrouped
 
     def _joined(self, run: list[bytes]) -> list[PickleChunk]:
-        """Join the chunks of a long list or the like. Its ends stay apart, since they hold its neighbours."""
+        """Join the chunks of a long list or the like. Its ends stay apart, since they may hold neighbours."""
         if self._inline_bytes > INLINE_BYTES and sum(map(len, run)) > SCRAP_BYTES:
             return [store(run)]
         joined: list[PickleChunk] = [*run]
         large = [number for number, chunk in enumerate(run) if len(chunk) >= PIECE_BYTES]
-        if len(large) > SEPARATE_MAX:
+        if len(large) > 2:
             middle = slice(large[0] + 1, large[-1])
             is_file = sum(map(len, run[middle])) >= FILE_BYTES
             joined[middle] = [store(run[middle]) if is_file else b"".join(run[middle])]
-        self._inline_bytes += sum(len(chunk) for chunk in joined if isinstance(chunk, bytes))
-        return joined
+        return list(map(self._placed, joined))
+
+    def _placed(self, chunk: PickleChunk) -> PickleChunk:
+        """Return a chunk for the payload, or its file if it needs a piece and none is left."""
+        if not isinstance(chunk, bytes):
+            return chunk
+        if len(chunk) >= PIECE_BYTES:
+            if self._pieces == PIECES_MAX:
+                return store([chunk])
+            self._pieces += 1
+        self._inline_bytes += len(chunk)
+        return chunk
 
     def _segments(self, chunks: list[PickleChunk]) -> list[bytes]:
         segments: list[bytes] = []
@@ -94,6 +111,11 @@ class PicklePacker:
                 self._maps += 1
                 return kind
         return COPIED
+
+
+def is_framed(chunk: PickleChunk) -> bool:
+    """Return whether a chunk has opcodes and small values. A wrong answer only costs bytes."""
+    return isinstance(chunk, bytes) and (len(chunk) < PIECE_BYTES or bool(FRAME_HEAD.match(chunk)))
 
 
 def _inline(run: list[bytes]) -> list[bytes]:

@@ -26,9 +26,10 @@ _recent: Final = deque[StoredValue](maxlen=RECENT_MAX)
 
 
 def store(parts: Iterable[bytes | bytearray | memoryview], *, is_array: bool = False) -> StoredValue:
-    """Act like `stored.store`, and keep the value for the next calls."""
+    """Act like `stored.store`, and keep a large value for the next calls."""
     value = stored.store(parts, is_array=is_array)
-    _recent.append(value)
+    if len(value) >= FILE_BYTES:
+        _recent.append(value)
     return value
 
 

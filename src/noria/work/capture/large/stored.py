@@ -12,8 +12,8 @@ from typing import Final
 
 from noria._core import Blake3
 from noria.primitives.disk.temporary import process_folder
+from noria.primitives.errors import OperationError
 from noria.primitives.hashes import blake3
-from noria.work.capture.origins import CannotTravel
 from noria.work.files.manifest import CHUNK_BYTES, Entry
 from noria.work.units.ids import BlobId, blob_id
 
@@ -21,6 +21,13 @@ SAMPLES: Final = 256
 """The number of bytes that are sampled from a value to find a stored one that may equal it."""
 COMPARED_BYTES: Final = 256 << 10
 """A comparison reads this much at once, which fits in a processor's cache."""
+
+
+class ValueNotStored(OperationError):
+    """The disk has refused the copy of a large value.
+
+    It is no `CannotTravel`, after which a walk may leave the value out or import its module afresh.
+    """
 
 
 class StoredValue:
@@ -39,10 +46,15 @@ class StoredValue:
         self._path = process_folder() / f"value-{os.urandom(16).hex()}"
         weakref.finalize(self, _delete, self._path, os.getpid()).atexit = False
         chunks = []
-        with self._path.open("xb") as file:
-            for chunk in _in_chunks(views):
-                chunks.append(blob_id(chunk))
-                file.write(chunk)
+        try:
+            with self._path.open("xb") as file:
+                for chunk in _in_chunks(views):
+                    chunks.append(blob_id(chunk))
+                    file.write(chunk)
+        except BaseException:
+            # The error's traceback keeps this object alive, and the disk would stay full.
+            self._path.unlink(missing_ok=True)
+            raise
         self.name = blake3(b"".join(chunks)).hex()
         self.entry = Entry(self.name, sum(map(len, views)), tuple(chunks))
         self.places = places_in(self._path, self.entry)
@@ -87,7 +99,7 @@ _known: Final = weakref.WeakValueDictionary[Hashable, StoredValue]()
 
 
 def store(parts: Iterable[bytes | bytearray | memoryview], *, is_array: bool = False) -> StoredValue:
-    """Return a copy of the joined parts as they are now, or raise `CannotTravel` if the disk fails.
+    """Return a copy of the joined parts as they are now, or raise `ValueNotStored`.
 
     Every byte is compared or copied, because the user may change an array between two calls.
     """
@@ -102,9 +114,10 @@ def store(parts: Iterable[bytes | bytearray | memoryview], *, is_array: bool = F
         try:
             value = _known[key] = StoredValue(views, is_array=is_array)
         except OSError as error:
-            remedy = "make room on the disk, or name another folder in TMPDIR"
-            reason = f"this machine cannot store its copy ({error})"
-            raise CannotTravel(f"a value of {size:,} bytes", reason, remedy, "") from error
+            raise ValueNotStored(
+                f"this machine cannot store its copy of a value of {size:,} bytes ({error}): make room on "
+                "the disk, or name another folder in TMPDIR"
+            ) from error
     return value
 
 
