@@ -78,8 +78,14 @@ class RateCaption:
         self.text = name
         self._name = name
         self._mark: tuple[float, int] | None = None
+        self._added_bytes = 0
 
-    def update(self, done_bytes: int, total_bytes: int) -> bool:
+    def add(self, size_bytes: int) -> bool:
+        """Note a piece of a transfer whose size is unknown, and return whether `text` is new."""
+        self._added_bytes += size_bytes
+        return self.update(self._added_bytes)
+
+    def update(self, done_bytes: int, total_bytes: int | None = None) -> bool:
         """Note the progress, and return whether `text` is new."""
         now = time.monotonic()
         self._mark = self._mark or (now, done_bytes)
@@ -87,7 +93,7 @@ class RateCaption:
         if now - marked_at < CAPTION_SECONDS:
             return False
         rate = max(done_bytes - marked_bytes, 0) / (now - marked_at)
-        amount = f"{done_bytes / 1e6:,.1f} of {total_bytes / 1e6:,.1f} MB"
-        self.text = f"{self._name}: {amount} at {rate / 1e6:,.2f} MB/s"
+        total = "" if total_bytes is None else f" of {total_bytes / 1e6:,.1f}"
+        self.text = f"{self._name}: {done_bytes / 1e6:,.1f}{total} MB at {rate / 1e6:,.2f} MB/s"
         self._mark = now, done_bytes
         return True

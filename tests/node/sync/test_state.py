@@ -106,7 +106,8 @@ class World:
 
 
 @pytest.mark.long
-def test_a_download_uses_several_peers_and_reports_progress(world):
+def test_a_download_uses_several_peers_and_reports_progress(world, monkeypatch):
+    monkeypatch.setattr("noria.network.pacing.CAPTION_SECONDS", 1e-9)
     for name in "abc":
         world.add(name)
     reports = []
@@ -114,6 +115,7 @@ def test_a_download_uses_several_peers_and_reports_progress(world):
     assert set(world.sent) == set("abc")
     assert (reports[0].fraction, reports[-1].fraction) == (0, 1)
     assert any(0.2 < each.fraction < 0.9 and each.seconds_left for each in reports)
+    assert str(reports[-1]).endswith(" MB/s)")
     assert str(Progress(0.415, 50)) == "state 41 % loaded, about 50 s left"
     assert world.run() == 0
     assert_follows(world.source, world.engine)

@@ -898,8 +898,45 @@ def test_useless_stand_ins_do_not_displace_a_slow_peer(fork: int, answer: str) -
         await world.run(70, until=130)
         assert world.chain.head.root == root_of(wanted[-1])
         assert len(honest.asked) == requests
-        assert [len(stranger.asked) for stranger in strangers] == [1, 1, 1]
+        # Bisecting the ten blocks above the final one takes three more requests.
+        assert {len(stranger.asked) for stranger in strangers} == {4 if answer == "unlinked" else 1}
         assert honest.name not in world.transport.scores
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize("height", [140, 200], ids=["shorter", "longer"])
+def test_a_trickler_does_not_keep_a_node_on_its_fork(height: int) -> None:
+    async def story() -> None:
+        world = World(Chain(TRUNK[:150]))
+        world.chain.liked = "better"
+        trickler = world.peer(TRUNK, claim=10**6)
+        trickler.part = lambda first, count: [bytes(100_000)] * count
+        SlowLine(world.transport, tricklers=[trickler.name])
+        honest = world.peer(forked(TRUNK, 117, height, "better"))
+        await world.start()
+        await world.run(30)
+        assert world.chain.head.root == root_of(honest.chain[-1])
+        assert not world.transport.scores
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.parametrize(("height", "expected"), [(170, []), (300, ["defer", "sync"])])
+def test_only_many_new_blocks_defer_flushes(height: int, expected: list[str]) -> None:
+    calls = []
+
+    async def story() -> None:
+        world = World(Chain(TRUNK[:160]))
+        world.chain.execution.defer_sync = lambda: asyncio.sleep(0, calls.append("defer"))
+        world.chain.execution.sync = lambda: asyncio.sleep(0, calls.append("sync"))
+        world.peer(forked(TRUNK, 159, height, "other"))
+        await world.start()
+        await world.run(5)
+        assert world.chain.head.node.height == height
+        assert calls == expected
         await world.sync.stop()
 
     run_virtually(story())

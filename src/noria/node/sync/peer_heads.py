@@ -160,9 +160,11 @@ class PeerHeads:
         preferred = {peer: height for peer, height in found.items() if self._peers[peer].is_preferred}
         return found if self.believes_inbound else preferred or found
 
-    def stand_ins(self, height: int) -> list[PeerId]:
-        """Return the peers, chosen or not, that could replace a late one at a height. Slow ones come last."""
-        return sorted((peer for peer, at in self._available().items() if at >= height), key=self.is_slow)
+    def stand_ins(self, height: int) -> dict[PeerId, int]:
+        """Return the heights of all peers that reach a height or have diverged. Slow ones come last."""
+        heights = self._available()
+        able = (peer for peer, at in heights.items() if at >= height or self.has_diverged(peer))
+        return {peer: heights[peer] for peer in sorted(able, key=self.is_slow)}
 
     def is_slow(self, peer: PeerId) -> bool:
         """Return whether a connected peer's last range has taken long."""

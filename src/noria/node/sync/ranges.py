@@ -23,7 +23,7 @@ from noria.network.messages import (
     decode_blocks,
     encode_range,
 )
-from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND, RateCaption
 from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.topics import REQUEST_SECONDS, Topics
@@ -106,6 +106,8 @@ class RangeSync:
         self._behind = asyncio.Event()
         self._flush_deferred = False
         self._blocks_since_flush = 0
+        """Only new, valid blocks count, or any peer could switch off the flushes of a synced node."""
+        self._caption = RateCaption("blocks")
         self._block_bytes = 0
         """The mean size of the last imported chunk's blocks, or 0 before the first."""
 
@@ -118,6 +120,7 @@ class RangeSync:
         while True:
             await self._behind.wait()
             self._behind.clear()
+            self._caption = RateCaption("blocks")
             branch: _Branch | None = None
             while (branch := self._next(branch)) is not None:
                 before = self._chain.head.root
@@ -233,9 +236,9 @@ class RangeSync:
                 encoded = task.result()
                 blocks = self._decode(peer, encoded)
                 verifier.add(blocks)
-                self._blocks_since_flush += len(blocks)
+                new_blocks = sum(each.root not in self._chain.tree for each in blocks)
                 # More than one chunk shows that the node is far behind, and many more blocks will follow.
-                if self._blocks_since_flush > CHUNK:
+                if self._blocks_since_flush >= CHUNK:
                     await self._defer_flush()
                 try:
                     await self._import_chunk(peer, blocks, verifier)
@@ -248,6 +251,9 @@ class RangeSync:
                 found = _Branch(peer, blocks[-1].root, start + len(blocks) - 1)
                 self._require_height(peer, found)
                 self._block_bytes = sum(map(len, encoded)) // len(encoded)
+                self._blocks_since_flush += new_blocks
+                if self._caption.add(sum(map(len, encoded))):
+                    _log.info("sync_progress", height=found.height, transfer=self._caption.text)
                 if found.height < last:
                     # A short response leaves a gap before the next chunk. Ask this peer last next time.
                     self._heads.ask_last(peer)
@@ -269,46 +275,66 @@ class RangeSync:
     ) -> _Branch | None:
         """Wait for a request. If it is late and another peer's new block imports first, return that branch.
 
-        The transport lets a peer trickle for minutes. The others are asked for only one block, because the
+        The transport lets a peer trickle for minutes. The others are asked for single blocks, because the
         cause may also be this node's own line. That line still has to carry `blocks_due` blocks.
         """
         block_seconds = self._block_bytes / SLOW_LINE_BYTES_PER_SECOND
         await asyncio.wait([asking], timeout=LATE_SECONDS + blocks_due * block_seconds)
         # A hostile peer may have led sync below the head, where honest peers have nothing new.
         height = max(first, self._chain.head.node.height + 1)
-        attempts = {peer: asking}
-        pending = {asking}
+        asked = {peer}
+        searches: dict[asyncio.Task[tuple[ReceivedBlock, int]], PeerId] = {}
         try:
             while not asking.done():
-                if others := [each for each in self._heads.stand_ins(height) if each not in attempts]:
-                    attempts[others[0]] = self._spawn(self._ask_range(others[0], height, height, height))
-                    pending.add(attempts[others[0]])
-                done, pending = await asyncio.wait(
-                    pending, timeout=LATE_SECONDS + block_seconds, return_when=asyncio.FIRST_COMPLETED
+                heights = self._heads.stand_ins(height)
+                if other := next((each for each in heights if each not in asked), None):
+                    asked.add(other)
+                    searches[self._spawn(self._find_new_block(other, min(height, heights[other])))] = other
+                self._heads.set_slow(peer, True)
+                await asyncio.wait(
+                    [asking, *searches],
+                    timeout=LATE_SECONDS + block_seconds,
+                    return_when=asyncio.FIRST_COMPLETED,
                 )
-                for other, task in attempts.items():
-                    if task in pending:
+                for search, other in list(searches.items()):
+                    if not search.done():
                         self._heads.set_slow(other, True)
-                    elif task in done and not asking.done():
+                    elif not asking.done():
+                        del searches[search]
                         try:
-                            return await self._import_stand_in(other, task.result(), height)
+                            return await self._import_stand_in(other, *search.result())
                         except ChunkFailed:
                             self._heads.back_off(other)
             return None
         finally:
-            for task in pending:
-                task.cancel()
+            for search in searches:
+                search.cancel()
 
-    async def _import_stand_in(self, peer: PeerId, encoded: tuple[bytes, ...], height: int) -> _Branch:
-        """Import a stand-in's block. It must be new, or anyone could displace an honest slow peer."""
-        [received] = self._decode(peer, encoded)
-        if received.root in self._chain.tree or self._chain.store.block(received.root) is not None:
-            raise ChunkFailed("the block is already known")
+    async def _find_new_block(self, peer: PeerId, height: int) -> tuple[ReceivedBlock, int]:
+        """Return a peer's first unknown block up to a height, and its height. On a fork, this bisects."""
+        lowest = self._heads.final_height + 1
+        highest = height
+        while lowest <= highest:
+            [received] = self._decode(peer, await self._ask_range(peer, height, height, height))
+            if self._is_known(received):
+                lowest = height + 1
+            elif received.block.header.parent_root in self._chain.tree:
+                return received, height
+            else:
+                highest = height - 1
+            height = (lowest + highest) // 2
+        raise ChunkFailed("the peer has no new block that connects")
+
+    async def _import_stand_in(self, peer: PeerId, received: ReceivedBlock, height: int) -> _Branch:
+        """Import a stand-in's new block. Without that proof, anyone could displace an honest slow peer."""
         await self._import_one(peer, received)
         found = _Branch(peer, received.root, height)
         self._require_height(peer, found)
-        self._block_bytes = len(encoded[0])
+        self._block_bytes = received.size
         return found
+
+    def _is_known(self, received: ReceivedBlock) -> bool:
+        return received.root in self._chain.tree or self._chain.store.block(received.root) is not None
 
     def _require_height(self, peer: PeerId, found: _Branch) -> None:
         """Reject a chunk that ends at the wrong height. A peer could otherwise resend old blocks for ever."""

@@ -12,6 +12,7 @@ from noria._core import Engine, Header, StateTransfer, decode_header
 from noria.chain.pruning import BLOCKHASH_DEPTH
 from noria.consensus.payloads import HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX
 from noria.consensus.wire import Reader
+from noria.network.pacing import RateCaption
 from noria.network.peers import PeerId
 from noria.network.transport import TransportProtocol
 from noria.node.sync.state.errors import StateTooLarge
@@ -30,15 +31,17 @@ _NO_RECEIPTS: Final = b"\xc0"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """The estimated share of the state that is stored, and the estimated remaining time."""
+    """The estimated share of the state that is stored, the estimated remaining time, and the traffic."""
 
     fraction: float = 0.0
     seconds_left: float | None = None
+    traffic: str = ""
 
     def __str__(self) -> str:
         """Return the progress for a status line."""
         left = f", about {format_duration(self.seconds_left)} left" if self.seconds_left else ""
-        return f"state {int(self.fraction * 100)} % loaded{left}"
+        traffic = f" ({self.traffic})" if self.traffic else ""
+        return f"state {int(self.fraction * 100)} % loaded{left}{traffic}"
 
 
 class StateDownload:
@@ -76,6 +79,7 @@ class StateDownload:
         self._on_progress = on_progress
         peers = peers or (lambda: [info.peer for info in transport.peers()])
         self._sources = Sources(transport, peers, patience_seconds)
+        self._caption = RateCaption("received")
         self.progress = Progress()
 
     async def run(self, payload: bytes) -> None:
@@ -156,7 +160,11 @@ class StateDownload:
             )
         fraction = max(self._transfer.millionths() / 1e6, self.progress.fraction)
         gained = fraction - resumed_at
-        self.progress = Progress(fraction, seconds * (1 - fraction) / gained if gained > 0.01 else None)
+        seconds_left = seconds * (1 - fraction) / gained if gained > 0.01 else None
+        is_new = self._caption.update(self._sources.stored_bytes)
+        self.progress = Progress(
+            fraction, seconds_left, self._caption.text if is_new else self.progress.traffic
+        )
         if self._on_progress is not None:
             self._on_progress(self.progress)
 

@@ -94,6 +94,7 @@ class Sources:
         self._peers = peers
         self._patience_seconds = patience_seconds
         self._sources: dict[PeerId, _StateSourcePeer] = {}
+        self.stored_bytes = 0
         self._subject = ""
         self._usual_seconds = self._answered_at = 0.0
         self._open_since: dict[asyncio.Task[bytes | None], float] = {}
@@ -148,6 +149,7 @@ class Sources:
                         penalise(self._transport, peer, INVALID_STATE_PENALTY, str(error))
                     else:
                         self._answered_at = loop_time()
+                        self.stored_bytes += len(answer)
                         return stored
                     finally:
                         del self._open_since[task]
