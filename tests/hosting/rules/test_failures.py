@@ -9,6 +9,7 @@ from noria.hosting.heads import Roots, Term
 from noria.hosting.host import events as e
 from noria.hosting.host.backlog import BACKLOG_BYTES_MAX
 from noria.hosting.host.rules import Member
+from noria.hosting.host.third_seat import JOIN_BYTES_PER_SECOND
 from tests.hosting.linearizability import check_appends
 from tests.hosting.rules import broken
 from tests.hosting.rules.failing_hosts import idle, ignores_forwarded_writes, serving
@@ -133,6 +134,24 @@ def test_a_drawn_host_is_listed_only_when_the_draw_is_final():
     assert world.writes_within(3)
     world.cuts.clear()
     assert world.is_whole_within(4)
+
+
+@pytest.mark.parametrize(
+    ("speed", "active_seconds", "gained_seconds"),
+    [(2, FOREVER, 20), (0.1, FOREVER, 1), (100, 1, 1)],
+    ids=["endless", "trickling", "a burst"],
+)
+def test_a_copy_postpones_the_draw_only_while_it_moves(speed, active_seconds, gained_seconds):
+    world = serving()
+    world.kill(C)
+    assert world.run(RESUME_SECONDS, lambda: world.host(A).member.record.confirmed.head.members == (A, B))
+    began = world.now
+    supply = e.Supplied(C, int(speed * JOIN_BYTES_PER_SECOND), 20 * JOIN_BYTES_PER_SECOND)
+    for second in range(1, min(active_seconds, 40) + 1):
+        world.after(second, world.host(A).handle, supply)
+
+    assert world.run(40, lambda: world.host(A).member.record.draws == 1)
+    assert world.now - began == pytest.approx(TIMING.vacancy + gained_seconds, abs=2)
 
 
 def test_a_host_that_fails_again_after_joining_waits_for_a_draw():

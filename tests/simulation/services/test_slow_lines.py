@@ -4,12 +4,15 @@ import asyncio
 import random
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from noria.hosting.host.events import Timing
+from noria.hosting.services.client import hosts, starting, stopping
 from tests.simulation.agents.shared_stories import check
 from tests.simulation.kernel.trace import now
-from tests.simulation.services.commands import Backup, Deploy
+from tests.simulation.services.commands import Backup, Close, Deploy
 from tests.simulation.services.story import begin
 
 pytestmark = pytest.mark.long
@@ -46,6 +49,56 @@ async def a_slow_leader_keeps_its_seat_while_both_followers_copy(world, size):
     assert size < line.up.bytes < 2.4 * size
     await stage.group.refresh()
     assert stage.group.app.term == term
+
+
+async def a_command_outlasts_the_copy_of_a_slow_leader(world, command):
+    """The copy takes about 30 s, and each limit is shortened to less."""
+    stage = await begin(world)
+    world.network.shape(stage.computer("leader"), 1, 1)
+    jail = stage.group.jails[-1]
+    copier = jail.supervisor.copier
+    copier._intervals = replace(copier._intervals, copy_failure=20)
+    (jail._data / "table").write_bytes(random.Random(0).randbytes(1_800_000))
+    with (
+        patch.object(hosts, "COPY_SECONDS", 20),
+        patch.object(starting, "START_SECONDS", 20),
+        patch.object(stopping, "STOP_SECONDS_MAX", 20),
+        patch.object(stopping, "RENEWAL_SECONDS", 2),
+    ):
+        said = await stage.play(command)
+    assert (said.exit_code, said.warnings) == (0, [])
+    assert any(" MB/s" in each for each in said.lines)
+
+
+async def a_lagging_follower_joins_again_without_a_draw(world, size):
+    stage = await begin(world)
+    group = stage.group
+    line = world.network.shape(stage.computer("third"), 1, 1)
+    for role in ("leader", "second", "third"):
+        replica = group.supervisor(group.number_of(role)).replica
+        replica._tools = replace(replica._tools, service_timing=Timing(patience=15, vacancy=15))
+    jail = group.jails[-1]
+    copier = jail.supervisor.copier
+    copier._intervals = replace(copier._intervals, copy_failure=60)
+    (jail._data / "table").write_bytes(random.Random(0).randbytes(size))
+    draws = group.app.draws
+    copier.hurry()
+    assert await world.until(lambda: len(group.newest_head().members) == 2, 90, pause=0.5)
+    dropped_at = now()
+    assert await world.until(lambda: len(group.newest_head().members) == 3, 200, pause=0.5)
+    assert now() - dropped_at > 15
+    assert group.app.draws == draws
+    assert size < line.down.bytes < 1.3 * size
+
+
+@pytest.mark.parametrize("command", [Close(), Deploy()], ids=["close", "deploy"])
+def test_a_command_outlasts_the_copy_of_a_slow_leader(command):
+    check(a_command_outlasts_the_copy_of_a_slow_leader, command)
+
+
+@pytest.mark.soak
+def test_a_lagging_follower_joins_again_without_a_draw():
+    check(a_lagging_follower_joins_again_without_a_draw, 14_000_000)
 
 
 def test_an_owner_deploys_and_backs_up_through_outages():

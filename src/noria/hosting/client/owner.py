@@ -119,9 +119,8 @@ class Owner:
 
     async def folder(self, root: Hash32) -> Folder:
         """Download a manifest."""
-        return Folder.parse(
-            (await self._hosts.chunks(self.app.name, (BlobId(root),), self._caller))[BlobId(root)]
-        )
+        found = await self._hosts.chunks(self.app.name, (BlobId(root),), self._caller)
+        return Folder.parse(found[BlobId(root)])
 
     async def variables(self, survey: Survey) -> list[str]:
         """Return the names of the running version's variables."""

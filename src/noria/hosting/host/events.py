@@ -163,6 +163,15 @@ class Caught:
 
 
 @dataclass(frozen=True, slots=True)
+class Supplied:
+    """A host that is no member has fetched chunks from this one. A whole copy has `total_bytes`."""
+
+    host: Address
+    size_bytes: int
+    total_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
 class Proved:
     """Answers a `Prove`. Without a digest, a chunk is missing."""
 
@@ -247,5 +256,5 @@ class Serve:
     is_stale: bool
 
 
-Event: TypeAlias = Tick | View | Received | Submit | Read | Finished | Caught | Proved
+Event: TypeAlias = Tick | View | Received | Submit | Read | Finished | Caught | Supplied | Proved
 Action: TypeAlias = Store | Send | Run | Abort | Prove | Change | Draw | Reply | Serve

@@ -130,6 +130,8 @@ class Member:
                     self._finish(job, event)
             case e.Caught():
                 self._caught.add(event.host)
+            case e.Supplied():
+                self._seat.note_supply(event)
             case e.Proved():
                 self._proved(event.task, event.digest)
             case _:

@@ -26,7 +26,7 @@ from noria.primitives.concurrency.background import loop_time
 from noria.primitives.concurrency.fair_semaphore import FairSemaphore
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import HASH_BYTES, Hash32
+from noria.primitives.types import HASH_BYTES, Address, Hash32
 from noria.work.units.ids import BlobId
 
 CLOCK_SECONDS: Final = 30
@@ -100,6 +100,8 @@ class HostServer:
             # Strangers cannot take the places of the owner and the hosts.
             with self._places.take(request.peer, (call.name, is_owner or is_host)):
                 found = await self._answer(replica, call.body, request.peer, is_owner, is_owner or is_host)
+            if caller and is_host and isinstance(found, wire.Chunks):
+                await _note_supply(replica, caller, found)
             return b"" if found is None else wire.encode(found)
         except wire.MalformedAppMessage as error:
             raise Refusal(str(error)) from None
@@ -237,6 +239,16 @@ async def _write(replica: Replica, write: Write, gateway: str | None) -> Respons
     if reply.certificate is None:
         return Response(b"The hosts have not confirmed this request. It may still take effect.", status=504)
     return Response(reply.response, reply.certificate.encode())
+
+
+async def _note_supply(replica: Replica, host: Address, given: wire.Chunks) -> None:
+    """Tell the rules how a joining host's copy proceeds."""
+    confirmed = replica.record.confirmed
+    if confirmed and host not in confirmed.head.members:
+        position = await replica.content.load(replica.roots)
+        folders = position.version, position.state, position.start_state
+        sizes = {folder.id: len(folder.manifest) + folder.size for folder in folders}
+        replica.put(events.Supplied(host, sum(map(len, given.chunks)), sum(sizes.values())))
 
 
 async def _publish(replica: Replica, ids: tuple[BlobId, ...], peer: str) -> tuple[bytes, ...]:

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
+from typing import Final
 
 from noria.hosting.heads import SEATS, draw_digest, signer
-from noria.hosting.host.events import Draw, Note
+from noria.hosting.host.events import Draw, Note, Supplied
 from noria.hosting.host.standing import MemberState
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND
 from noria.primitives.types import Address, Hash32, Signature
+
+JOIN_BYTES_PER_SECOND: Final = SLOW_LINE_BYTES_PER_SECOND // 2
+"""The least rate of a candidate's copy from one member. Both members share the candidate's line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +44,7 @@ class ThirdSeat:
 
     def begin_term(self) -> None:
         """Start a new vacancy."""
-        self._vacant_since = self._own.now
+        self._restart_vacancy()
         self._asked: int | None = None
         """The number of draws at which the partner has signed the next one."""
 
@@ -112,6 +117,20 @@ class ThirdSeat:
         digest = self._digest if is_due else None
         return own.key.sign(digest) if digest else None
 
+    def note_supply(self, supply: Supplied) -> None:
+        """Pause the vacancy while the candidate copies. It cannot save time up, or copy for ever."""
+        own = self._own
+        if supply.host == self.candidate and self._barred != (supply.host, own.latest.draws):
+            self._copying_seconds = min(
+                self._copying_seconds + supply.size_bytes / JOIN_BYTES_PER_SECOND,
+                own.now - self._vacant_since,
+                supply.total_bytes / JOIN_BYTES_PER_SECOND,
+            )
+
+    def _restart_vacancy(self) -> None:
+        self._vacant_since = self._own.now
+        self._copying_seconds = 0.0
+
     def consider_draw(self) -> None:
         """Stop listing the candidate. The leader does so first, so that it never lists one in vain."""
         own = self._own
@@ -121,12 +140,12 @@ class ThirdSeat:
         may_sign = own.is_settled if is_leader else is_asked
         # Before the term's first confirmed head, the candidate has nothing to copy.
         if not host or not own.confirmed_in_term or self._is_promised:
-            self._vacant_since = own.now
+            self._restart_vacancy()
         elif self._is_welcome(host) and (is_leader or own.latest.is_wary):
-            self._vacant_since = own.now
+            self._restart_vacancy()
             if is_asked and not is_leader:
                 own.store(promise=self._digest)
-        elif may_sign and own.now - self._vacant_since >= own.timing.vacancy:
+        elif may_sign and own.now - self._vacant_since >= own.timing.vacancy + self._copying_seconds:
             own.store(draws=own.latest.draws + 1)
 
     def receive(self, partner: Address, note: Note) -> None:

@@ -125,6 +125,8 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         The Unix time at which it has last set data aside that no copy can hold, or 0.
     is_copy_failing
         Whether it leads, and cannot confirm a copy. An update waits for one, so no new version would start.
+    copy_note
+        The bytes and the rate of a long copy while it lasts.
     """
 
     phase: Phase
@@ -149,6 +151,7 @@ class ServiceStatus(_ServiceMessage, frozen=True):
     oversized_at: Number = 0
     is_slow: bool = False
     is_copy_failing: bool = False
+    copy_note: _Text = ""
 
 
 class Opening(_ServiceMessage, frozen=True):
@@ -239,6 +242,8 @@ class Copied(_ServiceMessage, frozen=True):
 
     is_done: bool
     problem: _Text = ""
+    note: _Text = ""
+    """As `ServiceStatus.copy_note`."""
 
 
 class Prepare(_ServiceMessage, frozen=True):

@@ -3,6 +3,7 @@
 import asyncio
 import random
 import tracemalloc
+from functools import partial
 
 import pytest
 
@@ -16,6 +17,7 @@ from noria.network.errors import PeerNotConnected
 from noria.primitives.concurrency.background import loop_time
 from tests.cases import CASES
 from tests.hosting.services.pipe.wire import Wire, echo, exchange, read_all, virtually
+from tests.network.slow_line import FRAME_BYTES, MEGABIT
 
 BLOCK = bytes(1 << 18)
 
@@ -292,3 +294,23 @@ async def test_a_full_pipe_refuses_further_channels_and_keeps_the_others():
     assert await exchange(wire.client, b"room") == b"room"
     await channels[0].write(b"old")
     assert await channels[0].read() == b"old"
+
+
+@pytest.mark.parametrize("direction", [Push, Pull])
+@virtually
+async def test_busy_pipes_share_a_slow_line(direction):
+    line = asyncio.Lock()
+    data = bytes(16 << 10)
+
+    async def call(wire, body):
+        answer = await wire.call(body)
+        if isinstance(body, direction):
+            for _ in range(len(body.frames if direction is Push else answer) // FRAME_BYTES):
+                async with line:
+                    await asyncio.sleep(FRAME_BYTES / MEGABIT)
+        return answer
+
+    clients = [PipeClient(partial(call, Wire())) for _ in range(5)]
+    answers = await asyncio.gather(*(exchange(client, data) for client in clients for _ in range(64)))
+    assert set(answers) == {data}
+    assert loop_time() < 1.2 * len(answers) * len(data) / MEGABIT

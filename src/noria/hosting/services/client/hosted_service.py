@@ -237,7 +237,9 @@ class HostedService:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
         self._report("taking a fresh copy")
-        if problem := standing.copy_blocking_reason or await self._hosts.take_copy():
+        if problem := standing.copy_blocking_reason or await self._hosts.take_copy(
+            report=self._hosted.report
+        ):
             await warn_of_age(self._hosted, standing, problem)
         return await self._hosted.backup(file)
 
@@ -433,7 +435,7 @@ class HostedService:
     async def _require_copy(self) -> None:
         """Refuse to stop a working server for an update that could not start, because it needs a copy."""
         self._report("the last copy has failed, so the update takes another first")
-        if problem := await self._hosts.take_copy():
+        if problem := await self._hosts.take_copy(report=self._hosted.report):
             raise OperationError(
                 f"an update needs a copy of the data, which fails ({problem:.500}), so nothing has changed: "
                 f"`noria app exec {self.name}` can rename or delete files"

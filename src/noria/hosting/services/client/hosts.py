@@ -22,14 +22,20 @@ from noria.hosting.messages import MalformedAppMessage, caller_digest, decode
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.services import messages as wire
 from noria.hosting.services.messages import ServiceStatus
+from noria.hosting.state import STATE_BYTES_MAX
 from noria.network.errors import RequestRefused, TransportError
+from noria.network.pacing import SLOW_LINE_BYTES_PER_SECOND
 from noria.primitives.keys import PrivateKey
+from noria.primitives.text import mask_unprintable
 from noria.primitives.types import Address
 
 FAULTS: Final = (TransportError, MalformedAppMessage, TimeoutError)
 SILENCE_SECONDS: Final = 60.0
 """How long a command waits for a host that has stopped answering."""
 COPY_SECONDS: Final = 660.0
+"""How long a copy may show no progress. The leader gives up sooner, also after waiting for an earlier one."""
+COPY_SECONDS_MAX: Final = 4 * STATE_BYTES_MAX / SLOW_LINE_BYTES_PER_SECOND
+"""In this time, a slow line carries two of the largest copies to both followers."""
 _T = TypeVar("_T")
 
 
@@ -124,15 +130,18 @@ class ServiceHosts:
         """Return the hosts that are no longer members."""
         return await non_members(self.access, app.hosts)
 
-    async def take_copy(self, stop_seconds: int = 0, session: bytes = b"") -> str:
+    async def take_copy(
+        self, stop_seconds: int = 0, session: bytes = b"", report: Say = lambda line: None
+    ) -> str:
         """Have the leader obey a `TakeCopy`. Return why it has not, or nothing.
 
         A lost answer does not tell whether the order has arrived. The host knows the order's id, so asking
         again starts nothing twice. Each attempt reads the chain, because another host may have taken over.
         """
         order = wire.TakeCopy(secrets.token_bytes(16), stop_seconds, session)
-        began = heard = time.monotonic()
-        while time.monotonic() < began + COPY_SECONDS:
+        began = heard = moved_at = time.monotonic()
+        note = ""
+        while time.monotonic() < min(moved_at + COPY_SECONDS, began + COPY_SECONDS_MAX):
             try:
                 if not (members := (await find_app(self.access, self.name)).term.members):
                     return "no host leads"
@@ -145,6 +154,10 @@ class ServiceHosts:
             if answer.is_done or answer.problem:
                 return answer.problem
             heard = time.monotonic()
+            if answer.note and answer.note != note:
+                note = answer.note
+                moved_at = heard
+                report(mask_unprintable(note[:300]))
             await asyncio.sleep(PAUSE_SECONDS / 10)
         return "the copy takes too long"
 

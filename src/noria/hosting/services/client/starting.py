@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.owner import PAUSE_SECONDS
 from noria.hosting.http_messages import HttpError
-from noria.hosting.services.client.hosts import ServiceHosts, ServiceState
+from noria.hosting.services.client.hosts import COPY_SECONDS_MAX, ServiceHosts, ServiceState
 from noria.hosting.services.messages import ServiceStatus
 from noria.hosting.services.probe import REQUESTS
 from noria.primitives.errors import Error
@@ -89,6 +89,9 @@ def judge(standing: ServiceState, number: int) -> StartupWait | None:
         return StartupWait(
             "replaced", 0, StartupFailure(f"another command has installed version {status.version}", False)
         )
+    # The new version gets its jail only after the old server's last writes are copied.
+    if status.copy_note and not status.run:
+        return StartupWait("copying", COPY_SECONDS_MAX, StartupFailure(status.copy_note, False))
     # After a minute, a host reports an open port as running, although the server has never answered.
     is_silent = status.phase == "running" and status.is_slow and not status.port
     if status.phase == "running" and not is_silent:
@@ -177,6 +180,8 @@ async def await_serving(
         line = status.reason if status and status.reason and status.version == number else wait.kind
         if wait.kind == "starting" and spent[wait.kind] < USUAL_SECONDS:
             line = "starting the server"
+        elif wait.kind == "copying":
+            line = wait.failure.reason
         if line != told and (not told or now > told_at + REPORT_SECONDS):
             report(f"version {number}: {line:.500}")
             told = line

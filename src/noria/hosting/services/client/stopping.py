@@ -40,7 +40,7 @@ A leader renews a stop only when less than half of it is left, and the hosts' cl
 RELEASE_SECONDS: Final = 90.0
 """How long a failed command tries to start the server again. It outlasts the stall that has failed it."""
 INTERRUPTED_SECONDS: Final = 5.0
-WAY_BACK: Final = "starts again by itself within 11 minutes, or at once with `noria deploy`"
+WAY_BACK: Final = "starts again by itself within 11 minutes of its last copy, or at once with `noria deploy`"
 """A stop lasts ten minutes, and ends with the next head after them."""
 
 
@@ -144,7 +144,7 @@ class StopSession:
         """Have the leader stop the server or renew its stop. Return why it has not, or nothing."""
         began = time.time()
         self._has_ordered = True
-        if not (problem := await self._hosts.take_copy(STOP_SECONDS_MAX, self._session)):
+        if not (problem := await self._hosts.take_copy(STOP_SECONDS_MAX, self._session, self._hosted.report)):
             self._ordered_at = began
         return problem
 

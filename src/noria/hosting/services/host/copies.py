@@ -22,7 +22,7 @@ from noria.hosting.services.host.decisions import DataFit, may_propose
 from noria.hosting.services.host.halt import OwnerStopTracker
 from noria.hosting.services.host.intervals import ServiceIntervals
 from noria.hosting.services.host.log import ServiceLog
-from noria.hosting.services.host.seat import HostRole
+from noria.hosting.services.host.seat import ASK_SECONDS, HostRole
 from noria.hosting.services.host.working import WorkingData
 from noria.hosting.services.jail.data import DataScan, ServiceDataTooLarge
 from noria.hosting.services.messages import Copied, Prepare
@@ -30,7 +30,7 @@ from noria.hosting.snapshots import ServiceSnapshot
 from noria.hosting.stops import with_stop
 from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.errors import TransportError
-from noria.network.pacing import progress_limit
+from noria.network.pacing import RateCaption, progress_limit
 from noria.primitives.concurrency.background import loop_time, race, stop_tasks
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
@@ -39,6 +39,8 @@ from noria.work.units.ids import BlobId
 
 SKIPPED_MAX: Final = 8
 TEXT_MAX: Final = 1_000
+UNASKED_SECONDS: Final = 2 * ASK_SECONDS
+"""A leader that has not repeated its `Prepare` for so long has gone on without this follower."""
 DEPOSED: Final = "this host no longer leads"
 REPLACED: Final = "the service's data has been replaced"
 NOT_CONFIRMED: Final = "the other hosts have not confirmed it in time"
@@ -63,6 +65,8 @@ class DataCopier:
         As in `ServiceStatus`.
     problem
         Why the last copy has failed, or what the present one waits for.
+    note
+        The bytes and the rate of a long copy while it lasts.
     lacks_room
         Whether this host's own disk was too full for the last copy.
     halt
@@ -79,6 +83,7 @@ class DataCopier:
         intervals: ServiceIntervals,
     ) -> None:
         self.copied_at = 0
+        self.note = ""
         self.skipped: tuple[str, ...] = ()
         self.problem = ""
         self.lacks_room = False
@@ -135,7 +140,11 @@ class DataCopier:
 
     async def stop(self, seconds: int) -> str:
         """Confirm a last copy with a stop, while no jail is open. Return the problem, or nothing."""
+        began = loop_time()
         problem = await self.take(seconds, uses_reserve=True)
+        # A stop's end is fixed before its copy, so a long copy uses up the time that the owner relies on.
+        if not problem and loop_time() - began > seconds / 2:
+            problem = await self.take(seconds, uses_reserve=True)
         await self.halt.load()
         return problem or ("" if self.halt.until else UPDATED)
 
@@ -208,8 +217,7 @@ class DataCopier:
         # This is recorded before the proposal. After a crash, the host could otherwise find its own copy
         # confirmed, and take ``/data`` for the remains of another history.
         await self._data.note_proposed(state)
-        # A stop's end is fixed above, and a long copy would use up the time that the owner relies on.
-        await self._publish(state, self._check, may_last=not stop_seconds)
+        await self._publish(state, self._check)
         await self._data.note_confirmed(state)
 
     async def _stop_time(self, seconds: int) -> int:
@@ -257,10 +265,10 @@ class DataCopier:
             return str(error)[:TEXT_MAX] or repr(error)
         return ""
 
-    async def _publish(self, state: BlobId, check: Callable[[], None], *, may_last: bool = False) -> None:
+    async def _publish(self, state: BlobId, check: Callable[[], None]) -> None:
         """Make a stored state the confirmed one, or raise `CopyFailed`. `check` raises it to give up.
 
-        If it `may_last`, its time limit measures the followers' silence.
+        Its time limit measures the followers' silence.
         """
 
         async def keep_checking() -> None:
@@ -269,21 +277,25 @@ class DataCopier:
                 await asyncio.sleep(self._intervals.tick)
 
         given = Counter[BlobId]()
+        caption = RateCaption("copying the data to the other hosts")
 
         def on_give(chunks: Mapping[BlobId, bytes]) -> None:
             given.update(chunks.keys())
             # Each follower needs a chunk once. Further requests do not count as progress.
             new_bytes = sum(len(data) for chunk, data in chunks.items() if given[chunk] < SEATS)
             earn(new_bytes / FLOOR_BYTES_PER_SECOND)
+            if new_bytes and caption.add(new_bytes):
+                self.note = caption.text
 
         try:
             async with progress_limit(self._intervals.copy_failure) as earn:
-                self._replica.content.on_give = on_give if may_last else None
+                self._replica.content.on_give = on_give
                 await race(self._confirm(state, check), keep_checking())
         except TimeoutError as error:
             raise CopyFailed(self.problem or NOT_CONFIRMED) from error
         finally:
             self._replica.content.on_give = None
+            self.note = ""
         self._replica.content.unpin(state)
 
     def _check(self) -> None:
@@ -354,11 +366,12 @@ class CopyFetcher:
         self._intervals = intervals
         self._state: BlobId | None = None
         self._task: asyncio.Task[str] | None = None
+        self._expiry: asyncio.TimerHandle | None = None
 
     async def prepare(self, state: BlobId) -> Copied:
         """Begin or continue to fetch a state, and wait a moment for it."""
         task = self._task
-        if task is None or state != self._state:
+        if task is None or task.cancelled() or state != self._state:
             if task is not None:
                 task.cancel()
             if self._state is not None:
@@ -366,6 +379,10 @@ class CopyFetcher:
             self._state = state
             self._content.pin(state)
             task = self._task = asyncio.create_task(self._fetch(state))
+        # After the proposal, the replica fetches the same chunks, and each would cross the line twice.
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry = asyncio.get_running_loop().call_later(UNASKED_SECONDS, task.cancel)
         await asyncio.wait([task], timeout=self._intervals.poll)
         if not task.done() or task.cancelled():
             return Copied(is_done=False)

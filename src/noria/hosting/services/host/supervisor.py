@@ -174,6 +174,7 @@ class Supervisor:
             keeps_attributes=True,
             oversized_at=self.data.oversized_at,
             is_copy_failing=self.seat.leads and bool(self._uncopied_reason or self.copier.problem),
+            copy_note=self.copier.note,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:
@@ -189,7 +190,7 @@ class Supervisor:
         task = self._copies[order.id]
         await asyncio.wait([task], timeout=self._intervals.poll)
         if not task.done():
-            return Copied(is_done=False)
+            return Copied(is_done=False, note=self.copier.note)
         problem = "this host is stopping" if task.cancelled() else task.result()
         return Copied(not problem, problem)
 

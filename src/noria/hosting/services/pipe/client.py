@@ -9,10 +9,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeAlias
 
-from noria.hosting.messages import MalformedAppMessage, decode
+from noria.hosting.messages import FIRST_BATCH_BYTES, MalformedAppMessage, decode
 from noria.hosting.services.messages import Batch, Pull, Push
 from noria.hosting.services.pipe.channel import PipeChannel
-from noria.hosting.services.pipe.frames import BATCH_BYTES, PipeViolation
+from noria.hosting.services.pipe.frames import BATCH_BYTES, SMALL_BATCH_BYTES, PipeViolation
 from noria.hosting.services.pipe.multiplexer import Multiplexer
 from noria.hosting.services.pipe.pacer import Pacer
 from noria.network.errors import (
@@ -22,6 +22,7 @@ from noria.network.errors import (
     TransportClosed,
     TransportError,
 )
+from noria.network.pacing import BatchPace
 from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 
@@ -138,12 +139,15 @@ class _PipeSession:
         if not self._name:
             raise PipeViolation("it has named no session")
         self._loops.append(self._tasks.spawn(self._guard(self._pull_all)))
+        pace = BatchPace(FIRST_BATCH_BYTES, BATCH_BYTES)
         number = 1
         while True:
             await self.channels.has_frames.wait()
-            if frames := self.channels.take(BATCH_BYTES):
+            if frames := self.channels.take(max(pace.size_bytes, SMALL_BATCH_BYTES)):
                 self._is_pushing = True
+                began = loop_time()
                 await self._repeat(partial(self._push, number, frames))
+                pace.record(len(frames), loop_time() - began)
                 self._is_pushing = False
                 number += 1
 

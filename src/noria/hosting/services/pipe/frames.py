@@ -15,6 +15,8 @@ BATCH_BYTES: Final = MEBIBYTE
 A host without an open port is reached through a public node, which cuts each forwarded connection after a
 limited number of bytes. That limit is far above this size, so a repeated batch gets through on the next one.
 """
+SMALL_BATCH_BYTES: Final = 64 << 10
+"""The least room in a batch. It holds the frames of any channel's turn."""
 FRAMES_MAX: Final = 8_192
 DATA_BYTES_MAX: Final = 32 << 10
 OPENING_BYTES_MAX: Final = 4_096

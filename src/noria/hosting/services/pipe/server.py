@@ -14,14 +14,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
-from noria.hosting.messages import encode
+from noria.hosting.messages import FIRST_BATCH_BYTES, encode
 from noria.hosting.services.messages import Batch, Pull, Push
 from noria.hosting.services.pipe.buffers import PipeBufferPool
 from noria.hosting.services.pipe.channel import ChannelBroken, ChannelRefused, PipeChannel
-from noria.hosting.services.pipe.frames import BATCH_BYTES, PipeViolation
+from noria.hosting.services.pipe.frames import BATCH_BYTES, SMALL_BATCH_BYTES, PipeViolation
 from noria.hosting.services.pipe.multiplexer import CHANNELS_MAX, Multiplexer
 from noria.network.config import MEBIBYTE
 from noria.network.errors import Refusal
+from noria.network.pacing import BatchPace
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 
 PIPES_MAX: Final = 256
@@ -35,7 +36,6 @@ SILENCE_SECONDS: Final = 60.0
 """After this time without a call, a pipe is forgotten. A gateway gives up sooner."""
 DRAIN_SECONDS: Final = 30.0
 """How long `serve` may go on after the gateway has ended and closed its channel."""
-_SMALL_BATCH_BYTES: Final = 64 << 10
 _GATE_SECONDS: Final = 0.1
 _NOTHING: Final = encode(Batch(b""))
 
@@ -59,7 +59,10 @@ class _AcceptedPipe:
     """The number of the host's latest batch, which stays in `answer` until the next is asked for."""
     answer: bytes = _NOTHING
     answer_has_bytes: bool = False
+    answered_at: float = 0
     borrowed: int = 0
+    pace: BatchPace = field(default_factory=lambda: BatchPace(FIRST_BATCH_BYTES, BATCH_BYTES))
+    """Keeps each batch well within the gateway's time limit, also if several pipes share a slow line."""
 
     @property
     def is_stranger(self) -> bool:
@@ -78,14 +81,15 @@ class _AcceptedPipe:
     def next_answer(self, *, with_bytes: bool) -> bytes | None:
         """Make the next batch, if there are frames for one."""
         if not self.is_stranger:
-            self.borrowed = self.channels.pool.borrow(BATCH_BYTES - _SMALL_BATCH_BYTES)
-        frames = self.channels.take(_SMALL_BATCH_BYTES + self.borrowed, with_bytes=with_bytes)
-        needed = max(0, len(frames) - _SMALL_BATCH_BYTES)
+            self.borrowed = self.channels.pool.borrow(max(0, self.pace.size_bytes - SMALL_BATCH_BYTES))
+        frames = self.channels.take(SMALL_BATCH_BYTES + self.borrowed, with_bytes=with_bytes)
+        needed = max(0, len(frames) - SMALL_BATCH_BYTES)
         self.channels.pool.give_back(self.borrowed - needed)
         self.borrowed = needed
         if not frames:
             return None
         self.pulled += 1
+        self.answered_at = loop_time()
         self.answer = encode(Batch(frames))
         self.answer_has_bytes = with_bytes
         return self.answer
@@ -239,6 +243,7 @@ class PipeServer:
             raise PipeViolation(f"it has asked for batch {pull.number} after batch {pipe.pulled}")
         # Asking for the next batch acknowledges the last one, which was kept for a repeat.
         if pull.number > pipe.pulled:
+            pipe.pace.record(len(pipe.answer), loop_time() - pipe.answered_at)
             pipe.drop_answer()
         deadline = loop_time() + pull.hold_milliseconds / 1_000
         while True:
