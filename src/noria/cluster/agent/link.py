@@ -60,13 +60,16 @@ class MinerLink:
 
     Attributes
     ----------
+    on_progress
+        Shows the agent's operator the bytes and the rate of a long transfer.
     problem
         Why the latest request had to be repeated.
     sending, receiving
         The size of a message in each direction. On a slow line it is small, so that polls still pass.
     """
 
-    def __init__(self, transport: Transport, ticket: Ticket) -> None:
+    def __init__(self, transport: Transport, ticket: Ticket, on_progress: Callable[[str], object]) -> None:
+        self.on_progress = on_progress
         self.problem = ""
         self.sending = BatchPace(FIRST_PIECE_BYTES, PIECE_BYTES)
         self.receiving = BatchPace(FIRST_PIECE_BYTES, PIECE_BYTES)

@@ -56,7 +56,7 @@ class Agent:
     availability
         While the machine rests, the agent hands back its work and stays away.
     on_event
-        Receives a line for the operator whenever the agent joins or loses the miner.
+        Receives a line for the operator whenever the agent joins or loses the miner, and in long transfers.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class Agent:
         """
         with private_folder(self._folder) as folder:
             async with await Transport.start(secrets.token_bytes(32), transport_config()) as transport:
-                link = MinerLink(transport, self._ticket)
+                link = MinerLink(transport, self._ticket, self._on_event)
                 store = AgentFileStore(folder, self._store_bytes)
                 try:
                     return await race(self._until_stopped(), self._until_done(), self._serve(link, store))

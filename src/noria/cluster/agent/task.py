@@ -25,6 +25,7 @@ from noria.cluster.messages import (
     Wrote,
 )
 from noria.market.miner.streams import STREAM_BYTES_MAX
+from noria.network.pacing import RateCaption
 from noria.primitives.concurrency.background import stop_tasks
 from noria.work.files.manifest import FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
@@ -107,8 +108,11 @@ class AgentTask:
     async def read(self, name: bytes, size: int) -> bytes:
         """Return a whole file, without storing it."""
         data = io.BytesIO()
+        caption = RateCaption("fetching an input from the miner")
         while data.tell() < size and (piece := await self.get(name, data.tell())):
             data.write(piece)
+            if caption.update(data.tell(), size):
+                self._show(caption)
         if data.tell() != size:
             raise MachineFailure(f"the miner sent {data.tell():,} bytes of a file of {size:,}")
         return data.getvalue()
@@ -123,11 +127,18 @@ class AgentTask:
         await self._store.pin(sizes)
         self._pins += sizes
         missing = [name for name in sizes if not self._store.has(name)]
+        caption = RateCaption("fetching files from the miner")
+
+        async def get(name: bytes, offset: int) -> bytes:
+            piece = await self.get(name, offset)
+            if caption.add(len(piece)):
+                self._show(caption)
+            return piece
 
         async def fetch_missing() -> None:
             while missing:
                 name = missing.pop()
-                await self._store.fill(name, sizes[name], tag, self.get)
+                await self._store.fill(name, sizes[name], tag, get)
 
         fetchers = [asyncio.create_task(fetch_missing()) for _ in missing[:FETCHERS]]
         try:
@@ -147,6 +158,7 @@ class AgentTask:
 
     async def put(self, content: bytes | Path) -> None:
         """Send the task's one output file."""
+        caption = RateCaption("sending a result to the miner")
         with content.open("rb") if isinstance(content, Path) else io.BytesIO(content) as file:
             size = file.seek(0, io.SEEK_END)
             file.seek(0)
@@ -155,6 +167,8 @@ class AgentTask:
             while data := await asyncio.to_thread(file.read, self._link.sending.size_bytes):
                 offset = file.tell() - len(data)
                 await self._link.ask(Put(self.session, self._lease, size, offset, data), Done)
+                if caption.update(file.tell(), size):
+                    self._show(caption)
 
     def distrust_files(self) -> None:
         """Have the task's files fetched again at their next use, because one is missing or damaged."""
@@ -163,6 +177,10 @@ class AgentTask:
     def close(self) -> None:
         """Release the task's files."""
         self._store.unpin(self._pins)
+
+    def _show(self, caption: RateCaption) -> None:
+        self.note = caption.text
+        self._link.on_progress(caption.text)
 
     def _report_soon(self, event: Event) -> None:
         with suppress(RuntimeError):

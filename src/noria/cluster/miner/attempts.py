@@ -252,12 +252,10 @@ class AttemptSupervisor:
             if now - place.renewed_at > LEASE_SECONDS:
                 self.remove(place, f"it was silent for {LEASE_SECONDS:g} seconds")
             for lease in list(place.leases.values()):
+                working_seconds = lease.seconds - lease.transfer_seconds
                 if lease.stopped_at is not None and now - lease.stopped_at > STOP_SECONDS:
                     self.refuse(place, f"it did not stop a unit within {STOP_SECONDS:g} seconds")
-                elif (
-                    lease.work is not None and lease.seconds - lease.transfer_seconds > lease.work.seconds_max
-                ):
-                    limit = lease.work.seconds_max
+                elif lease.work is not None and working_seconds > (limit := lease.work.seconds_max):
                     lease.end(AttemptFailed(f"an agent gave no result within {limit:g} seconds"))
         self.losses.sweep()
         # An agent's remaining lifetime may have become too short for the work that waits for it.
