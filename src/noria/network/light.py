@@ -6,6 +6,7 @@ from typing import Final
 
 from noria.light.messages import ANSWER_BYTES_MAX, QUERY_BYTES_MAX
 from noria.network.config import Budget, ProtocolSpec
+from noria.network.topics import REQUEST_SECONDS
 from noria.primitives.types import Hash32
 
 PEER_QUERIES: Final = Budget(20, 200)
@@ -14,4 +15,5 @@ PEER_QUERIES: Final = Budget(20, 200)
 
 def light_protocol(genesis_root: Hash32) -> ProtocolSpec:
     """Return the protocol with which nodes serve light clients."""
-    return ProtocolSpec(f"/noria/{genesis_root.hex()[:16]}/light/1", QUERY_BYTES_MAX, ANSWER_BYTES_MAX)
+    name = f"/noria/{genesis_root.hex()[:16]}/light/1"
+    return ProtocolSpec(name, QUERY_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SECONDS, is_bulk=True)

@@ -13,18 +13,24 @@ from noria.client.providers.light.folder import PEERS_MAX, host_of, peer_of
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.consensus.wire import InvalidMessage
 from noria.light.errors import FalseProof, Unproven
-from noria.light.messages import Answer, Query, decode_answer, encode_message
+from noria.light.messages import Answer, Body, Logs, Query, Witness, decode_answer, encode_message
 from noria.market.requester.assignment.connection import NotReachable, dial_miner
 from noria.market.requester.errors import plain_text
 from noria.network import peer_lists
 from noria.network.config import Budget
-from noria.network.errors import DialFailed, ProtocolUnsupported, RequestRefused, TransportError
+from noria.network.errors import (
+    DialFailed,
+    ProtocolUnsupported,
+    RequestRefused,
+    RequestTimeout,
+    TransportError,
+)
 from noria.network.light import PEER_QUERIES, light_protocol
 from noria.network.names import resolve
 from noria.network.peer_lists import Scope, SocketAddress, socket_of
 from noria.network.peers import PeerId
 from noria.network.rate_limit import RateLimit
-from noria.network.topics import chain_topics
+from noria.network.topics import REQUEST_SECONDS, chain_topics
 from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.staggered import STAGGER_SECONDS, AllFailed, first_success
@@ -36,7 +42,9 @@ QUERIES: Final = Budget(PEER_QUERIES.per_second * 3 / 4, PEER_QUERIES.burst * 3 
 """The rest of a node's allowance is for headers."""
 QUERIES_OPEN: Final = 8
 ANSWER_SECONDS: Final = 25.0
-"""Enough to wait for a set of silent nodes and to ask their replacements."""
+"""Enough to wait for a set of silent nodes and to ask their replacements. No attempt begins later."""
+LARGE_ANSWER_SECONDS: Final = 240.0
+"""In this time, `NODES` answers of 8 MiB, the largest block, pass 1 Mbit/s. Silence fails sooner."""
 GRACE_SECONDS: Final = 1.5
 """Time left for the other nodes once one has answered."""
 REFUSALS_MAX: Final = 5
@@ -282,9 +290,13 @@ class Nodes:
 
     async def request(self, node: Node, query: Query, kind: type[Answer]) -> Answer:
         """Send one query. Call this inside `judging`."""
-        return decode_answer(
-            await self.transport.request(node.peer, self._protocol, encode_message(query)), kind
-        )
+        seconds = LARGE_ANSWER_SECONDS if kind in (Body, Logs, Witness) else REQUEST_SECONDS
+        try:
+            async with asyncio.timeout(seconds):
+                answer = await self.transport.request(node.peer, self._protocol, encode_message(query))
+        except TimeoutError as error:
+            raise RequestTimeout(f"no answer within {seconds:g} seconds") from error
+        return decode_answer(answer, kind)
 
     async def prove(self, query: Query, kind: type[Answer], check: Callable[[Answer], _T]) -> _T:
         """Return the first answer that passes `check`, which runs in a thread, or raise `NodeUnreachable`."""
@@ -323,11 +335,10 @@ class Nodes:
 
     async def _repeat(self, attempt: Callable[[], Coroutine[Any, Any, _T]]) -> _T:
         async with self._slots:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    while True:
-                        if self._rate.take():
-                            with suppress(AllFailed):
-                                return await attempt()
-                        await asyncio.sleep(STAGGER_SECONDS)
+            deadline = self._now() + ANSWER_SECONDS
+            while self._now() < deadline:
+                if self._rate.take():
+                    with suppress(AllFailed):
+                        return await attempt()
+                await asyncio.sleep(STAGGER_SECONDS)
         raise self.failure()
