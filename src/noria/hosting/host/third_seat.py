@@ -40,6 +40,8 @@ class ThirdSeat:
         """A host that the leader has listed before this member saw it ready, and that has not signed yet."""
         self._barred: tuple[Address, int] | None = None
         """A host that does not join again, and the number of draws for which this holds."""
+        self._copying_seconds = 0.0
+        """The part of the vacancy that the candidate's copy explains."""
         self.begin_term()
 
     def begin_term(self) -> None:
