@@ -26,7 +26,7 @@ def large_frame(content: Any, index: Any, names: Any, attributes: Any) -> Any:
     rows = pandas.RangeIndex(len(index))
     width = math.ceil(len(content) / BATCHES)
     batches = []
-    while content:
+    for _ in range(0, len(content), width):
         series = [plain_tables._series(column, rows, None, {}) for column in content[:width]]
         # This frees the columns as soon as their batch has copied them.
         del content[:width]
