@@ -11,8 +11,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria.market.miner.storage.outputs import OutputStore
-from noria.work.blobs.errors import BlobCorrupt
+from noria.market.miner.storage.outputs import BLOCK_BYTES, OutputStore
+from noria.work.blobs.errors import BlobCorrupt, BlobStoreError
 from noria.work.blobs.store import BlobStore
 from noria.work.units.ids import ProgramId, blob_id, program_id
 from noria.work.workers import WorkerPool
@@ -148,3 +148,19 @@ def test_an_output_is_read_whole_only_once_after_a_restart(
     store.path(output).write_bytes(b"abcdX")
     with pytest.raises(BlobCorrupt):
         outputs.read(1, output, 0, 2)
+
+
+@pytest.mark.parametrize("ending", [b"", b"en", b"enD", b"end!"])
+def test_no_byte_leaves_that_was_damaged_while_the_miner_runs(
+    store: BlobStore, outputs: OutputStore, ending: bytes
+) -> None:
+    blocks = b"a" * BLOCK_BYTES + b"b" * BLOCK_BYTES
+    output = blob_id(blocks + b"end")
+    outputs.keep(1, outputs.begin(1), output, blocks + b"end")
+    assert outputs.read(1, output, len(blocks) - 1, 9) == b"bend"
+    store.path(output).unlink()
+    store.path(output).write_bytes(blocks + ending)
+    assert outputs.read(1, output, BLOCK_BYTES - 1, 2) == b"ab"
+    for error in (BlobCorrupt, BlobStoreError):
+        with pytest.raises(error):
+            outputs.read(1, output, len(blocks) - 1, 9)

@@ -7,14 +7,20 @@ upload, and the store deletes it with its last pin.
 from __future__ import annotations
 
 import threading
+import zlib
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import ceil
+from typing import Final
 
 from noria.work.blobs.errors import BlobMissing
 from noria.work.blobs.files import HashedBlob
 from noria.work.blobs.store import BlobStore
 from noria.work.units.ids import BlobId
+
+BLOCK_BYTES: Final = 64 << 10
+"""Each block of an output has a checksum in memory, so a piece is checked without reading much more."""
 
 
 @dataclass(slots=True)
@@ -24,8 +30,8 @@ class _OutputGeneration:
     generation: int
     outputs: dict[BlobId, tuple[int, int]] = field(default_factory=dict)
     total: int = 0
-    unverified: set[BlobId] = field(default_factory=set)
-    """The outputs from before a restart that have not been read yet."""
+    checksums: dict[BlobId, list[int]] = field(default_factory=dict)
+    """An output from before a restart has none until it is read."""
 
     def add(self, output: BlobId, size: int) -> None:
         references, _ = self.outputs.get(output, (0, size))
@@ -39,6 +45,7 @@ class _OutputGeneration:
             self.outputs[output] = references - 1, size
         elif references:
             del self.outputs[output]
+            self.checksums.pop(output, None)
             self.total -= size
         return references == 1
 
@@ -83,11 +90,13 @@ class OutputStore:
         BlobStoreError
             If storing the output fails.
         """
+        checksums = _checksums(data)
         with self._lock:
             held = self._current(assignment_id, generation)
             if held is None:
                 return
             held.add(output, len(data))
+            held.checksums[output] = checksums
         try:
             self._store.put_all([HashedBlob(output, data)], holder=_holder(assignment_id))
         except BaseException:
@@ -102,15 +111,30 @@ class OutputStore:
     def read(self, assignment_id: int, output: BlobId, offset: int, size: int) -> bytes:
         """Return at most `size` bytes of an output, or raise `BlobStoreError`.
 
-        The requester checks the hash of the whole. The miner does so only once after a restart.
+        A requester bans a miner for one wrong byte, so nothing leaves the disk unchecked.
         """
         held = self._assignments.get(assignment_id)
-        if held is not None and output in held.unverified:
-            with self._verifying:
-                if output in held.unverified:
-                    self._store.get(output)
-                    held.unverified.remove(output)
-        return self._store.read_range(output, offset, size)
+        if held is None or output not in held.outputs:
+            raise BlobMissing(f"output {output.hex()} has been released")
+        if (piece := self._checked_piece(held, output, offset, size)) is not None:
+            return piece
+        with self._verifying:
+            if (piece := self._checked_piece(held, output, offset, size)) is not None:
+                return piece
+            # The store hashes the whole output, and quarantines it if it is damaged.
+            data = self._store.get(output)
+            held.checksums[output] = _checksums(data)
+        return data[offset : offset + size]
+
+    def _checked_piece(self, held: _OutputGeneration, output: BlobId, offset: int, size: int) -> bytes | None:
+        """Return a piece, or None if the checksums of its blocks are unknown or differ."""
+        if (checksums := held.checksums.get(output)) is None:
+            return None
+        first, skipped = divmod(offset, BLOCK_BYTES)
+        count = ceil((skipped + size) / BLOCK_BYTES)
+        blocks = self._store.read_range(output, first * BLOCK_BYTES, count * BLOCK_BYTES)
+        is_intact = _checksums(blocks) == checksums[first : first + count]
+        return blocks[skipped : skipped + size] if is_intact else None
 
     def drop(self, assignment_id: int, generation: int, output: BlobId) -> None:
         """Remove one reference to an output, unless the generation has ended."""
@@ -125,7 +149,6 @@ class OutputStore:
         held = _OutputGeneration(generation)
         for output, size in outputs:
             held.add(output, size)
-            held.unverified.add(output)
         with self._lock:
             self._assignments[assignment_id] = held
             # A temporary holder keeps the outputs pinned while the old pins are released.
@@ -151,6 +174,11 @@ class OutputStore:
 def is_output_holder(holder: str) -> bool:
     """Return whether a holder of the blob store pins outputs."""
     return holder.startswith(("output/", "next-output/"))
+
+
+def _checksums(data: bytes) -> list[int]:
+    view = memoryview(data)
+    return [zlib.crc32(view[at : at + BLOCK_BYTES]) for at in range(0, len(data), BLOCK_BYTES)]
 
 
 def _holder(assignment_id: int) -> str:
