@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from contextlib import closing
 from unittest.mock import Mock
@@ -110,3 +111,23 @@ async def test_the_number_of_partials_is_bounded(uploads) -> None:
     for number in range(40):
         await send(uploads, 0, 1, bytes([number, 0]))
     assert len(list(uploads._partials.folder.iterdir())) == 32
+
+
+async def test_uploads_that_never_end_take_bounded_room_and_displace_no_live_one(uploads) -> None:
+    folder = uploads._partials.folder
+
+    def hoard(job, number=0):
+        return send(uploads, 0, -1, bytes([number]) * 250_000, job=job)
+
+    await send(uploads, 0, 600)
+    for job in range(2, 6):
+        uploads.begin(job)
+        for number in range(3):
+            await hoard(job, number)
+        assert sum(path.stat().st_size for path in folder.glob(f"{job}-*")) <= uploads.share_bytes
+    uploads.begin(6)
+    assert await declined(hoard(6)) == "busy"
+    os.utime(next(folder.glob("2-*")), (0, 0))
+    assert (await hoard(6)).have == 249_999
+    assert sum(path.stat().st_size for path in folder.iterdir()) <= 1 << 20
+    assert (await send(uploads, 600, None)).complete

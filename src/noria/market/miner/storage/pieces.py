@@ -8,19 +8,26 @@ memory for the pieces before it.
 from __future__ import annotations
 
 import asyncio
-import os
+import threading
+import time
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from noria.market.messages import Put, Stored
+from noria.market.messages import BLOB_BYTES_MAX, PIECE_BYTES_MAX, Put, Stored
 from noria.market.miner.admission import Declined
 from noria.work.blobs.files import HashedBlob
 from noria.work.units.ids import BlobId, blob_id, program_id
 
 PARTIALS_MAX: Final = 32
 """Most incomplete uploads per assignment: one for each request that a peer may have open."""
+PARTIALS_BYTES_MAX: Final = BLOB_BYTES_MAX + PARTIALS_MAX * PIECE_BYTES_MAX
+"""Most bytes in one assignment's partials, once they are complete: the largest blob, and chunks beside it."""
+ALL_PARTIALS_BYTES_MAX: Final = 1 << 30
+"""The same for all assignments. Sixteen clients can send the largest blob at once."""
+STALE_SECONDS: Final = 120.0
+"""A partial that has not grown for this long yields its room to others. A reconnection takes less."""
 EARLY_SECONDS: Final = 15.0
 """Longest wait of an early piece. Half of a request's time then remains for storing it."""
 EARLY_PIECES_MAX: Final = 24
@@ -30,10 +37,17 @@ ALL_EARLY_BYTES_MAX: Final = 128 << 20
 
 
 class PartialUploads:
-    """The partials of all assignments, in one folder. Its methods block, and may raise `OSError`."""
+    """The partials of all assignments, in one folder. Its methods block, and may raise `OSError`.
 
-    def __init__(self, folder: Path) -> None:
+    Each partial reserves its whole size, so an upload that has begun can end. A small store lowers the limits
+    to its `quota_bytes`, and to `share_bytes` for one assignment.
+    """
+
+    def __init__(self, folder: Path, quota_bytes: int, share_bytes: int) -> None:
         self.folder = folder
+        self._all_bytes_max = min(quota_bytes, ALL_PARTIALS_BYTES_MAX)
+        self._own_bytes_max = min(share_bytes, PARTIALS_BYTES_MAX)
+        self._creating = threading.Lock()
         folder.mkdir(parents=True, exist_ok=True)
 
     def receive(self, assignment_id: int, piece: Put) -> HashedBlob | Stored:
@@ -44,7 +58,7 @@ class PartialUploads:
         Raises
         ------
         Declined
-            ``malformed`` if the complete upload does not have its id.
+            ``malformed`` if the complete upload does not have its id, ``busy`` if a new partial has no room.
         """
         # With the size in the name, no later piece can extend a file that has been verified.
         path = self.folder / f"{assignment_id}-{piece.blob.hex()}-{piece.size}"
@@ -76,13 +90,31 @@ class PartialUploads:
         end = piece.offset + len(piece.data)
         if not piece.offset <= have < end <= piece.size:
             return have
-        if not have and len(others := self._of(assignment_id)) >= PARTIALS_MAX:
-            min(others, key=lambda other: other.stat().st_mtime).unlink(missing_ok=True)
+        if not have:
+            with self._creating:
+                if not path.exists():
+                    self._make_room(assignment_id, piece.size)
+                    path.touch(0o600)
         # The thread of a cancelled request may be writing the same bytes, which appending would double.
-        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        with path.open("r+b") as file:
             file.seek(have)
             file.write(memoryview(piece.data)[have - piece.offset :])
         return end
+
+    def _make_room(self, assignment_id: int, size: int) -> None:
+        """Delete the assignment's oldest partials, and then stale ones, until a new one fits."""
+        own = sorted(self._of(assignment_id), key=_grown_at)
+        while own and (len(own) >= PARTIALS_MAX or sum(map(_final_bytes, own)) + size > self._own_bytes_max):
+            own.pop(0).unlink(missing_ok=True)
+        paths = list(self.folder.iterdir())
+        excess = sum(map(_final_bytes, paths)) + size - self._all_bytes_max
+        for path in paths:
+            # A client bans a miner that keeps losing its pieces, so no stranger may displace a live upload.
+            if excess > 0 and time.time() - _grown_at(path) > STALE_SECONDS:
+                path.unlink(missing_ok=True)
+                excess -= _final_bytes(path)
+        if excess > 0:
+            raise Declined("busy", "this miner has no room for another incomplete upload: try again later")
 
     def _of(self, assignment_id: int) -> list[Path]:
         return list(self.folder.glob(f"{assignment_id}-*"))
@@ -98,6 +130,19 @@ class PartialUploads:
         for path in self.folder.iterdir():
             if path.name.partition("-")[0] not in wanted:
                 path.unlink(missing_ok=True)
+
+
+def _final_bytes(partial: Path) -> int:
+    """Return the size in a partial's name. Those of release 0.5.0 have none, and count as the largest."""
+    fields = partial.name.split("-")
+    return int(fields[2]) if len(fields) == 3 and fields[2].isdecimal() else BLOB_BYTES_MAX
+
+
+def _grown_at(partial: Path) -> float:
+    try:
+        return partial.stat().st_mtime
+    except FileNotFoundError:
+        return 0.0  # Another thread has just moved it into the store.
 
 
 class EarlyPieces:

@@ -86,14 +86,14 @@ class UploadStore:
         syncs_inputs: bool = True,
     ) -> None:
         self._syncs_inputs = syncs_inputs
-        self._partials = PartialUploads(folder / "partial")
+        self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
+        self._partials = PartialUploads(folder / "partial", quota_bytes, self.share_bytes)
         self._early = EarlyPieces()
         self._programs = folder / "programs"
         self._programs.mkdir(exist_ok=True)
         self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
         self.outputs = OutputStore(self._store)
         self._folders = FolderStore(self._store, folder_bytes_max)
-        self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
         self._pinned = pinned
         self._program_bytes_max = program_bytes_max
         self._cache = BlobCache(self._store)
