@@ -5,8 +5,10 @@ import math
 
 import pytest
 
+from noria.bindings.access import ChainAccessError
 from noria.cli.job.running import summary
 from noria.market.requester.errors import MinersUnreachable
+from noria.market.requester.watchdog import CUT_OFF
 from tests.market.requester.fakes import FakeMiner, TruthfulRuns
 from tests.market.requester.jobs import running_job
 from tests.virtual_time import run_virtually
@@ -49,6 +51,41 @@ def test_an_outage_or_a_patient_user_gets_the_full_patience(was_up: bool, patien
             job.miners[0].is_up = job.miners[1].is_up = True
             await job.results([unit])
             assert unit.future.exception() is None
+
+    run_virtually(scenario())
+
+
+@pytest.mark.parametrize("returning", [1, 2])
+def test_a_warning_names_a_miner_only_if_another_shows_that_the_line_works(returning: int) -> None:
+    async def scenario() -> None:
+        missing: list[str] = []
+        async with running_job(miners(True, True), missing=missing) as job:
+            job.chain.block_seconds = 0.5
+            await job.order(b"unit")[0].future
+            job.miners[0].is_up = job.miners[1].is_up = False
+            await asyncio.sleep(40)
+            assert missing == [CUT_OFF]
+            for miner in job.miners[:returning]:
+                miner.is_up = True
+            await asyncio.sleep(40)
+            named = [each for each in job.miners if each.address.hex() in "".join(missing).lower()]
+            assert named == job.miners[returning:]
+
+    run_virtually(scenario())
+
+
+def test_a_node_that_gives_no_addresses_gets_no_miner_blamed() -> None:
+    async def fail(_: object) -> None:
+        raise ChainAccessError("the node did not answer")
+
+    async def scenario() -> None:
+        missing: list[str] = []
+        async with running_job(miners(True, True), missing=missing) as job:
+            job.chain.block_seconds = 0.5
+            job.chain.contact = fail  # type: ignore[method-assign]
+            [unit] = job.order(b"unit")
+            await asyncio.sleep(40)
+            assert (missing, unit.future.done()) == ([], False)
 
     run_virtually(scenario())
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Hashable, Sequence
+from math import inf
 from typing import Final
 
-from noria.market.requester.assignment.channel import ChannelState
+from noria.market.requester.assignment.channel import ChannelState, MinerChannel
+from noria.market.requester.assignment.connection import ANSWER_SECONDS, DIAL_SECONDS
+from noria.market.requester.assignment.session import RETRY_SECONDS
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.errors import (
     JobStalled,
@@ -32,6 +35,12 @@ UNREACHABLE_SECONDS: Final = 20.0
 """Least time after the draw before a job whose miners have never answered gives up."""
 ABSENT_REPORTS_MAX: Final = 4
 """Most warnings about miners that have never answered. A job may draw dozens of them."""
+RECONNECT_SECONDS: Final = DIAL_SECONDS + RETRY_SECONDS[1] + ANSWER_SECONDS
+"""After this machine's line is back, a healthy miner may need a failed dial, a pause and a greeting."""
+CUT_OFF: Final = (
+    "this machine reaches none of the job's miners, and keeps trying: check its own connection first. "
+    "`noria job explain` shows each error"
+)
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -62,6 +71,7 @@ class Watchdog:
         self._patience = patience
         self._timer = StallTimer(patience, clock)
         self._reported: set[Hashable] = set()
+        self._cut_off_at = -inf
         # A user who has raised the patience wants to wait for the miners.
         self._fails_early = patience <= PATIENCE_SECONDS
 
@@ -71,6 +81,7 @@ class Watchdog:
         `confirmation_seconds` extends the patience, because a light client sees progress that much later.
         """
         self._timer.seconds = self._patience + confirmation_seconds + self._scheduler.grace_seconds
+        self._check_line()
         self._check_miners()
         self._check_enclaves()
         self._check_program()
@@ -91,6 +102,22 @@ class Watchdog:
             self._reported.add(topic)
             self._notices.miners(message)
 
+    def _check_line(self) -> None:
+        """Warn without naming a miner if all that have ever answered are out of reach."""
+        known = [each.channel for each in self._assignments if each.channel.workers and not each.is_over]
+        if known and all(each.state in (ChannelState.SILENT, ChannelState.UNREACHABLE) for each in known):
+            now = self._cut_off_at = self._clock()
+            if all(now - (each.down_since or now) >= REPORT_SECONDS for each in known):
+                self._report("line", CUT_OFF)
+
+    def _may_name(self, channel: MinerChannel, down_since: float) -> bool:
+        """Return whether this machine's own line does not explain why a miner is out of reach."""
+        if self._clock() - self._cut_off_at < RECONNECT_SECONDS:
+            return False
+        # An idle connection notices a cut late, so only an answer shows that the line works.
+        answers = (each.channel.answered_at for each in self._assignments if each.is_usable)
+        return not channel.workers or any(at > down_since for at in answers)
+
     def _check_miners(self) -> None:
         self.report_substitution()
         now = self._clock()
@@ -106,7 +133,8 @@ class Watchdog:
                 reasons.add(reason)
                 if not channel.workers:
                     absent += 1
-                if seconds >= REPORT_SECONDS and (channel.workers or absent <= ABSENT_REPORTS_MAX):
+                is_due = seconds >= REPORT_SECONDS and (channel.workers or absent <= ABSENT_REPORTS_MAX)
+                if is_due and self._may_name(channel, channel.down_since):
                     miner = checksum_address(assignment.claimant.miner)
                     self._report(miner, f"miner {miner} gets no calls: {reason}")
         if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):

@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.bindings.access import ChainAccessError, MinerContact
 from noria.market.messages import MalformedWorkMessage, Welcome
-from noria.market.requester.assignment.channel import ChannelAssignment
+from noria.market.requester.assignment.channel import ChannelAssignment, ChannelState
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
@@ -50,7 +50,11 @@ class MinerSession:
                 channel.on_refused(refusal.name, str(refusal))
             except (NotReachable, MalformedWorkMessage, ChainAccessError) as error:
                 connection.disconnected()
-                channel.on_disconnected(str(error))
+                if isinstance(error, ChainAccessError) and not channel.workers:
+                    # The node has not given the miner's address, which says nothing about the miner.
+                    channel.set_down(ChannelState.FINDING, str(error))
+                else:
+                    channel.on_disconnected(str(error))
             except InvalidClaim as error:
                 self.assignment.on_invalid_claim(str(error))
             with suppress(TimeoutError):
