@@ -14,6 +14,7 @@ from tests.simulation.kernel.trace import now, say
 pytestmark = pytest.mark.long
 MB = 1_000_000
 WASTE_MAX = 1.2
+REPLICAS = {"native": 1, "verified": 2}
 SLOW_LAPTOP = Slow("laptop", 1, 1)
 BYTES_PER_SECOND = MB / 8
 OVERHEAD_SECONDS = 20
@@ -58,6 +59,10 @@ async def committed_wei(user: User) -> int:
     return sum(row.committed for job in await own_jobs(user) for row in job.assignments)
 
 
+def workers_of(user: User) -> set:
+    return {miner for _, _, miner, _ in user.receipts}
+
+
 async def play_and_count(world, steps) -> User:
     """Check that one run gets all results, that each byte travels once, and that it knows its cost."""
     user = await play(world, steps)
@@ -66,16 +71,13 @@ async def play_and_count(world, steps) -> User:
     shown, paid = int(program.executor.stats().spent), await committed_wei(user)
     assert shown == paid > 0, f"the final status shows {shown} of {paid} wei"
     line = world.network.line(user.laptop.computer)
-    workers = {miner for _, _, miner, _ in user.receipts}
-    # During a cut, units also go to a spare miner, which may get a copy and then no call.
-    spare_bytes = (len(user.miners) - len(workers)) * user.sweep.shared_bytes if user.faults else 0
     for carried, necessary in (
-        (line.up.bytes, len(workers) * user.sweep.shared_bytes),
+        (line.up.bytes, len(workers_of(user)) * user.sweep.shared_bytes),
         (line.down.bytes, len(user.numbers) * user.sweep.result_bytes),
     ):
         if necessary:
             say("the line has carried", carried / necessary, "times the necessary bytes")
-            assert necessary <= carried <= WASTE_MAX * necessary + spare_bytes, (carried, necessary)
+            assert necessary <= carried <= WASTE_MAX * necessary, (carried, necessary)
     return user
 
 
@@ -88,20 +90,47 @@ def sweep_with(kind: str, data: str) -> tuple[Sweep, float]:
 async def a_slow_client(world, kind, data):
     sweep, seconds = sweep_with(kind, data)
     user = await play_and_count(world, [sweep, SLOW_LAPTOP, Run(12), Watch(seconds)])
-    assert set(user.paid_calls().values()) == {2 if kind == "verified" else 1}, user.paid_calls()
+    assert set(user.paid_calls().values()) == {REPLICAS[kind]}, user.paid_calls()
     assert not has_said(user, "Trouble"), user.said
     assert not has_said(user, "nothing has happened"), user.said
 
 
 async def one_slow_miner(world, kind, data):
     sweep, seconds = sweep_with(kind, data)
+    if data == "input":
+        seconds = 12  # The slow miner's copy would take 24 s.
     await play_and_count(world, [sweep, Slow("miner0", 1, 1), Run(12), Watch(seconds, slow_miner=0)])
 
 
 async def a_cut_in_mid_transfer(world, kind, data):
     sweep, seconds = sweep_with(kind, data)
     cut = [Moved(5 * MB // 2), Cut("laptop", 6)]
-    await play_and_count(world, [sweep, SLOW_LAPTOP, Run(12), *cut, Watch(seconds + 2 * 6)])
+    user = await play_and_count(world, [sweep, SLOW_LAPTOP, Run(12), *cut, Watch(seconds + 2 * 6)])
+    assert not has_said(user, "miner 0x"), user.said
+    assert has_said(user, "check its own connection") == (kind == "verified"), user.said
+    if data == "input":
+        assert len(workers_of(user)) == REPLICAS[kind]
+
+
+async def short_calls_need_no_further_copy(world, kind):
+    sweep = Sweep(kind, (0,) * 16, (1,) * 4, shared_bytes=5 * MB)
+    necessary = REPLICAS[kind] * sweep.shared_bytes
+    seconds = 1.5 * necessary / (1.5 * BYTES_PER_SECOND)
+    user = await play_and_count(world, [sweep, Slow("laptop", 1.5, 8), Run(48), Watch(seconds)])
+    assert set(user.paid_calls().values()) == {len(workers_of(user))} == {REPLICAS[kind]}
+
+
+async def long_calls_use_every_miner(world, kind):
+    sweep = Sweep(kind, (15,) * 8, (1,) * 4, shared_bytes=MB)
+    user = await play_and_count(world, [sweep, SLOW_LAPTOP, Run(24), Watch(120)])
+    assert len(workers_of(user)) == 4
+
+
+@pytest.mark.sampled(4)
+@pytest.mark.parametrize("kind", ["native", "verified"])
+@pytest.mark.parametrize("story", [short_calls_need_no_further_copy, long_calls_use_every_miner])
+def test_a_job_uploads_the_copies_that_make_it_quicker(story, kind):
+    check(story, kind)
 
 
 @pytest.mark.sampled(3)

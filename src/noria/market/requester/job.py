@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.assignment.exchange import exchange_messages
+from noria.market.requester.assignment.orders import AssignmentOrders
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.confidential.sealed_units import SealedFolder
@@ -31,6 +32,7 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.rebalancing import Rebalancer
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.status import JobView
+from noria.market.requester.transfer.handover import quicker_miners
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution
 from noria.market.requester.watchdog import Watchdog
@@ -222,6 +224,7 @@ class JobRunner:
                 if assignment.waits_for_client or (self.scheduler.is_lot and assignment.may_wait_for_client):
                     self.scheduler.excuse(assignment.index)
             self._excuse_transfers()
+            self._hand_over()
             self.scheduler.tick()
             self._rebalancer.tick()
         return TICK_SECONDS if self.scheduler.live else IDLE_SECONDS
@@ -236,6 +239,20 @@ class JobRunner:
         if seconds := line.down.take_explained_seconds():
             for assignment in self.assignments:
                 self.scheduler.on_receiving(assignment.behind_downloads(), seconds)
+
+    def _hand_over(self) -> None:
+        """Offer the replicas that wait for uploads to idle miners that would have their data much sooner."""
+        waiting = [(each.orders, replica) for each in self.assignments for replica in each.behind_uploads()]
+        idle = self._idle_miners() if waiting else {}
+        for holder, replica in waiting:
+            self.scheduler.ordering.yield_to_duplicate(replica)
+            if (unit := replica.state.unit) is not None:
+                indexes = [idle[each] for each in quicker_miners(unit, holder, idle)]
+                if indexes and self.scheduler.ordering.hand_over(replica, indexes):
+                    idle = self._idle_miners()
+
+    def _idle_miners(self) -> dict[AssignmentOrders, int]:
+        return {each.orders: each.index for each in self.assignments if each.idle_workers() > 0}
 
     def on_funded(self) -> None:
         """Distribute a top-up."""

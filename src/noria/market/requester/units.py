@@ -405,6 +405,8 @@ class UnitState:
         Decides the drawn seats. It is the unit's own, except in an audit.
     is_audited
         Whether a second miner checks the unit's only claim.
+    handovers
+        How often a replica has gone to another miner instead of waiting for an upload.
     """
 
     unit: WorkUnit | None
@@ -430,6 +432,7 @@ class UnitState:
     confirmed_fuel: int = 0
     on_late: Callable[[Replica], None] | None = None
     is_audited: bool = False
+    handovers: int = 0
     replicas_min: int = field(init=False)
     folder: FolderId | None = field(init=False)
     lot: SeatLot = field(init=False)

@@ -33,8 +33,8 @@ class NativeUnit:
         Those that count as its replicas.
     problems
         Why miners do not get the unit again, the latest last.
-    moves
-        How often it has left a busy miner.
+    moves, handovers
+        How often it has left a busy miner, and one that was still receiving data.
     """
 
     work: WorkUnit
@@ -42,6 +42,7 @@ class NativeUnit:
     attempts: list[Attempt] = field(default_factory=list)
     problems: dict[Address, str] = field(default_factory=dict)
     moves: int = 0
+    handovers: int = 0
     began_at: float | None = None
     is_over: bool = False
 

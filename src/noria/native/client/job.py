@@ -33,6 +33,7 @@ from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain, rough_duration
+from noria.market.requester.transfer.handover import HANDOVERS_MAX, quicker_miners
 from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.assignment import TOKEN_WEI, UNITS_MAX, NativeAssignment
@@ -318,6 +319,7 @@ class NativeJob:
                 self._place(unit, promised)
                 if unit in self._waiting and promised.issuperset(ready):
                     break
+            self._hand_over([each for each in ready if each not in promised])
         for assignment in self._assignments:
             if assignment.has_presumed:
                 self._fund_presumed(assignment)
@@ -439,6 +441,22 @@ class NativeJob:
                     assignment.left_at = self._clock()
                     attempt.assignment.cancel(attempt)
                     target.start(unit, is_presumed_paid=is_presumed_paid)
+
+    def _hand_over(self, free: list[NativeAssignment]) -> None:
+        """Move the calls that wait for an upload to `free` miners that would have their data much sooner."""
+        receiving = [each for each in self._assignments if each.channel.up.transfers]
+        idle = [each for each in free if receiving and each.room()[0] > 0 and not each.is_busy]
+        for attempt in [attempt for each in receiving if idle for attempt in each.pending]:
+            unit = attempt.unit
+            is_bound = attempt.may_have_begun or attempt.is_kept
+            if is_bound or unit.handovers >= HANDOVERS_MAX * self._config.replicas:
+                continue
+            roomy = [each for each in self._candidates(unit)[0] if each in idle and each.has_room(unit.call)]
+            quicker = quicker_miners(unit.work, attempt.assignment, roomy)
+            for target, is_presumed_paid in self._payable(unit, quicker, 1).items():
+                unit.handovers += 1
+                attempt.assignment.cancel(attempt)
+                target.start(unit, is_presumed_paid=is_presumed_paid)
 
     # ------------------------------------------------------------ money
 

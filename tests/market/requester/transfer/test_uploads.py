@@ -8,6 +8,7 @@ import pytest
 from noria.market.messages import Ordered, PutChunks, Refused, Stored
 from noria.market.requester.errors import JobStalled
 from noria.market.requester.status import progress_note
+from noria.network.errors import RequestRefused
 from noria.primitives.concurrency.background import loop_time
 from noria.work.files.manifest import CHUNK_BYTES
 from tests.market.requester.fakes import FakeAssignment
@@ -91,8 +92,66 @@ async def test_a_miner_that_trickles_loses_its_units_to_a_quicker_one(data):
     async with job_of(LineMiner(0, line, own=Line(down=Wire(9_000))), LineMiner(1, line), replicas=1) as job:
         await until(lambda: states(job) == ["ready"] * len(job.miners))
         await outputs(job.order(*inputs(4), **data))
-        assert job.runner.scheduler.counts.replaced > 0
-        assert loop_time() - began < 60
+        assert_no_blame(job)
+        assert loop_time() - began < 15
+
+
+@virtually
+async def test_a_slow_miner_does_not_keep_a_unit_with_an_input_of_its_own():
+    line = Line()
+    async with job_of(LineMiner(0, line, own=Line(down=Wire(50_000))), LineMiner(1, line), replicas=1) as job:
+        await until(lambda: states(job) == ["ready"] * 2)
+        async with asyncio.timeout(15):
+            await outputs(job.order(*(noise(SIZE, seed) for seed in range(2))))
+
+
+@pytest.mark.parametrize("choose", ["lot", "best"])
+@virtually
+async def test_two_miners_that_have_the_data_at_once_win_no_drawn_seat(choose):
+    line = Line()
+    slow = LineMiner(0, line, own=Line(down=Wire(MEGABIT)))
+    async with job_of(slow, LineMiner(1, line), LineMiner(2, line), choose=choose) as job:
+        await until(lambda: states(job) == ["ready"] * 3)
+        await outputs(job.order(*inputs(16), shared=noise(SIZE)))
+        assert any(each.ran for each in slow.assignments.values()) == (choose == "lot")
+
+
+@virtually
+async def test_miners_that_each_seem_quicker_cannot_pass_a_unit_to_and_fro(monkeypatch):
+    monkeypatch.setattr("noria.market.requester.job.quicker_miners", lambda unit, holder, idle: list(idle))
+    line = Line(up=Wire(MEGABIT))
+    async with job_of(LineMiner(0, line), LineMiner(1, line), replicas=1) as job:
+        await outputs(job.order(b"unit", shared=noise(SIZE)))
+    assert line.up.carried < 1.3 * SIZE
+
+
+@virtually
+async def test_one_miner_gets_all_inputs_of_a_unit_before_the_others_get_the_first(tmp_path):
+    line = Line(up=Wire(MEGABIT))
+    folder = source_of(tmp_path, {"data": noise(SIZE, 1)}, CHUNK_BYTES)
+    async with job_of(*(LineMiner(number, line) for number in range(3)), replicas=1) as job:
+        await until(lambda: states(job) == ["ready"] * 3)
+        await outputs(job.order(*inputs(6), shared=noise(SIZE), folder=folder))
+    assert line.up.carried < 3 * SIZE
+
+
+@virtually
+async def test_a_miner_that_never_completes_its_upload_does_not_keep_the_line():
+    class Forgetful(LineMiner):
+        async def put(self, assignment, request):
+            if (answer := await super().put(assignment, request)).complete:
+                assignment.blobs.clear()
+                raise RequestRefused("no-session: say hello")
+            return answer
+
+    line = Line(up=Wire(MEGABIT))
+    async with job_of(Forgetful(0, line), honest := LineMiner(1, line), replicas=1, choose="lot") as job:
+        honest.is_up = False
+        job.order(*inputs(16), shared=noise(SIZE))
+        await until(lambda: line.up.carried > SIZE / 10)
+        honest.is_up = True
+        await until(lambda: honest.chunks)
+    assert line.up.carried < 5 * SIZE
 
 
 @virtually

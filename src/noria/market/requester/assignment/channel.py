@@ -28,6 +28,7 @@ from noria.market.requester.transfer.flow import TransferFlow
 from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.addresses import checksum_address
+from noria.work.files.manifest import Folder
 from noria.work.units.receipts import Receipt
 
 if TYPE_CHECKING:
@@ -124,6 +125,8 @@ class MinerChannel:
         Limit the open requests that move data.
     downloads
         What has arrived of each unit's output and of its unfinished chunks, by number and chunk.
+    latest_folder
+        The last folder of which the miner has got all chunks. It probably still has them.
     """
 
     def __init__(
@@ -161,6 +164,7 @@ class MinerChannel:
         self.down = TransferFlow(self.line.down)
         self.proofs = asyncio.Semaphore(PROOFS_MAX)
         self.downloads: dict[tuple[int, bytes | None], Assembly] = {}
+        self.latest_folder: Folder | None = None
         self._is_suspended = False
         self._committed = 0
         self._paid = 0

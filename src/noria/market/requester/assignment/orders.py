@@ -57,7 +57,7 @@ class AssignmentOrders:
         self._pace = pace
         self._events = events
         self._clock = channel.clock
-        self._uploaded: set[bytes] = set()
+        self.uploaded: set[bytes] = set()
         self.uploaded_bytes = 0 if channel.earlier is None else channel.earlier.uploaded_bytes
         """An upper bound on the size of the uploaded blobs. A miner up to release 0.4.0 keeps them all."""
         self._reuploads_left = PROGRAM_REUPLOADS
@@ -65,7 +65,7 @@ class AssignmentOrders:
 
     def on_welcome(self) -> None:
         """Forget all uploads, because the miner may have restarted."""
-        self._uploaded.clear()
+        self.uploaded.clear()
         self.folders.on_welcome()
 
     # ------------------------------------------------------------ folders
@@ -167,12 +167,12 @@ class AssignmentOrders:
 
     def missing_module(self) -> bytes | None:
         """Return the program if it must be uploaded before the next order."""
-        return None if self.terms.program in self._uploaded else self.terms.module
+        return None if self.terms.program in self.uploaded else self.terms.module
 
     def missing_blobs(self, replica: Replica) -> Iterator[tuple[BlobId, bytes]]:
         """Yield the blobs to upload for a replica; none if its unit has ended."""
         for part in replica.state.unit.parts if replica.state.unit else ():
-            if part.blob is not None and part.blob not in self._uploaded:
+            if part.blob is not None and part.blob not in self.uploaded:
                 yield part.blob, part.data
 
     def needs_blob(self, blob: BlobId) -> bool:
@@ -212,7 +212,7 @@ class AssignmentOrders:
 
     def on_uploaded(self, blob: bytes) -> None:
         """Record that the miner has the blob or program with this id."""
-        self._uploaded.add(blob)
+        self.uploaded.add(blob)
 
     def next_order(self, replicas: list[Replica]) -> Order | None:
         """Return the order for these replicas; None if all were cancelled during the uploads."""
@@ -256,7 +256,7 @@ class AssignmentOrders:
 
     def _on_unit_refused(self, replica: Replica, reason: str, message: str) -> None:
         if reason == "blob-missing":
-            self._uploaded.clear()
+            self.uploaded.clear()
         is_temporary = reason in ("full", "unpaid", "blob-missing")
         if (source := source_of(replica)) is not None:
             if reason in (messages.FOLDER_MISSING, messages.NO_ROOM):
@@ -279,7 +279,7 @@ class AssignmentOrders:
 
     def retry_program(self) -> bool:
         """Schedule another upload of the program; return False if that cannot help."""
-        if self.terms.program in self._uploaded and self._reuploads_left:
+        if self.terms.program in self.uploaded and self._reuploads_left:
             self._reuploads_left -= 1
-            self._uploaded.discard(self.terms.program)
+            self.uploaded.discard(self.terms.program)
         return self.missing_module() is not None

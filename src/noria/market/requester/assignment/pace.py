@@ -36,10 +36,10 @@ class Pace:
         if len(self._arrivals) >= 4 and span > 0:
             self.rate = len(self._arrivals) / span
 
-    def limit(self) -> int:
-        """Return the most unreleased units that the miner should have."""
+    def limit(self, extra: int = 0) -> int:
+        """Return the most unreleased units that the miner should have, and `extra` more if it takes them."""
         ahead = max(UNITS_PER_WORKER * self.workers, ceil(self.rate * HORIZON_SECONDS))
-        return min(self.window, units_ahead(self.workers, self.window), max(2, ahead))
+        return min(self.window, units_ahead(self.workers, self.window), max(2, ahead) + extra)
 
     def batching_delay(self, units: int) -> float:
         """Return the seconds to wait before a message to the miner, which has so many units."""

@@ -246,12 +246,19 @@ class AssignmentState:
         """Return the wei left after `due`; negative if the cap must rise."""
         return self.budget.cap + self.budget.raising - self.due()
 
-    def room(self) -> int:
-        """Return how many more units the assignment can accept now."""
+    def idle_workers(self) -> int:
+        """Return how many more units the miner could start at once, as far as this job knows."""
+        workers = self._pace.workers
+        busy = sum(not each.has_answered for each in self._replicas.uncancelled())
+        # Its usual room may be full of commitments that wait for a slow miner.
+        return min(workers - busy, self.room(extra=workers))
+
+    def room(self, extra: int = 0) -> int:
+        """Return how many more units the assignment can accept now, with `extra` beyond its usual pace."""
         # A miner that holds results although its whole cap is authorised could not be paid for more.
         if self.retirement or (self.budget.allowed >= self.budget.cap > 0 and self._held):
             return 0
-        room = self._pace.limit() - len(self._replicas.all)
+        room = self._pace.limit(extra) - len(self._replicas.all)
         # At the cover, the scheduler decides whether the miner gets more.
         if (covered := self.budget.units_within_cover()) and not self.is_at_cover:
             room = min(room, covered - len(self._replicas.all))

@@ -56,7 +56,8 @@ class AssignmentRoster(Generic[A]):
         self.current: list[A] = []
         self.superseded: list[A] = []
         self.plan = config.plan
-        self.line = ClientLine(clock)
+        # Audits check each miner's first results, and so need a second copy at once.
+        self.line = ClientLine(clock, config.replicas + bool(config.audit))
         self._royalty = 0
         self._workload = workload
         self._chain = chain

@@ -17,6 +17,7 @@ waits for this client, so its delay does not count. The *cover* is the most that
 4. `reservations` sets money aside for each order, and `demands` decides how much of a miner's bill to
    believe.
 5. `timeouts` says when a replica is late, `overtaking` acts on it, and `bench` counts the strikes.
+6. A seat that is not drawn is *handed over* if it waits for an upload that an idle miner does not need.
 
 Invariants:
 

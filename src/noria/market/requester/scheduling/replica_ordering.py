@@ -18,6 +18,7 @@ from noria.market.requester.scheduling.reservations import Reservations, Unreser
 from noria.market.requester.scheduling.seating import SeatAllocator
 from noria.market.requester.scheduling.timeouts import StragglerDetector
 from noria.market.requester.scheduling.unit_table import UnitTable
+from noria.market.requester.transfer.handover import HANDOVERS_MAX
 from noria.market.requester.units import Replica, UnitState, WorkUnit, count_seats
 from noria.market.requester.verification.cover import WITH_FILES, CourtLimits
 from noria.market.requester.verification.result_verifier import ResultVerifier
@@ -279,6 +280,37 @@ class ReplicaOrdering:
         state.tried.add(assignment.index)
         assignment.order(replica)
 
+    def hand_over(self, replica: Replica, indexes: Iterable[int]) -> bool:
+        """Give an unsent replica's seat to the first of these miners that may take it, or return False."""
+        state = replica.state
+        if not _may_hand_over(replica):
+            return False
+        free = self._undisputed(self._table.usable())
+        free = free if self._audits is None else self._audits.admitted(free)
+        willing = {each.index: each for each in untried(state, free) if not each.is_at_cover}
+        for assignment in (willing[index] for index in indexes if index in willing):
+            if self._reservations.funds().can_pay([assignment], state.need):
+                self._vacate(replica)
+                self._order(state, assignment, replica.seat, is_drawn=False)
+                return True
+        return False
+
+    def yield_to_duplicate(self, replica: Replica) -> None:
+        """Vacate an unsent replica's seat if another seat has two answers, as after a lost connection."""
+        state = replica.state
+        others = [each for each in state.live() if each is not replica]
+        if any(each.is_drawn or each.seat == replica.seat for each in others) or not _may_hand_over(replica):
+            return
+        # A duplicate never casts a dispute's deciding vote.
+        if state.replicas_min == state.required <= sum(each.has_answered for each in others):
+            self._vacate(replica)
+
+    def _vacate(self, replica: Replica) -> None:
+        self._table.drop(replica)
+        # The slow miner has not failed, and the unit may yet need it.
+        replica.state.tried.discard(replica.index)
+        replica.state.handovers += 1
+
     def duplicate_stragglers(self, now: float) -> None:
         """Give the seats of late replicas to a further miner each."""
         free = self._undisputed(self._table.usable())
@@ -332,6 +364,13 @@ class ReplicaOrdering:
         answered = [replica for replica in state.live() if replica.has_answered]
         if not state.ended and count_seats(answered) >= state.required:
             self._table.reveal_committed(state, self._clock())
+
+
+def _may_hand_over(replica: Replica) -> bool:
+    if replica.sent_at is not None or replica.has_answered or replica.is_dropped:
+        return False
+    # Colluders can share one copy of the data and confirm uploads at once, so they would win each drawn seat.
+    return not replica.is_drawn and replica.state.handovers < HANDOVERS_MAX * replica.state.required
 
 
 def _reseat_duplicate(state: UnitState) -> None:

@@ -11,6 +11,7 @@ miner, and its *window* is the number of bytes that may be on their way.
 2. `mover` runs the steps, and compresses them where that pays.
 3. `flow` sizes the window and the pieces from the measured rate.
 4. `line` adds up the flows. It says how much of a wait the line explains, and which uploads go first.
+5. `handover` finds the idle miners that would have a waiting unit's data much sooner.
 
 Invariants:
 

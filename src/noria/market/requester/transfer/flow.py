@@ -99,7 +99,7 @@ class TransferFlow:
     @contextmanager
     def transfer(self, size: int, key: Hashable = None) -> Iterator[TransferProgress]:
         """Show a transfer of so many missing bytes while it lasts."""
-        transfer = self.line.begin(size, key)
+        transfer = self.line.begin(self, size, key)
         self.transfers.append(transfer)
         try:
             yield transfer
@@ -113,6 +113,8 @@ class TransferFlow:
         self._copies[name] += size
         if self._copies[name] <= COPIES_MAX * whole_bytes:
             self.line.new_bytes += size
+        else:
+            self.line.leave_queue(self)
 
     def on_result(self) -> None:
         """Let all data count as new again. A working miner may drop it to make room."""

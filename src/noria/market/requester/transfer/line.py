@@ -19,13 +19,17 @@ RATE_SECONDS: Final = 120.0
 """An older measurement proves nothing, because the machine may have changed its network."""
 PAUSE_SECONDS: Final = 2.0
 """Transfers that follow each other within this time keep the line busy."""
-LEADERS: Final = 2
-"""The oldest uploads never give way. Two copies of an input let a verified job begin."""
-TRIAL_SECONDS: Final = 4.0
+TRIAL_SECONDS: Final = 3.0
 """An upload runs this long before it pauses for older ones, which measures the line's total rate."""
 FULL_SHARE: Final = 0.8
 RECOVERY_SECONDS: Final = 2.0
 """The others fill the line if they reach `FULL_SHARE` of that rate, after this time to speed up."""
+HEAD_START_SHARE: Final = 0.15
+HEAD_START_SECONDS_MAX: Final = 4.0
+"""When its turn comes, an upload extends its pause by this share, but at most by this time.
+
+The leaders finish short calls meanwhile, which spares the copy. The line's idle time stays small.
+"""
 CHECK_SECONDS: Final = 0.2
 
 
@@ -33,6 +37,7 @@ CHECK_SECONDS: Final = 0.2
 class TransferProgress:
     """The size of a transfer and its moved bytes, and the line's clock and traffic when it began."""
 
+    flow: Hashable
     size: int
     moved: int
     began_at: float
@@ -45,6 +50,9 @@ class TransferProgress:
 class LineDirection:
     """The uploads or the downloads of one job.
 
+    Flows stand in a queue, whose first `leaders` with a transfer never give way. A flow keeps its place until
+    its miner has all data of an order, even if that takes several transfers or connections.
+
     Attributes
     ----------
     transfers
@@ -53,8 +61,11 @@ class LineDirection:
         The data that has counted as progress, and the traffic after compression.
     """
 
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(self, clock: Callable[[], float], leaders: int = 1) -> None:
         self.clock = clock
+        self._leaders = leaders
+        self._queue: dict[Hashable, float] = {}
+        """For each flow, the rate at which the others fill the line; 0 before its trial has ended."""
         self.transfers: list[TransferProgress] = []
         self.new_bytes = 0
         self.wire_bytes = 0
@@ -69,13 +80,14 @@ class LineDirection:
         """Whether a transfer is in progress, or has just ended."""
         return bool(self.transfers) or self.clock() - self._ended_at < PAUSE_SECONDS
 
-    def begin(self, size: int, key: Hashable) -> TransferProgress:
+    def begin(self, flow: Hashable, size: int, key: Hashable) -> TransferProgress:
         """Record that a transfer of so many missing bytes begins."""
         if not self.is_busy:
             self._busy_since = self.clock()
             self._bytes_before = self.new_bytes
-        transfer = TransferProgress(size, 0, self.clock(), self.wire_bytes, key)
+        transfer = TransferProgress(flow, size, 0, self.clock(), self.wire_bytes, key)
         self.transfers.append(transfer)
+        self._queue.setdefault(flow, 0.0)
         return transfer
 
     def end(self, transfer: TransferProgress) -> None:
@@ -83,9 +95,27 @@ class LineDirection:
         self.transfers.remove(transfer)
         self._ended_at = self.clock()
 
+    def leave_queue(self, flow: Hashable) -> None:
+        """Let a flow's further data wait behind that of the others."""
+        self._queue.pop(flow, None)
+
+    def _leads(self, flow: Hashable) -> bool:
+        busy = {each.flow for each in self.transfers}
+        return flow in [each for each in self._queue if each in busy][: self._leaders]
+
     def record_rate(self, flow: Hashable, bytes_per_second: float) -> None:
         """Record the latest rate of one miner's flow."""
         self._rates[flow] = bytes_per_second, self.clock()
+
+    def rate_of(self, flow: Hashable) -> float:
+        """Return a flow's recent bytes per second; 0 if they are unknown."""
+        rate, measured_at = self._rates.get(flow, (0.0, -inf))
+        return rate if self.clock() - measured_at < RATE_SECONDS else 0.0
+
+    @property
+    def best_rate(self) -> float:
+        """The recent bytes per second of the quickest flow."""
+        return max(map(self.rate_of, self._rates), default=0.0)
 
     def take_explained_seconds(self) -> float:
         """Return the wait that the new bytes since the last call explain.
@@ -95,23 +125,32 @@ class LineDirection:
         """
         size = self.new_bytes - self._explained_bytes
         self._explained_bytes = self.new_bytes
-        now = self.clock()
-        proven = max((rate for rate, at in self._rates.values() if now - at < RATE_SECONDS), default=0.0)
-        return size / max(FLOOR_BYTES_PER_SECOND, proven / SLOW_FACTOR)
+        return size / max(FLOOR_BYTES_PER_SECOND, self.best_rate / SLOW_FACTOR)
 
     async def give_way(self, transfer: TransferProgress, is_needed: Callable[[], bool]) -> None:
-        """Pause a long transfer while older ones fill the line, so that their miners can begin sooner."""
-        paused_at = self.clock()
-        seconds = paused_at - transfer.began_at
-        if not transfer.may_give_way or seconds < TRIAL_SECONDS:
+        """Pause a long transfer while the leaders fill the line, so that their miners can begin sooner."""
+        if not transfer.may_give_way:
             return
-        transfer.may_give_way = False
+        paused_at = self.clock()
         before = self.wire_bytes
-        # Without the floor, a line that has carried nothing would count as full for ever.
-        full_rate = FULL_SHARE * max(FLOOR_BYTES_PER_SECOND, (before - transfer.wire_bytes_before) / seconds)
-        while transfer not in self.transfers[:LEADERS] and is_needed():
-            if self.wire_bytes - before < full_rate * (self.clock() - paused_at - RECOVERY_SECONDS):
+        if not (full_rate := self._queue.get(transfer.flow)):
+            if (seconds := paused_at - transfer.began_at) < TRIAL_SECONDS:
                 return
+            # Without the floor, a line that has carried nothing would count as full for ever.
+            rate = max(FLOOR_BYTES_PER_SECOND, (before - transfer.wire_bytes_before) / seconds)
+            full_rate = self._queue[transfer.flow] = FULL_SHARE * rate
+        resumes_at = paused_at
+        while is_needed():
+            seconds = self.clock() - paused_at
+            if self._leads(transfer.flow):
+                if self.clock() >= resumes_at:
+                    return
+            elif self.wire_bytes - before < full_rate * (seconds - RECOVERY_SECONDS):
+                transfer.may_give_way = False
+                self._queue[transfer.flow] = 0.0
+                return
+            else:
+                resumes_at = self.clock() + min(HEAD_START_SECONDS_MAX, HEAD_START_SHARE * seconds)
             await asyncio.sleep(CHECK_SECONDS)
 
     def view(self) -> TransferView | None:
@@ -128,7 +167,7 @@ class LineDirection:
 
 
 class ClientLine:
-    """Both directions of a job's traffic.
+    """Both directions of a job's traffic. Its work can begin once miners have so many `copies` of an input.
 
     Attributes
     ----------
@@ -136,8 +175,8 @@ class ClientLine:
         The outputs that some miner is sending, by id and size. Miners with the same one share the work.
     """
 
-    def __init__(self, clock: Callable[[], float]) -> None:
-        self.up = LineDirection(clock)
+    def __init__(self, clock: Callable[[], float], copies: int = 1) -> None:
+        self.up = LineDirection(clock, copies)
         self.down = LineDirection(clock)
         self.outputs: WeakValueDictionary[tuple[bytes, int], Assembly] = WeakValueDictionary()
 

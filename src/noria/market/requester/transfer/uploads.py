@@ -158,10 +158,13 @@ class Uploader:
                 transfer.may_give_way = True
                 while unsent and is_needed():
                     await self._mover.run(self._flow, transfer, steps(), is_needed)
+        if not unsent:
+            self._channel.latest_folder = source.folder
         return not unsent
 
     async def send_order(self, order: Order, silence_seconds: float) -> Ordered:
         """Send an order. One with much data of its own is a transfer, and gets a transfer's time limit."""
+        self._flow.line.leave_queue(self._flow)
         parts = (part for unit in order.units for part in unit.parts)
         size = sum(len(part.data) for part in parts if isinstance(part, BytesPart))
         if size < PIECE_BYTES_MIN:
