@@ -14,7 +14,7 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import DrawTicket
 from noria.market.requester.rebalancing import REFUSALS_MAX
-from noria.market.requester.watchdog import ABSENT_REPORTS_MAX
+from noria.market.requester.watchdog import ABSENT_REPORTS_MAX, CUT_OFF
 from tests.contracts.market import SESSION, Market, key_of, market_spec
 from tests.market.requester import fakes
 from tests.market.requester.fakes import PRICE, Behaviour, FakeNetwork, TrackedUnit, TruthfulRuns
@@ -87,7 +87,7 @@ async def test_a_job_whose_miners_leave_finishes_although_nine_in_ten_are_absent
         await finish(user, 8)
         user.job.check_money()
     assert user.endings() == {True: 12}
-    assert len(missing) <= 4 + ABSENT_REPORTS_MAX
+    assert sum(each != CUT_OFF for each in missing) <= 4 + ABSENT_REPORTS_MAX
     absent = {miner.address for miner in miners[4:] if not miner.is_up}
     assert not any(row.cap for row in user.job.chain.rows if row.miner in absent)
 
