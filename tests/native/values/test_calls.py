@@ -1,5 +1,6 @@
 """Large arguments, globals and results in this machine's jail."""
 
+import errno
 import os
 import tracemalloc
 from functools import partial
@@ -10,7 +11,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from noria import NativeExecutor
+from noria import MachineTrouble, NativeExecutor
 from noria.native.bootstrap import calls
 from noria.native.bootstrap.chunks import call_some
 from noria.native.client.functions import NativeFunction
@@ -133,6 +134,19 @@ def test_a_large_result_is_reused_unless_its_file_is_damaged(tmp_path):
     [saved] = tmp_path.glob("*/values/*")
     saved.write_bytes(bytes(len(first)))
     assert run() not in (first, bytes(len(first)))
+
+
+@pytest.mark.long
+def test_a_large_result_waits_for_room_in_the_resume_folder(tmp_path, monkeypatch):
+    def fail_once(*_):
+        monkeypatch.undo()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    require_jail()
+    monkeypatch.setattr("noria.native.client.resume.unit.save_appendix", fail_once)
+    with pytest.warns(MachineTrouble, match="No space"), NativeExecutor.local(1, resume=tmp_path) as executor:
+        assert executor.submit(bytes, 2_000_000).result() == bytes(2_000_000)
+    assert len(list(tmp_path.glob("*/values/*"))) == 1
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
@@ -256,14 +256,22 @@ class ResumeTables:
         )
 
     def write(self, *changes: Change) -> None:
-        """Commit changes together, and ask for a flush. On a full disk, wait up to an hour for room."""
+        """Commit changes together, `with_room`, and ask for a flush."""
+
+        def commit() -> None:
+            with self._folder.database.transaction() as database:
+                for statement, rows in changes:
+                    database.executemany(statement, rows)
+
+        self.with_room(commit)
+        self._folder.after_flush(lambda: None)
+
+    def with_room(self, write: Callable[[], None]) -> None:
+        """Write to the resume folder, or raise `ResumeError`. On a full disk, wait up to an hour for room."""
         end = time.monotonic() + FULL_SECONDS
         while True:
             try:
-                with self._folder.database.transaction() as database:
-                    for statement, rows in changes:
-                        database.executemany(statement, rows)
-                break
+                return write()
             except ResumeError as error:
                 may_pass = error.is_disk_full or write_problem(self._folder.private)
                 if not may_pass or self._abandoned.is_set():
@@ -274,7 +282,6 @@ class ResumeTables:
             if time.monotonic() > end:
                 self.abandon()
             self._abandoned.wait(RETRY_SECONDS)
-        self._folder.after_flush(lambda: None)
 
     def abandon(self) -> None:
         """Stop waiting for room on the disk."""

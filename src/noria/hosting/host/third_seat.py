@@ -120,7 +120,7 @@ class ThirdSeat:
         return own.key.sign(digest) if digest else None
 
     def note_supply(self, supply: Supplied) -> None:
-        """Pause the vacancy while the candidate copies. It cannot save time up, or copy for ever."""
+        """Pause the vacancy while the candidate copies. It cannot save time up, or copy endlessly."""
         own = self._own
         if supply.host == self.candidate and self._barred != (supply.host, own.latest.draws):
             self._copying_seconds = min(

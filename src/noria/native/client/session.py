@@ -138,7 +138,9 @@ class NativeSession:
             try:
                 await self._download(attempt)
             except OSError as error:
-                assignment.disk_problem = f"returned files cannot be stored ({error}): make room on the disk"
+                assignment.disk_problem = (
+                    f"a result cannot be stored in {attempt.spool} ({error}): make room on that disk"
+                )
                 await asyncio.sleep(DISK_RETRY_SECONDS)
             except MinerRefused as refusal:
                 if refusal.name in SESSION_REFUSALS:

@@ -136,7 +136,7 @@ class LineDirection:
         if not (full_rate := self._queue.get(transfer.flow)):
             if (seconds := paused_at - transfer.began_at) < TRIAL_SECONDS:
                 return
-            # Without the floor, a line that has carried nothing would count as full for ever.
+            # Without the floor, a line that has carried nothing would always count as full.
             rate = max(FLOOR_BYTES_PER_SECOND, (before - transfer.wire_bytes_before) / seconds)
             full_rate = self._queue[transfer.flow] = FULL_SHARE * rate
         resumes_at = paused_at

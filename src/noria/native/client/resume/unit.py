@@ -24,6 +24,7 @@ from noria.native.client.identity.calls import is_covered
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.values.returned import save_appendix
+from noria.primitives.disk.storage_faults import is_disk_full
 from noria.primitives.hashes import blake3
 
 T = TypeVar("T")
@@ -125,17 +126,20 @@ class ResumedUnit:
         if not is_covered(result.log):
             self._record.problem = UNCOVERED
         if not self._record.problem:
-            try:
-                save_appendix(result.files, self._run.folder.private)
-            except OSError as error:
-                raise ResumeError(
-                    f"{self._run.folder.path} cannot store a large result ({error}): make room on the disk, "
-                    "and run the script again"
-                ) from error
+            self._run.tables.with_room(lambda: self._save_appendix(result))
         self._record.save(result, value)
         if self.attempts.checkpoint is not None or self.attempts.is_marked:
             # The checkpoint and the mark are deleted next.
             self._run.folder.flush()
+
+    def _save_appendix(self, result: NativeResult) -> None:
+        folder = self._run.folder
+        try:
+            save_appendix(result.files, folder.private)
+        except OSError as error:
+            failure = ResumeError(f"{folder.path} cannot store a large result ({error}): check its disk")
+            failure.is_disk_full = is_disk_full(error)
+            raise failure from error
 
     def end(self, release: Callable[[], None] | None) -> None:
         """End the unit. `release` lets the miner forget its last result, once the folder is flushed."""
