@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Coroutine, Hashable, Iterator
+from collections.abc import Callable, Coroutine, Hashable, Iterator
 from contextlib import contextmanager
 from math import inf
 from typing import Any, Final
 
 from noria.market.messages import PIECE_BYTES_MAX
-from noria.market.requester.transfer.line import LineDirection, TransferProgress
+from noria.market.requester.transfer.line import TRIAL_SECONDS, LineDirection, TransferProgress
 from noria.network.config import BUFFERED_BYTES
 
 QUEUE_SECONDS: Final = 1.0
@@ -42,6 +42,10 @@ FAST_REQUEST_SECONDS: Final = 0.04
 """Compression would hold up a flow with this rate, or with such quick requests."""
 FAST_SECONDS: Final = 10.0
 """A flow counts as fast for so long after it had that rate, because a busy processor also delays requests."""
+QUEUED_SECONDS: Final = 0.2
+"""A request has met a full line if it takes this long, and twice as long as an empty one."""
+TRIAL_SHARE: Final = 0.02
+"""On a full line, a trial ends after this share of its upload, because the miner may never need the data."""
 COPIES_MAX: Final = 3
 """How often the same data counts as new between two results. An honest miner can lose it in a restart."""
 
@@ -70,6 +74,7 @@ class TransferFlow:
         self._open: dict[asyncio.Task[None], int] = {}
         self._answered_at = -inf
         self._fast_at = -inf
+        self._is_queued = False
         self._carried_bytes = 0
         self._wire_bytes = 0
         self._copies: Counter[Hashable] = Counter()
@@ -127,6 +132,18 @@ class TransferFlow:
         while len(self._open) >= REQUESTS_MAX or sum(self._open.values()) >= self.window:
             await asyncio.wait(self._open, return_when=asyncio.FIRST_COMPLETED)
 
+    async def give_way(self, transfer: TransferProgress, is_needed: Callable[[], bool]) -> None:
+        """End an upload's trial if that is due, and then wait as `LineDirection.give_way` does."""
+        sent = transfer.moved + sum(self._open.values())
+        has_sent_enough = self._is_queued and transfer.moved > 0 and sent >= TRIAL_SHARE * transfer.size
+        is_due = has_sent_enough or self._clock() - transfer.began_at >= TRIAL_SECONDS
+        if is_due and self.line.is_on_trial(transfer):
+            # The rate counts only answered requests.
+            if self._open:
+                await asyncio.wait(self._open)
+            self.line.end_trial(transfer)
+        await self.line.give_way(transfer, is_needed)
+
     def on_traffic(self, size: int, wire_bytes: int) -> None:
         """Record an answered request, with its size before and after compression."""
         self._carried_bytes += min(size, COMPRESSION_GAIN_MAX * wire_bytes)
@@ -149,6 +166,7 @@ class TransferFlow:
                 return
             self._answered_at = self._clock()
             seconds = self._answered_at - began_at
+            self._is_queued = seconds > max(QUEUED_SECONDS, 2 * latency_seconds)
             if self._wire_bytes - wire_before >= FAST_BYTES_PER_SECOND * max(seconds, FAST_REQUEST_SECONDS):
                 self._fast_at = self._answered_at
             is_slow = self._answered_at - self._fast_at > FAST_SECONDS

@@ -20,15 +20,15 @@ RATE_SECONDS: Final = 120.0
 PAUSE_SECONDS: Final = 2.0
 """Transfers that follow each other within this time keep the line busy."""
 TRIAL_SECONDS: Final = 3.0
-"""An upload runs this long before it pauses for older ones, which measures the line's total rate."""
+"""An upload's *trial* lasts at most this long. It measures the line's total rate before the upload pauses."""
 FULL_SHARE: Final = 0.8
 RECOVERY_SECONDS: Final = 2.0
 """The others fill the line if they reach `FULL_SHARE` of that rate, after this time to speed up."""
-HEAD_START_SHARE: Final = 0.15
+HEAD_START_SHARE: Final = 0.5
 HEAD_START_SECONDS_MAX: Final = 4.0
-"""When its turn comes, an upload extends its pause by this share, but at most by this time.
+"""Once the leaders have some data, its other copies wait for this share of its time, up to this limit.
 
-The leaders finish short calls meanwhile, which spares the copy. The line's idle time stays small.
+The leaders finish short calls meanwhile, which spares those copies. The line is idle only once for it.
 """
 CHECK_SECONDS: Final = 0.2
 
@@ -44,7 +44,13 @@ class TransferProgress:
     wire_bytes_before: int
     key: Hashable = None
     """Transfers with the same key bring parts of the same data."""
-    may_give_way: bool = False
+    content: bytes | None = None
+    """The id of an upload's blob or folder. Only a transfer with one gives way."""
+    is_unhindered: bool = False
+    """Whether the leaders have failed to fill the line, so that it gives way no more."""
+    other_copies: int = 0
+    """The uploads of the same content that have ended since it began."""
+    waits_until: float = -inf
 
 
 class LineDirection:
@@ -93,15 +99,26 @@ class LineDirection:
     def end(self, transfer: TransferProgress) -> None:
         """Record that a transfer has ended or failed."""
         self.transfers.remove(transfer)
-        self._ended_at = self.clock()
+        now = self._ended_at = self.clock()
+        if transfer.content is None or transfer.moved < transfer.size:
+            return
+        head_start = min(HEAD_START_SECONDS_MAX, HEAD_START_SHARE * (now - transfer.began_at))
+        for other in self.transfers:
+            if other.content == transfer.content:
+                other.other_copies += 1
+                if other.other_copies == self._leaders:
+                    other.waits_until = now + head_start
 
     def leave_queue(self, flow: Hashable) -> None:
         """Let a flow's further data wait behind that of the others."""
         self._queue.pop(flow, None)
 
-    def _leads(self, flow: Hashable) -> bool:
+    def _leads(self, transfer: TransferProgress) -> bool:
         busy = {each.flow for each in self.transfers}
-        return flow in [each for each in self._queue if each in busy][: self._leaders]
+        # Work begins only with the last leader's copy, so nobody takes the place of a quicker leader.
+        lacking = self._leaders - transfer.other_copies
+        places = lacking if lacking > 0 else self._leaders
+        return transfer.flow in [each for each in self._queue if each in busy][:places]
 
     def record_rate(self, flow: Hashable, bytes_per_second: float) -> None:
         """Record the latest rate of one miner's flow."""
@@ -127,30 +144,39 @@ class LineDirection:
         self._explained_bytes = self.new_bytes
         return size / max(FLOOR_BYTES_PER_SECOND, self.best_rate / SLOW_FACTOR)
 
+    def is_on_trial(self, transfer: TransferProgress) -> bool:
+        """Return whether an upload runs beside the leaders, on a line that stays busy for long."""
+        if transfer.content is None or transfer.is_unhindered or self._queue.get(transfer.flow):
+            return False
+        missing = sum(each.size - each.moved for each in self.transfers)
+        return not self._leads(transfer) and missing > TRIAL_SECONDS * self._rate_during(transfer)
+
+    def end_trial(self, transfer: TransferProgress) -> None:
+        """Record the rate that the leaders must reach while this upload pauses."""
+        self._queue[transfer.flow] = FULL_SHARE * self._rate_during(transfer)
+
+    def _rate_during(self, transfer: TransferProgress) -> float:
+        seconds = self.clock() - transfer.began_at
+        rate = (self.wire_bytes - transfer.wire_bytes_before) / seconds if seconds else 0.0
+        # Without the floor, a line that has carried nothing would always count as full.
+        return max(FLOOR_BYTES_PER_SECOND, rate)
+
     async def give_way(self, transfer: TransferProgress, is_needed: Callable[[], bool]) -> None:
-        """Pause a long transfer while the leaders fill the line, so that their miners can begin sooner."""
-        if not transfer.may_give_way:
+        """Pause an upload after its trial while the leaders fill the line, so that they can begin sooner."""
+        if transfer.content is None or not (full_rate := self._queue.get(transfer.flow)):
             return
-        paused_at = self.clock()
+        since = self.clock()
         before = self.wire_bytes
-        if not (full_rate := self._queue.get(transfer.flow)):
-            if (seconds := paused_at - transfer.began_at) < TRIAL_SECONDS:
-                return
-            # Without the floor, a line that has carried nothing would always count as full.
-            rate = max(FLOOR_BYTES_PER_SECOND, (before - transfer.wire_bytes_before) / seconds)
-            full_rate = self._queue[transfer.flow] = FULL_SHARE * rate
-        resumes_at = paused_at
         while is_needed():
-            seconds = self.clock() - paused_at
-            if self._leads(transfer.flow):
-                if self.clock() >= resumes_at:
-                    return
-            elif self.wire_bytes - before < full_rate * (seconds - RECOVERY_SECONDS):
-                transfer.may_give_way = False
+            if self.clock() < transfer.waits_until:
+                since = self.clock()
+                before = self.wire_bytes
+            elif self._leads(transfer):
+                return
+            elif self.wire_bytes - before < full_rate * (self.clock() - since - RECOVERY_SECONDS):
+                transfer.is_unhindered = True
                 self._queue[transfer.flow] = 0.0
                 return
-            else:
-                resumes_at = self.clock() + min(HEAD_START_SECONDS_MAX, HEAD_START_SHARE * seconds)
             await asyncio.sleep(CHECK_SECONDS)
 
     def view(self) -> TransferView | None:

@@ -71,7 +71,7 @@ class Mover:
             async with flow.turn:
                 while True:
                     await flow.wait_for_room()
-                    await flow.line.give_way(transfer, lambda: not errors and is_needed())
+                    await flow.give_way(transfer, lambda: not errors and is_needed())
                     if errors or not is_needed() or (step := next(steps, None)) is None:
                         break
                     task = flow.start(step.size, step.work, self.connection.latency_seconds)

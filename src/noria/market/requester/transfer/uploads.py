@@ -155,7 +155,7 @@ class Uploader:
 
         if unsent:
             with self._flow.transfer(sum(unsent.values())) as transfer:
-                transfer.may_give_way = True
+                transfer.content = source.folder.id
                 while unsent and is_needed():
                     await self._mover.run(self._flow, transfer, steps(), is_needed)
         if not unsent:
@@ -187,7 +187,7 @@ class Uploader:
         if answer.complete:
             return
         with self._flow.transfer(max(0, outgoing.size - outgoing.have)) as transfer:
-            transfer.may_give_way = True
+            transfer.content = outgoing.blob
             while outgoing.answer is None and is_needed():
                 await self._mover.run(self._flow, transfer, self._pieces(outgoing, transfer), is_needed)
 
