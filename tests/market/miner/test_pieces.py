@@ -11,8 +11,9 @@ from unittest.mock import Mock
 import pytest
 
 from noria.market.messages import Put, Stored
+from noria.market.miner.admission import Declined
 from noria.market.miner.storage import pieces
-from noria.market.miner.storage.uploads import UploadStore
+from noria.market.miner.storage.uploads import RESERVE_BYTES, UploadStore
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units import ids
 from noria.work.units.ids import blob_id, program_id
@@ -53,6 +54,27 @@ async def test_pieces_in_any_order_are_sent_once(uploads, what) -> None:
     assert list(uploads._partials.folder.iterdir()) == []
     if kind == "input":
         assert uploads.read(BLOB) == DATA
+
+
+@pytest.mark.parametrize("sent", [40_960, 40_000])
+async def test_uploads_evict_the_cache_and_then_leave_the_disk_to_the_chain(
+    uploads, tmp_path, monkeypatch, sent
+):
+    def disk(_):
+        files = [*tmp_path.glob("partial/*"), *tmp_path.glob("blobs/blobs/*/*")]
+        return Mock(total=1 << 40, free=RESERVE_BYTES + 100_000 - sum(each.stat().st_size for each in files))
+
+    monkeypatch.setattr("shutil.disk_usage", disk)
+    cached = uploads._store.put(bytes(40_960))
+    for _ in range(2):
+        data = os.urandom(40_960)
+        assert (await send(uploads, 0, sent, data)).have == sent
+        if sent == len(data):
+            uploads._store.pin(blob_id(data), "unit")
+    assert not uploads._store.has(cached)
+    with pytest.raises(Declined, match="disk is full"):
+        await send(uploads, 0, sent, os.urandom(40_960), job=2)
+    assert disk(tmp_path).free >= RESERVE_BYTES
 
 
 async def test_an_overlapping_piece_adds_its_new_bytes(uploads) -> None:

@@ -128,7 +128,7 @@ class NativeAssignment:
         self.has_files = asyncio.Event()
         self.uploaded: set[bytes] = set()
         self.folder: FolderId | None = None
-        self.disk_problem = self._note = ""
+        self.disk_problem = self._note = self._busy_reason = ""
         self._unsaved: dict[int, int] = {}
         """The bytes that each unacknowledged result takes in an answer, by number."""
         self._fetching: set[int] = set()
@@ -271,7 +271,7 @@ class NativeAssignment:
             running=self._running,
             queued=self._queued,
             held=self._held,
-            note=self._note,
+            note=self._note or (self._busy_reason if self.lacks_room and self.pending else ""),
             lacks_room=self.lacks_room and bool(self.pending),
         )
 
@@ -450,6 +450,7 @@ class NativeAssignment:
         elif reason in (NO_ROOM, "busy", "full", "unpaid"):
             self._retry_at = self._clock() + RETRY_SECONDS
             self.lacks_room = True
+            self._busy_reason = plain_text(message) if reason == "busy" else ""
         elif reason in (FOLDER_MISSING, "blob-missing"):
             self.uploaded = set()
             self.folder = None

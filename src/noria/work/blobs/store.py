@@ -8,6 +8,7 @@ unpinned blobs.
 from __future__ import annotations
 
 import re
+import shutil
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
@@ -20,6 +21,7 @@ from noria.work.blobs.errors import (
     BlobMissing,
     BlobPinned,
     BlobTooLarge,
+    DiskFull,
     InvalidHolder,
     QuotaExceeded,
     named_errors,
@@ -34,6 +36,8 @@ DEFAULT_BLOB_BYTES_MAX: Final = 64 << 20
 BLOCK_BYTES: Final = 4096
 """Sizes are rounded up to at least one whole block, so the quota also bounds the number of blobs."""
 LOCK_SECONDS: Final = 60.0
+RESERVE_SHARE_MAX: Final = 0.05
+"""A reserve takes at most this share of a disk, so that a small disk stays usable."""
 
 _HOLDER: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:/-]{0,127}")
 LEASE_SECONDS_MAX: Final = 10**9
@@ -67,6 +71,8 @@ class BlobStore:
         Whether stored blobs survive a power cut. They always survive a killed process.
     now_ns
         The clock for leases and last uses, in Unix nanoseconds.
+    reserve_bytes
+        The space that new blobs leave free on the disk, whatever the quota.
 
     Raises
     ------
@@ -91,7 +97,9 @@ class BlobStore:
         blob_bytes_max: int = DEFAULT_BLOB_BYTES_MAX,
         durable: bool = True,
         now_ns: Callable[[], int] = time.time_ns,
+        reserve_bytes: int = 0,
     ) -> None:
+        self._reserve_bytes = reserve_bytes
         self.folder = folder
         self.quota_bytes = quota_bytes
         self.blob_bytes_max = blob_bytes_max
@@ -169,6 +177,7 @@ class BlobStore:
         if (size := max((len(blob.data) for blob in blobs), default=0)) > self.blob_bytes_max:
             raise BlobTooLarge(f"{size} bytes are too many for one blob: at most {self.blob_bytes_max}")
         until = NO_EXPIRY if holder is None else self._expiry(holder, lease_seconds)
+        self.keep_reserve(sum(_counted(len(blob.data)) for blob in blobs if blob.file is None))
         with named_errors(self.folder), ExitStack() as stack:
             # Only files that need a sync are written before the lock, because each holds a descriptor.
             synced = {
@@ -325,6 +334,21 @@ class BlobStore:
             return change.holders(blob)
 
     # ------------------------------------------------------------ quota
+
+    def keep_reserve(self, size: int) -> None:
+        """Evict blobs until the disk has room for `size` bytes beside the reserve, or raise `DiskFull`."""
+        if not (size and self._reserve_bytes):
+            return
+        with named_errors(self.folder):
+            disk = shutil.disk_usage(self.folder)
+            reserve = min(self._reserve_bytes, int(RESERVE_SHARE_MAX * disk.total))
+            if (needed := reserve + size - disk.free) <= 0:
+                return
+            with self._index.change() as change:
+                victims, freed = change.least_used(needed, self._files.last_use)
+                self._evict(change, victims)
+        if freed < needed:
+            raise DiskFull(f"the disk of {self.folder} must keep {reserve >> 20} MiB free: make room on it")
 
     def usage(self) -> BlobUsage:
         """Return how full the store is."""

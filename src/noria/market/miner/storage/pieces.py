@@ -18,6 +18,7 @@ from typing import Final
 from noria.market.messages import BLOB_BYTES_MAX, PIECE_BYTES_MAX, Put, Stored
 from noria.market.miner.admission import Declined
 from noria.work.blobs.files import HashedBlob
+from noria.work.blobs.store import BlobStore
 from noria.work.units.ids import BlobId, blob_id, program_id
 
 PARTIALS_MAX: Final = 32
@@ -40,12 +41,13 @@ class PartialUploads:
     """The partials of all assignments, in one folder. Its methods block, and may raise `OSError`.
 
     Each partial reserves its whole size, so an upload that has begun can end. A small store lowers the limits
-    to its `quota_bytes`, and to `share_bytes` for one assignment.
+    to its quota, and to `share_bytes` for one assignment. Partials also respect its reserve on the disk.
     """
 
-    def __init__(self, folder: Path, quota_bytes: int, share_bytes: int) -> None:
+    def __init__(self, folder: Path, store: BlobStore, share_bytes: int) -> None:
         self.folder = folder
-        self._all_bytes_max = min(quota_bytes, ALL_PARTIALS_BYTES_MAX)
+        self._store = store
+        self._all_bytes_max = min(store.quota_bytes, ALL_PARTIALS_BYTES_MAX)
         self._own_bytes_max = min(share_bytes, PARTIALS_BYTES_MAX)
         self._creating = threading.Lock()
         folder.mkdir(parents=True, exist_ok=True)
@@ -90,6 +92,7 @@ class PartialUploads:
         end = piece.offset + len(piece.data)
         if not piece.offset <= have < end <= piece.size:
             return have
+        self._store.keep_reserve(end - have)
         if not have:
             with self._creating:
                 if not path.exists():

@@ -44,6 +44,8 @@ PROGRAMS_MAX: Final = 64
 """Number of stored programs above which the oldest unused one is evicted."""
 REFUSED_MAX: Final = 1_024
 """Size of the cache of programs that the sandbox rejected. Evicted programs are checked again."""
+RESERVE_BYTES: Final = 256 << 20
+"""Jobs leave this much of the disk free, because a miner with a full disk can neither import nor vote."""
 
 
 class _StoreFull(Declined):
@@ -87,11 +89,13 @@ class UploadStore:
     ) -> None:
         self._syncs_inputs = syncs_inputs
         self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
-        self._partials = PartialUploads(folder / "partial", quota_bytes, self.share_bytes)
         self._early = EarlyPieces()
         self._programs = folder / "programs"
-        self._programs.mkdir(exist_ok=True)
-        self._store = BlobStore(folder / "blobs", quota_bytes=quota_bytes, durable=durable)
+        self._programs.mkdir(parents=True, exist_ok=True)
+        self._store = BlobStore(
+            folder / "blobs", quota_bytes=quota_bytes, durable=durable, reserve_bytes=RESERVE_BYTES
+        )
+        self._partials = PartialUploads(folder / "partial", self._store, self.share_bytes)
         self.outputs = OutputStore(self._store)
         self._folders = FolderStore(self._store, folder_bytes_max)
         self._pinned = pinned
@@ -461,6 +465,7 @@ class UploadStore:
         for path in idle[: max(0, len(kept) + 1 - PROGRAMS_MAX)]:
             self._sources.pop(bytes.fromhex(path.stem), None)
             path.unlink(missing_ok=True)
+        self._store.keep_reserve(len(module))
         write_atomically(self._programs / f"{program.hex()}.wasm", module, sync="file")
 
     # ------------------------------------------------------------ clean-up
@@ -492,7 +497,9 @@ def _too_large(what: str, size: int, room: int) -> str:
 
 
 def _storage_refusal(error: Exception) -> Declined:
-    if isinstance(error, QuotaExceeded | DiskFull):
+    if isinstance(error, DiskFull):
+        return _StoreFull("busy", "this miner's disk is full")
+    if isinstance(error, QuotaExceeded):
         return _StoreFull("busy", "this miner's blob store is full")
     return Declined("busy", f"this miner cannot store blobs: {type(error).__name__}")
 
