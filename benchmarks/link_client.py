@@ -76,6 +76,7 @@ def on_noria(tier, kind, size, calls, miners):
     options = {"chunksize": 1} if (tier, kind) == ("native", "results") else {}
     with executor:
         measure(lambda *work: list(executor.map(*work, **options)), results_by_miner, kind, size, calls)
+        assert not executor.stats().substituted, "a call has run here, so its data has not crossed the link"
 
 
 def on_dask(address, kind, size, calls):
