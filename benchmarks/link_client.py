@@ -71,7 +71,8 @@ def on_noria(tier, kind, size, calls, miners):
     if tier == "native":
         executor = NativeExecutor("60 NOR", miners=miners, time_limit="2m", memory="512 MiB", progress=False)
     else:
-        executor = Executor("20 NOR", miners=miners, progress=False)
+        # With the default patience, the client would compute late results itself, and spare the link.
+        executor = Executor("20 NOR", miners=miners, patience=3600, progress=False)
     # The status counts units, so a slow miner's share is known only if each call is one.
     options = {"chunksize": 1} if (tier, kind) == ("native", "results") else {}
     with executor:
