@@ -21,7 +21,9 @@ PAUSE_SECONDS: Final = 2.0
 """Transfers that follow each other within this time keep the line busy."""
 TRIAL_SECONDS: Final = 3.0
 """An upload's *trial* lasts at most this long. It measures the line's total rate before the upload pauses."""
-FULL_SHARE: Final = 0.8
+RETRIAL_FACTOR: Final = 4
+"""Lost packets can stall the leaders briefly, so an upload pauses again, each time this much later."""
+FULL_SHARE: Final = 0.7
 RECOVERY_SECONDS: Final = 2.0
 """The others fill the line if they reach `FULL_SHARE` of that rate, after this time to speed up."""
 HEAD_START_SHARE: Final = 0.5
@@ -46,8 +48,9 @@ class TransferProgress:
     """Transfers with the same key bring parts of the same data."""
     content: bytes | None = None
     """The id of an upload's blob or folder. Only a transfer with one gives way."""
-    is_unhindered: bool = False
-    """Whether the leaders have failed to fill the line, so that it gives way no more."""
+    failed_pauses: int = 0
+    """How often the leaders have failed to fill the line. It then runs freely until `runs_until`."""
+    runs_until: float = -inf
     other_copies: int = 0
     """The uploads of the same content that have ended since it began."""
     waits_until: float = -inf
@@ -146,7 +149,7 @@ class LineDirection:
 
     def is_on_trial(self, transfer: TransferProgress) -> bool:
         """Return whether an upload runs beside the leaders, on a line that stays busy for long."""
-        if transfer.content is None or transfer.is_unhindered or self._queue.get(transfer.flow):
+        if transfer.content is None or self.clock() < transfer.runs_until or self._queue.get(transfer.flow):
             return False
         missing = sum(each.size - each.moved for each in self.transfers)
         return not self._leads(transfer) and missing > TRIAL_SECONDS * self._rate_during(transfer)
@@ -174,7 +177,8 @@ class LineDirection:
             elif self._leads(transfer):
                 return
             elif self.wire_bytes - before < full_rate * (self.clock() - since - RECOVERY_SECONDS):
-                transfer.is_unhindered = True
+                transfer.runs_until = self.clock() + TRIAL_SECONDS * RETRIAL_FACTOR**transfer.failed_pauses
+                transfer.failed_pauses += 1
                 self._queue[transfer.flow] = 0.0
                 return
             await asyncio.sleep(CHECK_SECONDS)
