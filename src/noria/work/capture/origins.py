@@ -319,7 +319,7 @@ def find_import(value: object, name: str, guest: GuestModules) -> tuple[str, str
     home = sys.modules.get(type(value).__module__)
     if qualified is None and home is not None and home is not sys.modules["builtins"]:
         # A singleton in its class's module, such as `dataclasses.MISSING`, must keep its identity.
-        constant = next((one for one, held in vars(home).items() if held is value), None)
+        constant = next((one for one, held in vars(home).copy().items() if held is value), None)
         if constant is not None and runtime_has(home.__name__, constant, value, guest):
             return home.__name__, constant
     if isinstance(value, type) and module == "builtins":
@@ -370,8 +370,11 @@ def runtime_has(module: str, path: str, value: object, guest: GuestModules) -> b
 @lru_cache(maxsize=1)
 def _standard_modules(_: int) -> list[str]:
     """List the loaded modules of the standard library, public and short names first."""
+    # The job's thread imports modules while the first calls are captured.
     loaded = [
-        one for one in sys.modules if one.partition(".")[0] in sys.stdlib_module_names and one != "__main__"
+        one
+        for one in sys.modules.copy()
+        if one.partition(".")[0] in sys.stdlib_module_names and one != "__main__"
     ]
     return sorted(loaded, key=lambda one: (one.startswith("_"), len(one), one))
 
@@ -381,7 +384,7 @@ def _has_compiled_parts(root: str, _: int) -> bool:
     """Whether a package has loaded extension modules of its own."""
     files = (
         getattr(module, "__file__", None)
-        for name, module in list(sys.modules.items())
+        for name, module in sys.modules.copy().items()
         if name.startswith(f"{root}.")
     )
     return any(isinstance(file, str) and file.endswith(tuple(EXTENSION_SUFFIXES)) for file in files)
