@@ -23,7 +23,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import chain
 from types import TracebackType
-from typing import Any, Final, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 
 # Its exit hook waits for all calls. Hooks run in reverse order, so ours terminates the pools before that.
 import noria.client.job.exit  # noqa: F401
@@ -42,6 +42,10 @@ from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
 from noria.primitives.concurrency.interpreter_exit import interruptible
 from noria.work.capture.state.callers import in_this_context
+
+if TYPE_CHECKING:
+    from noria.client.estimates.local import Estimate
+    from noria.client.estimates.network import NetworkEstimate
 
 T = TypeVar("T")
 ErrorCallback = Callable[[BaseException], object]
@@ -307,6 +311,20 @@ class Pool(multiprocessing.pool.Pool):
         except BaseException:
             self._delivery.abandon(task)
             raise
+
+    # ------------------------------------------------------------ trying a sample
+
+    def estimate(
+        self, func: Callable[[Any], Any], sample: Iterable[Any], *, compare: bool = False
+    ) -> Estimate | NetworkEstimate:
+        """Run ``func`` on a few items on this machine, free of charge, and return the cost of a call.
+
+        With `compare`, a forked process repeats the calls, and the estimate lists the results that differ.
+        That finds what no warning can, such as a global that its library's pickle changes. A native pool
+        needs `compare`. `LocalExecutor.estimate` documents the errors.
+        """
+        self._check_running()
+        return self.executor.estimate(func, sample, compare=compare)
 
     # ------------------------------------------------------------ the pool's end
 
