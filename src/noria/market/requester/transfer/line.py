@@ -53,7 +53,6 @@ class TransferProgress:
     runs_until: float = -inf
     other_copies: int = 0
     """The uploads of the same content that have ended since it began."""
-    waits_until: float = -inf
 
 
 class LineDirection:
@@ -75,6 +74,8 @@ class LineDirection:
         self._leaders = leaders
         self._queue: dict[Hashable, float] = {}
         """For each flow, the rate at which the others fill the line; 0 before its trial has ended."""
+        self._head_start: dict[bytes, float] = {}
+        """Until when the latest content's copies wait. After a handover, a new transfer continues them."""
         self.transfers: list[TransferProgress] = []
         self.new_bytes = 0
         self.wire_bytes = 0
@@ -110,7 +111,7 @@ class LineDirection:
             if other.content == transfer.content:
                 other.other_copies += 1
                 if other.other_copies == self._leaders:
-                    other.waits_until = now + head_start
+                    self._head_start = {transfer.content: now + head_start}
 
     def leave_queue(self, flow: Hashable) -> None:
         """Let a flow's further data wait behind that of the others."""
@@ -171,7 +172,7 @@ class LineDirection:
         since = self.clock()
         before = self.wire_bytes
         while is_needed():
-            if self.clock() < transfer.waits_until:
+            if self.clock() < self._head_start.get(transfer.content, -inf):
                 since = self.clock()
                 before = self.wire_bytes
             elif self._leads(transfer):
