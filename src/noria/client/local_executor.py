@@ -26,8 +26,11 @@ from noria.client.calls import CALL_EACH, PreparedFunction
 from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.local_backend import LocalBackend
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    check_options,
+)
 from noria.client.dispatch.sandbox import SandboxCalls
-from noria.client.dispatch.views import refuse_unknown
 from noria.client.estimates.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -130,7 +133,7 @@ class LocalExecutor(Executor):
         env: Mapping[str, str] | None = None,
         **refused: Never,
     ) -> None:
-        refuse_unknown("LocalExecutor", refused)
+        check_options(ExecutorKind.LOCAL, refused)
         workers = total_cores() if max_workers is None else max_workers
         if workers <= 0:
             raise ValueError("max_workers must be greater than 0")

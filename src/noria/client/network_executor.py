@@ -24,6 +24,10 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, T
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
 from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    check_options,
+)
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.files.executor_files import AnyPath
 from noria.client.job.warnings import UnitsWithoutWeight
@@ -213,12 +217,11 @@ class Executor(futures.Executor):
             import noria.client.job.thread  # noqa: F401
             from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
             from noria.client.dispatch.network_backend import NetworkBackend
-            from noria.client.dispatch.views import refuse_unknown
             from noria.client.job.settings import JobOptions, settings_of
             from noria.client.job.verified import VerifiedJob
             from noria.client.linger.option import linger_of
 
-        refuse_unknown("Executor", refused)
+        check_options(ExecutorKind.VERIFIED, refused)
         if resume is not None and confidential is not None:
             raise InvalidOption(
                 "resume", "would store the results of a confidential job: remove one of the two"

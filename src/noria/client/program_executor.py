@@ -21,6 +21,10 @@ from typing import Literal, Self, Unpack
 
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    check_options,
+)
 from noria.client.errors import failure
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.estimates.network import NetworkEstimate
@@ -70,6 +74,7 @@ class ProgramExecutor:
         The files that every unit gets, and the folder for those that it writes; see `docs/guide/files.md`.
     options
         The options of `noria.Executor`: ``node``, ``replicas``, ``confidence``, ``max_price`` and so on.
+        Those for Python functions, such as ``resume``, and unknown ones are ignored with a warning.
 
     Raises
     ------
@@ -98,6 +103,7 @@ class ProgramExecutor:
         output: AnyPath | None = None,
         **options: Unpack[JobOptions],
     ) -> None:
+        check_options(ExecutorKind.PROGRAM, options)
         is_confidential = options.get("confidential") is not None
         self._files = ExecutorFiles(files, output, is_confidential=is_confidential)
         console = console_for(progress)

@@ -8,31 +8,23 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final
+from typing import Any
 
 from noria.batch.folder import UnitFolder, file_errors
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.native.lines import Line
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import Ending, opened_record
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    options_of,
+)
 from noria.market.requester.errors import BudgetSpent
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.connections.option import owner_list
 from noria.native.client.executor import NativeExecutor
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system import require_linux
-
-_SANDBOX_OPTIONS: Final = (
-    "confidence",
-    "choose",
-    "liars",
-    "sample",
-    "audit",
-    "dispute",
-    "fuel_limit",
-    "confidential",
-    "seed",
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +88,9 @@ def run_lines(
     """
     if command.is_local:
         require_linux("--native with --local")
-    for name in _SANDBOX_OPTIONS:
+    # A seed reaches only Python's generators. `public` is left alone, because a native job never is.
+    lacking = (job.options.keys() - options_of(ExecutorKind.NATIVE) - {"public"}) | {"seed"}
+    for name in sorted(lacking):
         if job.options.get(name) is not None:
             raise BadArgument(f"{name} does not work with a native command: remove the option")
     output_dir = command.output_dir

@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.dispatch.options import (
+    ExecutorKind,
+)
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
 from noria.client.dispatch.views import check_sandbox_options
@@ -33,6 +36,7 @@ WINDOW_PER_WORKER: Final = 4
 class LocalBackend:
     """An `ExecutorBackend` with a pool of its own. `LocalExecutor` documents the parameters and errors."""
 
+    kind = ExecutorKind.LOCAL
     future_type = CallFuture
     keeps_files = True
 
@@ -66,7 +70,7 @@ class LocalBackend:
 
     def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:
         """Return the backend of a view, or raise `InvalidOption`."""
-        check_sandbox_options(fuel_limit, refused)
+        check_sandbox_options(self.kind, fuel_limit, refused)
         other = copy.copy(self)
         other._fuel_limit = fuel_limit or self._fuel_limit
         return other

@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.dispatch.options import (
+    ExecutorKind,
+)
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
@@ -39,6 +42,7 @@ REPEATED: Final = (
 class NetworkBackend:
     """An `ExecutorBackend` over a `VerifiedJob`."""
 
+    kind = ExecutorKind.VERIFIED
     future_type = NetworkFuture
     keeps_files = True
 
@@ -52,7 +56,7 @@ class NetworkBackend:
 
     def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:
         """Return the backend of a view, or raise `InvalidOption`."""
-        check_sandbox_options(fuel_limit, refused)
+        check_sandbox_options(self.kind, fuel_limit, refused)
         other = copy.copy(self)
         other.fuel_limit = fuel_limit or self.fuel_limit
         return other

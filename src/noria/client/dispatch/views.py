@@ -6,41 +6,21 @@ import threading
 import weakref
 from collections.abc import Mapping
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Any
 
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    refuse_in_view,
+)
 from noria.client.dispatch.submissions import Submissions
 from noria.client.maps.mapping import MapRun
 from noria.primitives.errors import InvalidOption
 from noria.primitives.types import FUEL_MAX
 
-NOT_IN_SANDBOX: Final = {
-    "cores_per_call": "needs NativeExecutor, because a call in the sandbox has one core",
-    "memory": "needs NativeExecutor, because all calls in the sandbox have the same memory",
-    "time_limit": "needs NativeExecutor, because the sandbox counts fuel, not time: set fuel_limit",
-    **dict.fromkeys(
-        ("gpus", "gpu_memory", "gpu_price"), "needs NativeExecutor, because the sandbox has no GPU"
-    ),
-    "retries": "needs NativeExecutor, because a call in the sandbox would fail again in the same way",
-    "checkpoint": "needs NativeExecutor, because a failed call in the sandbox returns no files",
-    "signal": "needs NativeExecutor, because a call in the sandbox has no time limit and no signals",
-    "connect": "needs NativeExecutor, because the sandbox has no network",
-    "secrets": "needs NativeExecutor, because a call in the sandbox reaches no server: use env",
-    "detach": "needs NativeExecutor, because this machine checks each result of the sandbox",
-}
-FOR_ALL_CALLS: Final = "is not among the options for single calls ({}): if the executor has it, set it there"
 
-
-def refuse_unknown(executor: str, refused: Mapping[str, object]) -> None:
-    """Raise `TypeError` for a keyword that a sandbox's executor lacks, and say if the native tier has it."""
-    for name in refused:
-        reason = f", which {NOT_IN_SANDBOX[name]}" if name in NOT_IN_SANDBOX else ""
-        raise TypeError(f"{executor} got an unexpected keyword argument {name!r}{reason}")
-
-
-def check_sandbox_options(fuel_limit: int | None, refused: Mapping[str, object]) -> None:
+def check_sandbox_options(kind: ExecutorKind, fuel_limit: int | None, refused: Mapping[str, object]) -> None:
     """Raise `InvalidOption` unless a view of a sandbox's executor can have these options."""
-    for name in refused:
-        raise InvalidOption(name, NOT_IN_SANDBOX.get(name, FOR_ALL_CALLS.format("fuel_limit")))
+    refuse_in_view(kind, refused, ["fuel_limit"])
     if fuel_limit is not None and (type(fuel_limit) is not int or not 0 < fuel_limit <= FUEL_MAX):
         raise InvalidOption("fuel_limit", f"must be an integer from 1 to {FUEL_MAX}, not {fuel_limit!r:.40}")
 

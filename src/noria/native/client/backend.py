@@ -16,6 +16,9 @@ import msgspec
 
 from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
+from noria.client.dispatch.options import (
+    ExecutorKind,
+)
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
@@ -184,6 +187,7 @@ class NativeBackend:
     def __init__(
         self, native: NativeCalls, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int
     ) -> None:
+        self.kind = ExecutorKind.LOCAL_NATIVE if isinstance(job, LocalJob) else ExecutorKind.NATIVE
         self.native = native
         self.calls = lifetime.calls
         self._job = job

@@ -22,7 +22,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar
 
 from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
-from noria.client.dispatch.views import FOR_ALL_CALLS
+from noria.client.dispatch.options import (
+    ExecutorKind,
+    check_options,
+    refuse_in_view,
+)
 from noria.client.files.executor_files import AnyPath
 from noria.client.files.output import OutputFolder
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
@@ -42,7 +46,7 @@ from noria.native.client.connections.option import Entries, owner_list, require_
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.limits import REFUSED, NativeCallOptions, refuse_options
+from noria.native.client.limits import NativeCallOptions
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
@@ -179,7 +183,7 @@ class NativeExecutor(futures.Executor):
         secrets: Mapping[str, str] | None = None,
         **refused: object,
     ) -> None:
-        refuse_options(refused)
+        check_options(ExecutorKind.NATIVE, refused)
         per_call = NativeCallOptions(
             cores_per_call,
             memory,
@@ -277,7 +281,7 @@ class NativeExecutor(futures.Executor):
             If an argument is out of range, or one call does not fit in this machine.
         """
         require_linux("NativeExecutor.local()")
-        refuse_options(refused)
+        check_options(ExecutorKind.LOCAL_NATIVE, refused)
         if max_workers is not None and (type(max_workers) is not int or max_workers < 1):
             raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
         allowed = owner_list(connect)
@@ -432,14 +436,12 @@ class NativeExecutor(futures.Executor):
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
-        for name in refused:
-            usable = ", ".join([*given, "env", "secrets"])
-            raise InvalidOption(name, REFUSED.get(name, FOR_ALL_CALLS.format(usable)))
+        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets"])
         changes = {name: value for name, value in given.items() if value is not None}
         if gpus == 0:
             changes = {"gpu_memory": None, "gpu_price": None} | changes
         if isinstance(self._job, LocalJob):
-            refuse_options({"gpu_price": gpu_price})
+            check_options(ExecutorKind.LOCAL_NATIVE, {"gpu_price": gpu_price})
         else:
             require_narrower(changes.get("connect", ()), self._hired_for)
         view = copy(self)

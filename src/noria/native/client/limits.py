@@ -1,11 +1,10 @@
-"""The limits and retries of a `NativeExecutor`'s calls, and the options that it refuses."""
+"""The limits and retries of a `NativeExecutor`'s calls."""
 
 from __future__ import annotations
 
 import math
 import os
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,17 +20,6 @@ MEMORY_BYTES_PER_CORE: Final = 2 << 30
 SECONDS: Final = 3600
 SIGNAL_SECONDS: Final = 60
 """How long before the time limit a signal comes by default, as in Slurm."""
-UNVERIFIED: Final = "needs the sandbox, because nobody can check a native call: use replicas=2, or Executor"
-REFUSED: Final = {
-    **dict.fromkeys(("audit", "sample", "confidence", "liars", "dispute"), UNVERIFIED),
-    "choose": "needs the sandbox, because a native call goes to any machine that has room for it: remove it",
-    "confidential": "needs the sandbox, because the miners read a native call's data: use Executor",
-    "detach": "needs miners, and holds for a whole job: pass it to NativeExecutor() itself",
-    "gpu_price": "needs miners, because calls on this machine are free: remove it",
-    "public": "is impossible, because no block can show a native call: remove it",
-    "fuel_limit": "follows from cores_per_call and time_limit: set these",
-    "runtime": "is the sandbox's; a native call gets this version of Python and its packages: remove it",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,15 +112,6 @@ class NativeCallOptions:
         if self.replicas not in (None, 1):
             raise InvalidOption("checkpoint", "needs one replica, because two would stop at different points")
         return name
-
-
-def refuse_options(options: Mapping[str, object]) -> None:
-    """Raise `InvalidOption` for an option of `Executor` that is in use, and `TypeError` for any other."""
-    for name, value in options.items():
-        if name not in REFUSED:
-            raise TypeError(f"NativeExecutor got an unexpected keyword argument {name!r}")
-        if value is not None and value is not False:
-            raise InvalidOption(name, REFUSED[name])
 
 
 def limits_of(cores: int | None, memory: str | int | None, time_limit: str | float | None) -> Call:
