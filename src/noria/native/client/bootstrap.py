@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import io
-import marshal
 import zipfile
 from functools import cache
 from importlib.util import MAGIC_NUMBER, find_spec
 from types import CodeType
 from typing import Any, Final
+
+from noria.primitives.marshalling import stable_marshal
 
 PACKAGES: Final = {
     "noria": "",
@@ -39,7 +40,7 @@ def packed_bootstrap() -> bytes:
     with zipfile.ZipFile(file := io.BytesIO(), "w") as archive:
         for name, compiled in code.items():
             # The flag 1 means that no source needs to match.
-            data = MAGIC_NUMBER + b"\x01" + bytes(11) + marshal.dumps(compiled)
+            data = MAGIC_NUMBER + b"\x01" + bytes(11) + stable_marshal(compiled)
             archive.writestr(zipfile.ZipInfo(name.replace(".", "/") + ".pyc"), data, zipfile.ZIP_DEFLATED)
     return file.tell().to_bytes(4, "little") + file.getvalue()
 

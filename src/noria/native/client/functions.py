@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import marshal
 import os
 import pickle
 import sys
@@ -42,6 +41,7 @@ from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.client.values.arguments import pickle_arguments
 from noria.native.client.values.packing import PicklePacker
+from noria.primitives.marshalling import stable_marshal
 from noria.work.capture.analysis.libraries import GETTERS
 from noria.work.capture.large.stored import StoredValue
 from noria.work.capture.origins import CannotTravel
@@ -275,7 +275,7 @@ class NativeFunction:
             *shared.pieces,
             *long,
             *own,
-            b"".join([last, *section(FACTS, marshal.dumps(tuple(facts), 2))]),
+            b"".join([last, *section(FACTS, stable_marshal(tuple(facts)))]),
         )
         values = *shared.values, *packer.values
         if (size := sum(map(len, pieces))) > PAYLOAD_BYTES_MAX:

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import marshal
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from noria.client.random_streams import RandomStreams
 from noria.primitives.hashes import blake3
+from noria.primitives.marshalling import stable_marshal
 
 ENV: Final = "env"
 INITIALIZER: Final = "the initializer"
@@ -99,9 +99,7 @@ class FingerprintBuilder(defaultdict[str, list[Any]]):
 
 def digest_of(value: Any) -> bytes:
     """Hash scalars in tuples, lists and dictionaries, with their exact types."""
-    # Version 2, because later ones record which objects are shared or interned, which can differ between
-    # runs.
-    return blake3(marshal.dumps(value, 2))
+    return blake3(stable_marshal(value))
 
 
 def part_name(kind: str, module: object, name: object) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import marshal
 import re
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping
@@ -14,6 +13,7 @@ from noria.client.resume.identity.fingerprint import FingerprintBuilder, digest_
 from noria.client.resume.identity.sources import is_salted
 from noria.native.client.identity.nodes import PickleNode, PickleSymbol, meaning_of
 from noria.primitives.hashes import blake3
+from noria.primitives.marshalling import stable_marshal
 from noria.work.guest.encoder import SCALARS
 
 SMALL: Final = SCALARS - {bytes}
@@ -120,7 +120,7 @@ class CanonicalGraphWriter:
     def _sketch(self, value: Any) -> bytes:
         """Return a key that orders the members of a set. A tie can only make equal sets look different."""
         if type(value) in SCALARS:
-            return marshal.dumps(value, 2)
+            return stable_marshal(value)
         found: list[object] = []
         level = [value]
         for _ in range(SKETCH_DEPTH):
@@ -130,7 +130,7 @@ class CanonicalGraphWriter:
                 if kind in SCALARS or kind is bytearray:
                     found.append(one)
                 elif kind is set or kind is frozenset:
-                    found.append(sorted(marshal.dumps(item, 2) for item in one if type(item) in SCALARS))
+                    found.append(sorted(stable_marshal(item) for item in one if type(item) in SCALARS))
                 elif kind is PickleNode and one in self._owners:
                     found.append(self._owners[one])
                 else:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import marshal
 import sys
 from collections import Counter
 from collections.abc import Collection, Hashable, Sequence
@@ -29,6 +28,7 @@ from noria.native.client.image.sources import ImageDependencies, needs_of, secti
 from noria.native.client.image.statements import RepeatedStatement, statements_of
 from noria.native.client.image.walk import LOCATIONS, ReferenceWalker
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX, Parcel, too_large
+from noria.primitives.marshalling import stable_marshal
 from noria.work.capture.analysis.bytecode import scan
 from noria.work.capture.origins import CannotTravel
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
@@ -326,7 +326,7 @@ class ImageBuilder:
         sources, sourced = sections_of(needs, plan, reach, data)
         whole = {plan.code_folders.hide(text.source.file) for text in needs.imported.texts.values()}
         lines = {file: numbered for file, numbered in reach.lines.items() if file not in whole}
-        head = tuple(filter(None, pieces_of([*sources, *section(LINES, marshal.dumps(lines, 2))])))
+        head = tuple(filter(None, pieces_of([*sources, *section(LINES, stable_marshal(lines))])))
         argv = _arguments(plan, reach)
         image = ModuleImage(
             plan,

@@ -36,6 +36,7 @@ from noria.native.client.image.plan import (
 from noria.native.client.image.reducers import CACHED, Reduced
 from noria.native.client.image.walk import ATOMS, OwnedStep, ReferenceWalker, is_ipythons_open
 from noria.native.client.pickling import CODE, is_library_code
+from noria.primitives.marshalling import stable_marshal
 from noria.work.capture.analysis.bytecode import BytecodeUses, DottedName, scan
 from noria.work.capture.schedulers import starts_calls
 from noria.work.capture.source import cell_name
@@ -251,7 +252,7 @@ def _read(code: CodeType, package: str, folders: CodeFolders) -> _ScannedCode:
         lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last]
         numbered = dict(enumerate(lines, code.co_firstlineno))
         file = cell_name(code.co_filename) or hidden
-        step = RebuildStep(marshal.loads, marshal.dumps(in_file(code, file)))
+        step = RebuildStep(marshal.loads, stable_marshal(in_file(code, file)))
         known = _READ[id(code), hidden] = _ScannedCode(
             code, package, file, step, scan(code, package), numbered
         )

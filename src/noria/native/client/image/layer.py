@@ -38,6 +38,7 @@ from noria.native.client.image.reducers import Reduced
 from noria.native.client.image.sink import PickleSink, PickleTooLarge
 from noria.native.client.image.walk import OwnedStep, ReferenceWalker
 from noria.native.client.pickling import CODE, reason_of
+from noria.primitives.marshalling import stable_marshal
 from noria.work.capture.large.stored import ValueNotStored
 from noria.work.capture.origins import CannotTravel
 from noria.work.capture.pickled import Pickled
@@ -224,7 +225,7 @@ class LayerPickler(pickle.Pickler):
             return rebuild.make_cell, ()
         if kind is CodeType:
             file = self._plan.code_folders.hide(value.co_filename)
-            return marshal.loads, (marshal.dumps(in_file(value, file)),)
+            return marshal.loads, (stable_marshal(in_file(value, file)),)
         if issubclass(kind, ModuleType):
             return self._module(value)
         return self._object(value)

@@ -22,6 +22,7 @@ from noria.client.files.code_folders import CodeFolders
 from noria.native.bootstrap import rebuild
 from noria.native.client.bootstrap import in_file
 from noria.native.client.image.origins import module_of
+from noria.primitives.marshalling import stable_marshal
 
 Reduced = tuple[Any, ...]
 
@@ -128,7 +129,7 @@ def _pickler_class() -> Any:
             if JITCLASS in bases:
                 return self._jitclass(value)
             if type(value) is CodeType:
-                return marshal.loads, (marshal.dumps(in_file(value, self._hide(value.co_filename)), 2),)
+                return marshal.loads, (stable_marshal(in_file(value, self._hide(value.co_filename))),)
             if isinstance(value, ModuleType):
                 self._imports.add(value.__name__)
             reduced = super().reducer_override(value)
