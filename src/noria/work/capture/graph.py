@@ -13,6 +13,9 @@ cloudpickle solves a similar problem. This module differs in four ways:
 Functions and classes are created first and filled in later, so they may refer to each other in cycles.
 """
 
+# `state` returns a dataclass field, so its calls share no default.
+# ruff: noqa: RUF009
+
 from __future__ import annotations
 
 import abc
@@ -41,6 +44,7 @@ from noria.work.capture.large.file_writer import ArrayFileWriter, ValueFileWrite
 from noria.work.capture.large.files import ValueFiles
 from noria.work.capture.large.repeats import TRACKED, visit_repeated
 from noria.work.capture.libraries import floating_point_checks, relocated, visit_library_object
+from noria.work.capture.lifetimes import StateLifetime, lifetimes_of, same, state
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
@@ -72,13 +76,6 @@ from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
 from noria.work.preludes.results_text import results_text
 from noria.work.science_guest.records import ResultTuple
 
-APPEND_ONLY: Final = (
-    *("steps", "numbers", "kept", "module_steps", "bound", "classes", "names", "abstract", "registered"),
-    "namespaces",
-    *("module_values", "locations", "unsent", "deferred", "by_value", "skipped_imports", "buffers"),
-    *("sources", "caches", "carried", "modules_used", "notices", "files"),
-)
-"""The append-only attributes of `FunctionCapture`, which `roll_back` truncates."""
 CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
 OPEN_NAMES: Final = frozenset(kind.__name__ for kind in recipes.OPEN_TYPES)
@@ -112,6 +109,7 @@ class WalkHints:
     """The metadata that the code reads (`uses.INTROSPECTION`), and keys of `edits.SHARED`."""
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class FunctionCapture:
     """The state of one walk: the objects visited so far, and the steps that rebuild them.
 
@@ -127,102 +125,106 @@ class FunctionCapture:
         The executor's options.
     """
 
-    def __init__(self, guest: GuestModules, hints: WalkHints, options: CaptureOptions = NO_OPTIONS) -> None:
-        self.guest = guest
-        self.options = options
-        self.hints = hints
-        self.seen = Seen(hints.shared)
-        self.introspection: set[str] = set()
-        self.traits: frozenset[str] = frozenset()
-        """The `edits.traits` of the user's functions so far."""
-        self.steps: list[Step] = []
-        """The steps so far. Later steps and encoded values refer to the object of a step by its number."""
-        self.first = 0
-        """The step number of ``steps[0]``. Steps for arguments continue after those of the function."""
-        self.numbers: dict[int, int] = {}
-        """The step number of each visited object, by `id`."""
-        self.kept: list[object] = []
-        """Keeps visited objects alive, so that their ids in `numbers` are not reused."""
-        self.module_steps: dict[str, int] = {}
-        """The step number of each module that is sent as source, by name."""
-        self.bound: dict[tuple[str, str], None] = {}
-        """The globals that have been sent, as (module, name)."""
-        self.classes: dict[str, type] = {}
-        """The classes whose instances may appear in results, by name."""
-        self.names: dict[int, str] = {}
-        """Each class's unique name in encoded data, by `id`. Qualified names can collide."""
-        self.abstract: list[type] = []
-        """Abstract base classes, which may have virtual subclasses."""
-        self.registered: dict[tuple[int, int], None] = {}
-        self.needs_extended_results = False
-        """Whether a result may need `results_guest`, because the runtime's codec cannot encode it."""
-        self.imported: set[str] = set()
-        """The top-level packages that the runtime must provide, for messages."""
-        self.has_tuple_attributes = False
-        """Whether a named tuple class allows attributes in addition to its fields."""
-        self.skipped_imports: dict[tuple[str, str], None] = {}
-        """Guarded imports that succeed locally but are not sent, as (module, code that imports it)."""
-        self.has_dataclass_state = False
-        """Whether a dataclass has cached properties, or slots in addition to its fields."""
-        self.sets_attributes = self.has_open_types = False
-        """Whether the code may add attributes to objects, and whether it meets `recipes.OPEN_TYPES`."""
-        self.namespaces: dict[str, dict[str, Any]] = {}
-        """The globals behind each module name in the archive."""
-        self.module_values: list[tuple[ModuleType, str]] = []
-        """The user's modules that are used as values, each with the code that uses it."""
-        self.locations: dict[int, tuple[object, int, str]] = {}
-        """Variables and class attributes by `id`, as (object, owner's step, name), for aliased arguments."""
-        self.used_names: set[str] = set()
-        """Every name in the code visited so far, including attribute names."""
-        self.unsent: list[tuple[str, CannotTravel]] = []
-        """Class attributes that cannot be sent. The capture fails only if the code names one."""
-        self.building: list[type] = []
-        """The classes whose steps are being added, the innermost last."""
-        self.calling: list[int] = []
-        """The ids of the objects whose recipes are being encoded."""
-        self.may_lock = False
-        """Whether to recreate locks. True only in class attributes: other locks suggest that calls are meant
-        to synchronise, which they cannot.
-        """
-        self.deferred: list[tuple[bool, Callable[[], object]]] = []
-        """Deferred actions, each with its value of `lenient`."""
-        self.done = 0
-        """The number of deferred actions that have started."""
-        self.lenient = True
-        """Whether to omit objects that cannot be sent. A library that wraps the user's function refers to
-        much code that the call never runs. Dependencies of the user's own code are never omitted.
-        """
-        self.cells: dict[str, str] = {}
-        """The name of each notebook cell in the archive, by its file. Its real name would make ids vary."""
-        self.by_value: list[tuple[FunctionType | type, str]] = []
-        """The functions and classes that this walk rebuilds, each with its label for errors."""
-        self.compares_identity = False
-        """Whether the code uses ``is`` on values other than constants."""
-        self.aliases = Aliases()
-        """The instances in the function's data. Empty until the function's walk has finished."""
-        self.buffers = Buffers()
-        self.files = ValueFiles()
-        self.repeated: Mapping[int, object] = {}
-        """The long values that several calls among the arguments share. See `large.repeats`."""
-        self.pickling: list[int] = []
-        """The ids of the library objects that are being captured."""
-        self.sources: list[SentFunction] = []
-        self.modules_used: dict[str, None] = {}
-        """The modules of the runtime that steps import."""
-        self.caches: list[Any] = []
-        """The functions with an `lru_cache`."""
-        self.carried: dict[tuple[object, ...], None] = {}
-        """The pieces of the script's state that have been dealt with. See `state.survey.is_new`."""
-        self.notices: dict[str, None] = {}
-        """The warnings about state that is not sent."""
-        self.refusals: dict[str, str] = {}
-        """Why some globals and modules that a computed name may mean could not be sent, by full name."""
-        self.has_lookups = False
-        """Whether the code computes the names of the user's modules or of their globals."""
-        self.searches_packages = False
-        """Whether the code searches one of the user's named packages, which must then be sent whole."""
-        self.texts: frozenset[str] = frozenset()
-        """The function's strings, from which it may compute the names of modules and globals."""
+    guest: GuestModules
+    hints: WalkHints
+    options: CaptureOptions = NO_OPTIONS
+    seen: Seen = field(init=False, metadata={StateLifetime: StateLifetime(inherit=None, truncate=False)})
+    introspection: set[str] = state(set, inherit=None, truncate=False)
+    traits: frozenset[str] = state(frozenset, inherit=same, truncate=False)
+    """The `edits.traits` of the user's functions so far."""
+    steps: list[Step] = state(list, inherit=None, truncate=True)
+    """The steps so far. Later steps and encoded values refer to the object of a step by its number."""
+    first: int = state(int, inherit=None, truncate=False)
+    """The step number of ``steps[0]``. Steps for arguments continue after those of the function."""
+    numbers: dict[int, int] = state(dict, inherit=dict, truncate=True)
+    """The step number of each visited object, by `id`."""
+    kept: list[object] = state(list, inherit=list, truncate=True)
+    """Keeps visited objects alive, so that their ids in `numbers` are not reused."""
+    module_steps: dict[str, int] = state(dict, inherit=dict, truncate=True)
+    """The step number of each module that is sent as source, by name."""
+    bound: dict[tuple[str, str], None] = state(dict, inherit=dict, truncate=True)
+    """The globals that have been sent, as (module, name)."""
+    classes: dict[str, type] = state(dict, inherit=dict, truncate=True)
+    """The classes whose instances may appear in results, by name."""
+    names: dict[int, str] = state(dict, inherit=dict, truncate=True)
+    """Each class's unique name in encoded data, by `id`. Qualified names can collide."""
+    abstract: list[type] = state(list, inherit=list, truncate=True)
+    """Abstract base classes, which may have virtual subclasses."""
+    registered: dict[tuple[int, int], None] = state(dict, inherit=dict, truncate=True)
+    needs_extended_results: bool = state(bool, inherit=None, truncate=False)
+    """Whether a result may need `results_guest`, because the runtime's codec cannot encode it."""
+    imported: set[str] = state(set, inherit=None, truncate=False)
+    """The top-level packages that the runtime must provide, for messages."""
+    has_tuple_attributes: bool = state(bool, inherit=None, truncate=False)
+    """Whether a named tuple class allows attributes in addition to its fields."""
+    skipped_imports: dict[tuple[str, str], None] = state(dict, inherit=None, truncate=True)
+    """Guarded imports that succeed locally but are not sent, as (module, code that imports it)."""
+    has_dataclass_state: bool = state(bool, inherit=None, truncate=False)
+    """Whether a dataclass has cached properties, or slots in addition to its fields."""
+    sets_attributes: bool = state(bool, inherit=same, truncate=False)
+    """Whether the code may add attributes to objects."""
+    has_open_types: bool = state(bool, inherit=same, truncate=False)
+    """Whether the code meets `recipes.OPEN_TYPES`."""
+    namespaces: dict[str, dict[str, Any]] = state(dict, inherit=dict, truncate=True)
+    """The globals behind each module name in the archive."""
+    module_values: list[tuple[ModuleType, str]] = state(list, inherit=list, truncate=True)
+    """The user's modules that are used as values, each with the code that uses it."""
+    locations: dict[int, tuple[object, int, str]] = state(dict, inherit=dict, truncate=True)
+    """Variables and class attributes by `id`, as (object, owner's step, name), for aliased arguments."""
+    used_names: set[str] = state(set, inherit=set, truncate=False)
+    """Every name in the code visited so far, including attribute names."""
+    unsent: list[tuple[str, CannotTravel]] = state(list, inherit=list, truncate=True)
+    """Class attributes that cannot be sent. The capture fails only if the code names one."""
+    building: list[type] = state(list, inherit=None, truncate=False)
+    """The classes whose steps are being added, the innermost last."""
+    calling: list[int] = state(list, inherit=None, truncate=False)
+    """The ids of the objects whose recipes are being encoded."""
+    may_lock: bool = state(bool, inherit=None, truncate=False)
+    """Whether to recreate locks. True only in class attributes: other locks suggest that calls are meant
+    to synchronise, which they cannot.
+    """
+    deferred: list[tuple[bool, Callable[[], object]]] = state(list, inherit=None, truncate=True)
+    """Deferred actions, each with its value of `lenient`."""
+    done: int = state(int, inherit=None, truncate=False)
+    """The number of deferred actions that have started."""
+    lenient: bool = state(lambda: True, inherit=None, truncate=False)
+    """Whether to omit objects that cannot be sent. A library that wraps the user's function refers to
+    much code that the call never runs. Dependencies of the user's own code are never omitted.
+    """
+    cells: dict[str, str] = state(dict, inherit=dict, truncate=False)
+    """The name of each notebook cell in the archive, by its file. Its real name would make ids vary."""
+    by_value: list[tuple[FunctionType | type, str]] = state(list, inherit=None, truncate=True)
+    """The functions and classes that this walk rebuilds, each with its label for errors."""
+    compares_identity: bool = state(bool, inherit=same, truncate=False)
+    """Whether the code uses ``is`` on values other than constants."""
+    aliases: Aliases = state(Aliases, inherit=same, truncate=False)
+    """The instances in the function's data. Empty until the function's walk has finished."""
+    buffers: Buffers = state(Buffers, inherit=None, truncate=True)
+    files: ValueFiles = state(ValueFiles, inherit=ValueFiles.fork, truncate=True)
+    repeated: Mapping[int, object] = state(dict, inherit=None, truncate=False)
+    """The long values that several calls among the arguments share. See `large.repeats`."""
+    pickling: list[int] = state(list, inherit=None, truncate=False)
+    """The ids of the library objects that are being captured."""
+    sources: list[SentFunction] = state(list, inherit=list, truncate=True)
+    modules_used: dict[str, None] = state(dict, inherit=dict, truncate=True)
+    """The modules of the runtime that steps import."""
+    caches: list[Any] = state(list, inherit=list, truncate=True)
+    """The functions with an `lru_cache`."""
+    carried: dict[tuple[object, ...], None] = state(dict, inherit=dict, truncate=True)
+    """The pieces of the script's state that have been dealt with. See `state.survey.is_new`."""
+    notices: dict[str, None] = state(dict, inherit=None, truncate=True)
+    """The warnings about state that is not sent."""
+    refusals: dict[str, str] = state(dict, inherit=dict, truncate=False)
+    """Why some globals and modules that a computed name may mean could not be sent, by full name."""
+    has_lookups: bool = state(bool, inherit=same, truncate=False)
+    """Whether the code computes the names of the user's modules or of their globals."""
+    searches_packages: bool = state(bool, inherit=None, truncate=False)
+    """Whether the code searches one of the user's named packages, which must then be sent whole."""
+    texts: frozenset[str] = state(frozenset, inherit=same, truncate=False)
+    """The function's strings, from which it may compute the names of modules and globals."""
+
+    def __post_init__(self) -> None:
+        self.seen = Seen(self.hints.shared)
 
     def expect_globals(self) -> None:
         """Mark globals and class attributes as seen, so that an argument that aliases one is detected."""
@@ -243,34 +245,10 @@ class FunctionCapture:
     def fork(self, guest: GuestModules, hints: WalkHints) -> FunctionCapture:
         """Return a capture that continues from this one with its own list of steps."""
         graph = FunctionCapture(guest, hints, self.options)
-        graph.sources = list(self.sources)
-        graph.files = self.files.fork()
-        graph.caches = list(self.caches)
-        graph.carried = dict(self.carried)
-        graph.modules_used = dict(self.modules_used)
-        graph.has_lookups = self.has_lookups
-        graph.texts = self.texts
-        graph.refusals = dict(self.refusals)
+        for name, inherit in INHERITED:
+            setattr(graph, name, inherit(getattr(self, name)))
         graph.first = self.first + len(self.steps)
-        graph.numbers = dict(self.numbers)
-        graph.kept = list(self.kept)
-        graph.module_steps = dict(self.module_steps)
-        graph.bound = dict(self.bound)
-        graph.classes = dict(self.classes)
-        graph.names = dict(self.names)
-        graph.abstract = list(self.abstract)
-        graph.registered = dict(self.registered)
-        graph.cells = dict(self.cells)
-        graph.locations = dict(self.locations)
-        graph.used_names = set(self.used_names)
-        graph.unsent = list(self.unsent)
-        graph.module_values = list(self.module_values)
-        graph.namespaces = dict(self.namespaces)
-        graph.compares_identity = self.compares_identity
-        graph.traits = self.traits
-        graph.sets_attributes = self.sets_attributes
-        graph.has_open_types = self.has_open_types
-        graph.aliases = graph.seen.aliases = self.aliases
+        graph.seen.aliases = self.aliases
         if wanted := hints.introspection - self.hints.introspection:
             for value, label in self.by_value:
                 if isinstance(value, type):
@@ -283,12 +261,12 @@ class FunctionCapture:
 
     def mark(self) -> tuple[int, ...]:
         """Return the current position of the walk, for `roll_back`."""
-        return (self.done, *(len(getattr(self, name)) for name in APPEND_ONLY))
+        return (self.done, *(len(getattr(self, name)) for name in TRUNCATED))
 
     def roll_back(self, mark: tuple[int, ...]) -> None:
         """Discard all objects visited since `mark`, so that no step refers to an incomplete object."""
         self.done, *sizes = mark
-        for name, size in zip(APPEND_ONLY, sizes, strict=True):
+        for name, size in zip(TRUNCATED, sizes, strict=True):
             held: Any = getattr(self, name)
             if isinstance(held, list):
                 del held[size:]
@@ -684,3 +662,8 @@ class FunctionCapture:
         self.names[id(kind)] = name
         self.kept.append(kind)
         self.classes.setdefault(name, kind)
+
+
+LIFETIMES: Final = lifetimes_of(FunctionCapture)
+INHERITED: Final = tuple((name, each.inherit) for name, each in LIFETIMES.items() if each.inherit)
+TRUNCATED: Final = tuple(name for name, each in LIFETIMES.items() if each.truncate)
