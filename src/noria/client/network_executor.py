@@ -29,6 +29,7 @@ from noria.client.dispatch.options import (
     check_options,
 )
 from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.dispatch.workers import BudgetFirst, worker_count
 from noria.client.files.executor_files import AnyPath
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.call_kinds import kind_of
@@ -62,15 +63,13 @@ T = TypeVar("T")
 
 __all__ = ["EnclaveRule", "Executor", "NoEnclave", "UnitsWithoutWeight"]
 
-CALLS_AT_ONCE: Final = 64
-"""The worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
 PUBLIC_ENV: Final = (
     "is part of each call's input, and a block may publish the input of a public job: pass public=False, "
     "or confidential= to hide it from the miners too"
 )
 
 
-class Executor(futures.Executor):
+class Executor(BudgetFirst, futures.Executor):
     """Runs plain Python functions on miners and verifies each result before returning it.
 
     The constructor connects to the node, and the first call opens the job. On a local network or a
@@ -80,6 +79,8 @@ class Executor(futures.Executor):
     ----------
     budget
         Maximum total cost: ``"2 NOR"``, or wei as an integer. The unused part is refunded.
+    max_workers
+        The size that libraries such as Dask see; 64 by default. The miners decide how many calls run at once.
     node
         URL of a node or folder of a local network. For the default, see
         `noria.client.providers.local_network.find_networks`.
@@ -179,6 +180,7 @@ class Executor(futures.Executor):
         self,
         budget: str | int = "2 NOR",
         *,
+        max_workers: int | None = None,
         node: str | None = None,
         replicas: int | None = None,
         confidence: float | None = None,
@@ -222,6 +224,7 @@ class Executor(futures.Executor):
             from noria.client.linger.option import linger_of
 
         check_options(ExecutorKind.VERIFIED, refused)
+        self._max_workers = worker_count(max_workers)
         if resume is not None and confidential is not None:
             raise InvalidOption(
                 "resume", "would store the results of a confidential job: remove one of the two"
@@ -270,7 +273,6 @@ class Executor(futures.Executor):
         self.choice = settings.choice
         self._runtime = runtime
         self._prints_logs = logs
-        self._max_workers = CALLS_AT_ONCE
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files)
         self._job_thread = self._job.thread

@@ -177,7 +177,7 @@ def _run_in_enclaves(
 ) -> Outcome:
     try:
         executor = Executor(
-            job.budget,
+            budget=job.budget,
             node=job.node,
             wallet=job.wallet,
             patience=job.patience,

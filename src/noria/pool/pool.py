@@ -109,6 +109,10 @@ class Pool(multiprocessing.pool.Pool):
         executor: AnyExecutor | None = None,
         **options: Any,
     ) -> None:
+        if (max_workers := options.pop("max_workers", None)) is not None:
+            if processes is not None:
+                raise TypeError("max_workers is another name for processes: remove one of the two")
+            processes = max_workers
         if processes is not None and (processes := operator.index(processes)) < 1:
             raise ValueError(f"processes must be at least 1, not {processes}")
         if maxtasksperchild is not None and (not isinstance(maxtasksperchild, int) or maxtasksperchild < 1):

@@ -5,9 +5,12 @@ import re
 
 import pytest
 
-from noria import Executor, LocalExecutor, NativeExecutor, ProgramExecutor
+from noria import Executor, LocalExecutor, NativeExecutor, Pool, ProgramExecutor
 from noria.client.dispatch.options import OPTIONS, ExecutorKind, options_of, why_missing
 from noria.client.job.settings import JobOptions
+from noria.client.wallet import Wallet
+from tests.client.network_world import world
+from tests.market.requester.fakes import key_of
 
 CONSTRUCTORS = {
     ExecutorKind.VERIFIED: Executor,
@@ -49,3 +52,24 @@ def test_each_other_option_is_explained(kind):
 @pytest.mark.parametrize("kind", ExecutorKind)
 def test_a_misspelt_option_is_named_even_if_it_is_false(kind):
     assert complaint(kind, progres=False).endswith("'progres': did you mean 'progress'?")
+
+
+@pytest.mark.parametrize("make", [Executor, NativeExecutor])
+def test_a_number_of_workers_is_not_taken_for_a_budget(make):
+    with pytest.raises(ValueError, match=rf"^budget .* 4 wei.* {make.__name__}\(max_workers=4\)"):
+        make(4)
+    with pytest.raises(ValueError, match=r"^max_workers must"):
+        make(budget=4, max_workers=0)
+    with pytest.warns(UserWarning, match="1 wei"), pytest.raises(ValueError, match=r"^max_workers must"):
+        make(1, resume="run", max_workers=1.5)
+
+
+@pytest.mark.slow
+def test_max_workers_is_the_size_that_libraries_see(monkeypatch, tmp_path):
+    options = {"max_workers": 4, "wallet": Wallet(key_of(4_711))}
+    with world(monkeypatch, tmp_path):
+        for make in Executor, NativeExecutor:
+            with make(**options) as executor, Pool(executor=executor) as pool:
+                assert executor._max_workers == len(pool._pool) == 4
+        with Pool(**options) as pool:
+            assert len(pool._pool) == 4

@@ -57,7 +57,7 @@ def map_on_miners(
 
     def connect() -> Executor:
         try:
-            return Executor(job.budget, runtime=called.runtime, progress=False, linger=0, **options)
+            return Executor(budget=job.budget, runtime=called.runtime, progress=False, linger=0, **options)
         except ProgramUnknown as error:
             if not source.libraries:
                 raise

@@ -143,7 +143,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         return NativeExecutor.local(**of_calls)
     options = job.options
     return NativeExecutor(
-        job.budget,
+        budget=job.budget,
         node=options.get("node"),
         replicas=options.get("replicas"),
         max_price=options.get("max_price"),

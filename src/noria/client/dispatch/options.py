@@ -75,7 +75,7 @@ OPTIONS: Final = {
     **_rows("progress logs seed files output", ALL),
     **_rows("budget node replicas max_price miners deadline patience wallet title", PAID, NEEDS_MINERS),
     **_rows("packages resume changed trust_results initializer initargs env", PYTHON, NEEDS_FUNCTIONS),
-    **_rows("max_workers", FREE, "is only for this machine: remove it"),
+    **_rows("max_workers", PYTHON, NEEDS_FUNCTIONS),
     **_checked(
         "audit sample confidence liars dispute", "nobody can check a native call: use replicas=2, or Executor"
     ),

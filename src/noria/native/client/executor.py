@@ -27,6 +27,7 @@ from noria.client.dispatch.options import (
     check_options,
     refuse_in_view,
 )
+from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, worker_count
 from noria.client.files.executor_files import AnyPath
 from noria.client.files.output import OutputFolder
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
@@ -35,7 +36,6 @@ from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, settings_of
-from noria.client.network_executor import CALLS_AT_ONCE
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
@@ -70,7 +70,7 @@ MINERS: Final = 16
 BUDGET: Final = "10000 NOR"
 
 
-class NativeExecutor(futures.Executor):
+class NativeExecutor(BudgetFirst, futures.Executor):
     """Runs functions and commands in jails on the machines of your group, and **verifies nothing**.
 
     A miner reads the data, can return any result, and can charge a call's whole time limit. Calls reach only
@@ -143,11 +143,13 @@ class NativeExecutor(futures.Executor):
 
     _detached: DetachedThread | None = None
     _hired_for: tuple[str, ...] = ()
+    _workers_shown: int | None = None
 
     def __init__(
         self,
         budget: str | int | None = None,
         *,
+        max_workers: int | None = None,
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
@@ -184,6 +186,7 @@ class NativeExecutor(futures.Executor):
         **refused: object,
     ) -> None:
         check_options(ExecutorKind.NATIVE, refused)
+        self._workers_shown = worker_count(max_workers)
         per_call = NativeCallOptions(
             cores_per_call,
             memory,
@@ -332,7 +335,7 @@ class NativeExecutor(futures.Executor):
     def _max_workers(self) -> int:
         """The worker count that libraries see. Dask reads it just before it plans a table's graph."""
         shuffle_in_tasks()
-        return self._backend.workers
+        return self._workers_shown or self._backend.workers
 
     # ------------------------------------------------------------ concurrent.futures
 

@@ -1,0 +1,49 @@
+"""A number of workers, as programs for `concurrent.futures` give it to an executor on a network."""
+
+from __future__ import annotations
+
+import operator
+import warnings
+from contextlib import suppress
+from typing import Any, Final, Self
+
+from noria.primitives.errors import InvalidOption
+
+CALLS_AT_ONCE: Final = 64
+"""The default worker count that libraries see: enough concurrent calls to keep a job's miners busy."""
+WORKERS_MAX: Final = 4096
+"""More cores than a machine has, and fewer wei than any Python call costs."""
+
+
+def worker_count(max_workers: int | None) -> int:
+    """Return the worker count that libraries see, or raise `InvalidOption`."""
+    if max_workers is None:
+        return CALLS_AT_ONCE
+    with suppress(TypeError):
+        if (count := operator.index(max_workers)) > 0:
+            return count
+    raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
+
+
+class BudgetFirst:
+    """An executor whose first parameter is the budget, where the standard ones have their number of workers.
+
+    Only ``__new__`` can tell ``Executor(4)`` from ``Executor(budget=4)``, which means what it says.
+    """
+
+    def __new__(cls, *positional: Any, **named: Any) -> Self:
+        """Raise `InvalidOption` if the first argument is a number of workers."""
+        # A user's subclass may have other parameters.
+        first = positional[0] if positional and BudgetFirst in cls.__bases__ else None
+        if isinstance(first, int) and 0 < first <= WORKERS_MAX:
+            name = cls.__name__
+            problem = (
+                f"comes first, so {name}({first}) means {first} wei, which pays for no call: write "
+                f"{name}(max_workers={first}), or {name}.local({first}) for this machine, or budget={first} "
+                "if you mean wei"
+            )
+            if named.get("resume") is None:
+                raise InvalidOption("budget", problem)
+            # A single wei is enough to reuse and collect results.
+            warnings.warn(f"budget {problem}", stacklevel=2)
+        return super().__new__(cls)
