@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -23,13 +23,14 @@ from noria.market.requester.errors import BudgetSpent
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.connections.option import owner_list
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.limits import NativeCallOptions
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system import require_linux
 
 
 @dataclass(frozen=True, slots=True)
 class NativeCommand:
-    """An installed command and its calls. The options of a call are those of `NativeExecutor`.
+    """An installed command and its calls.
 
     Attributes
     ----------
@@ -41,6 +42,8 @@ class NativeCommand:
         Files and folders that every call can open.
     output_dir
         Folder for the files that calls write. Only a run with such a folder resumes.
+    options
+        The limits, retries and destinations of each call.
     is_local
         Whether the calls run in this machine's jail, so that the job never begins.
     """
@@ -49,17 +52,8 @@ class NativeCommand:
     lines: Sequence[Line]
     files: Sequence[str] = ()
     output_dir: Path | None = None
-    cores_per_call: int | None = None
-    memory: str | None = None
-    time_limit: str | None = None
+    options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
-    retries: int = 0
-    checkpoint: str | None = None
-    gpus: int = 0
-    gpu_memory: str | None = None
-    gpu_price: int | None = None
-    signal: str | None = None
-    connect: Sequence[str] = ()
 
 
 def run_lines(
@@ -95,10 +89,10 @@ def run_lines(
             raise BadArgument(f"{name} does not work with a native command: remove the option")
     output_dir = command.output_dir
     is_resumable = output_dir is not None
-    if command.checkpoint and not (command.retries or is_resumable):
+    if command.options.checkpoint and not (command.options.retries or is_resumable):
         raise BadArgument("no attempt would get the checkpoint: add --retries, or --output-dir to resume")
-    connect = tuple(map(str, owner_list(command.connect).entries))
-    keeps_attempts = is_resumable and bool(command.retries or command.checkpoint or connect)
+    connect = tuple(map(str, owner_list(command.options.connect).entries))
+    keeps_attempts = is_resumable and bool(command.options.retries or command.options.checkpoint or connect)
     with file_errors(), ExitStack() as stack:
         folder = UnitFolder(command.files, output_dir, native_bytes=FOLDER_BYTES_MAX, reporter=job.reporter)
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
@@ -125,16 +119,7 @@ def run_lines(
 
 def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
     of_calls: dict[str, Any] = {
-        "cores_per_call": command.cores_per_call,
-        "memory": command.memory,
-        "time_limit": command.time_limit,
-        "gpus": command.gpus,
-        "gpu_memory": command.gpu_memory,
-        "gpu_price": command.gpu_price,
-        "retries": command.retries,
-        "checkpoint": command.checkpoint,
-        "signal": command.signal,
-        "connect": command.connect,
+        **command.options.keywords(),
         "output": command.output_dir,
         "progress": False,
         "logs": job.options.get("logs", False),

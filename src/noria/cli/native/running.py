@@ -22,6 +22,7 @@ from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
+from noria.native.client.limits import NativeCallOptions
 from noria.node.logs import configure_logging
 
 NO_INPUT: Final = (
@@ -48,16 +49,18 @@ def run_command(
         plan_lines(template, files.map_file, encoding, TERMINAL),
         files=files.names or (),
         output_dir=files.output_dir,
-        cores_per_call=native.cores_per_call,
-        memory=native.memory,
-        time_limit=native.time_limit,
-        gpus=native.gpus or 0,
-        gpu_memory=native.gpu_memory,
-        gpu_price=native.gpu_price,
-        retries=native.retries or 0,
-        checkpoint=native.checkpoint,
-        signal=native.signal,
-        connect=native.connect or (),
+        options=NativeCallOptions(
+            cores_per_call=native.cores_per_call,
+            memory=native.memory,
+            time_limit=native.time_limit,
+            gpus=native.gpus or 0,
+            gpu_memory=native.gpu_memory,
+            gpu_price=native.gpu_price,
+            retries=native.retries or 0,
+            checkpoint=native.checkpoint,
+            signal=native.signal,
+            connect=tuple(native.connect or ()),
+        ),
         is_local=is_local,
     )
     job = terminal_job(budget, options)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import os
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Final
 
 import msgspec
@@ -26,7 +26,7 @@ SIGNAL_SECONDS: Final = 60
 class NativeCallOptions:
     """The options of `NativeExecutor` that may differ between its calls, as the user has given them.
 
-    `machine_bytes` bounds the default memory. `connect` has the canonical entries already.
+    `machine_bytes` bounds the default memory. `header` needs canonical entries in `connect`.
     """
 
     cores_per_call: int | None = None
@@ -41,6 +41,11 @@ class NativeCallOptions:
     gpu_price: int | None = None
     signal: str | None = None
     connect: tuple[str, ...] = ()
+
+    def keywords(self) -> dict[str, object]:
+        """Return the keywords that give an executor these options, without those of its job or machine."""
+        names = {each.name for each in fields(self)} - {"replicas", "machine_bytes"}
+        return {name: getattr(self, name) for name in names}
 
     def header(self) -> Call:
         """Return a header with the limits, checkpoint and destinations, or raise `ValueError`."""
