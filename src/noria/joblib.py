@@ -16,7 +16,6 @@ The block takes the settings of `Executor`, or ``local=True`` and those of `Loca
 from __future__ import annotations
 
 import functools
-import inspect
 import sys
 import threading
 import traceback
@@ -27,6 +26,7 @@ from itertools import takewhile
 from multiprocessing.pool import ThreadPool
 from typing import Any, Final, cast
 
+from noria.client.dispatch.options import JAILS, PYTHON, ExecutorKind, options_of, why_missing
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.integrations.sklearn_tasks import Task, portable, stays_here
 from noria.client.integrations.task_batches import BackendBypassed, BatchRunner, BlockEnded, batch_sizer
@@ -37,6 +37,7 @@ from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.native.bootstrap import chunks
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.opening import AnyExecutor, chosen_kind, ignored_options, open_executor
 from noria.primitives.errors import Error
 from noria.work.capture.state.callers import in_this_context
 from noria.work.results.notices import SandboxWarning
@@ -50,10 +51,8 @@ if not hasattr(joblib_parallel.ParallelBackendBase, "submit"):
 
 __all__ = ["BackendBypassed", "BlockEnded", "InvalidSetting", "NoriaBackend"]
 
-NETWORK_SETTINGS: Final = frozenset(inspect.signature(Executor).parameters) - {"refused"}
-LOCAL_SETTINGS: Final = frozenset(inspect.signature(LocalExecutor).parameters) - {"refused"}
-NATIVE_SETTINGS: Final = frozenset(inspect.signature(NativeExecutor).parameters) - {"refused"}
-SETTINGS: Final = NETWORK_SETTINGS | LOCAL_SETTINGS | {"local", "native", "executor"}
+OWN_SETTINGS: Final = frozenset({"local", "native", "executor"})
+SETTINGS: Final = options_of(PYTHON) | OWN_SETTINGS
 SETUP: Final = frozenset({"env", "initializer", "initargs"})
 USAGE: Final = 'with joblib.parallel_config(backend="noria", budget="5 NOR")'
 
@@ -81,19 +80,19 @@ class _NativeRunner(BatchRunner):
     call_some = staticmethod(chunks.call_some)
 
     def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
-        executor._backend.native.refuse_groups("joblib")
         super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)
-        self._seeded = executor._backend.native.seeded
-        self._may_group = executor._backend.native.may_group
+        self._native = executor._backend.native
 
     def start(self, tasks: Sequence[Task], sizer: ChunkSizer) -> ChunkFuture:
-        sizer.is_single |= not self._may_group
-        seeded = [(self._seeded(fn), positional, named) for fn, positional, named in map(portable, tasks)]
+        sizer.is_single |= not self._native.may_group
+        seeded = [
+            (self._native.seeded(fn), positional, named) for fn, positional, named in map(portable, tasks)
+        ]
         return super().start(seeded, sizer)
 
     def _submit(self, sent: list[tuple[bytes, Task]], sizer: ChunkSizer, lot: SeatLot) -> Any:
         # A unit of several tasks would repeat some after an exception, even with a fixed ``batch_size``.
-        if len(sent) > 1 and not self._may_group:
+        if len(sent) > 1 and not self._native.may_group:
             raise NeedsOwnUnit
         return super()._submit(sent, sizer, lot)
 
@@ -142,7 +141,7 @@ class NoriaBackend(joblib_parallel.ParallelBackendBase):  # type: ignore[misc]
         **settings: object,
     ) -> int:
         """Prepare for a `Parallel`, or hand it to threads if it asks for them."""
-        if misplaced := (SETTINGS | NATIVE_SETTINGS).intersection(settings) - SETUP:
+        if misplaced := SETTINGS.intersection(settings) - SETUP:
             raise InvalidSetting(f"Parallel does not take {min(misplaced)}: set it for the block, `{USAGE}`")
         if prefer == "threads" or require == "sharedmem":
             threads = joblib_parallel.ThreadingBackend(nesting_level=self.nesting_level)
@@ -259,35 +258,38 @@ def _runner(
 ) -> BatchRunner:
     if settings.get("resume") is not None:
         raise InvalidSetting("joblib groups its tasks differently in each run: remove resume, or use map")
-    if executor is not None:
-        if not isinstance(executor, Executor | LocalExecutor | NativeExecutor):
-            kinds = "an Executor or a LocalExecutor, or a NativeExecutor"
-            raise InvalidSetting(f"executor must be {kinds}, not {executor!r:.60}")
-        if local or native or settings:
-            extra = min(settings, default="local" if local else "native")
-            raise InvalidSetting(f"an executor has its own settings: remove {extra}")
-        executor._dispatcher.calls.refuse_resume("joblib, which groups its tasks differently in each run")
-        if isinstance(executor, Executor):
-            executor._job.lend_to("joblib")
-        if isinstance(executor, NativeExecutor):
-            return _NativeRunner(executor, is_borrowed=True)
-        return BatchRunner(executor, is_borrowed=True)
-    known = SETTINGS if local else NETWORK_SETTINGS | {"local", "native", "executor"}
-    if native:
-        known = known - (LOCAL_SETTINGS - NETWORK_SETTINGS - {"max_workers"}) | NATIVE_SETTINGS
-    if unknown := settings.keys() - known:
-        usable = ", ".join(sorted(known - {"audit", "changed", "resume"}))
-        raise InvalidSetting(f"the backend has no setting {min(unknown)}: use {usable}")
-    if native and local:
-        own = inspect.signature(NativeExecutor.local).parameters.keys() & settings.keys()
-        return _NativeRunner(NativeExecutor.local(**{name: settings[name] for name in own}))
-    if native:
-        return _NativeRunner(NativeExecutor(**settings))
-    if local:
-        return BatchRunner(LocalExecutor(**{name: settings[name] for name in LOCAL_SETTINGS & set(settings)}))
-    if settings.get("audit"):
+    is_borrowed = executor is not None
+    if executor is None:
+        kind = chosen_kind(native=native, local=local)
+        executor = open_executor(kind, _checked(kind, settings))
+    elif not isinstance(executor, AnyExecutor):
+        kinds = "an Executor or a LocalExecutor, or a NativeExecutor"
+        raise InvalidSetting(f"executor must be {kinds}, not {executor!r:.60}")
+    elif local or native or settings:
+        extra = min(settings, default="local" if local else "native")
+        raise InvalidSetting(f"an executor has its own settings: remove {extra}")
+    if isinstance(executor, NativeExecutor):
+        return _NativeRunner(executor, is_borrowed=is_borrowed)
+    return BatchRunner(executor, is_borrowed=is_borrowed)
+
+
+def _checked(kind: ExecutorKind, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings for a block's executor, or raise `InvalidSetting`."""
+    known = options_of(kind) | ignored_options(kind)
+    passed = dict(settings)
+    for name in sorted(settings.keys() - known):
+        reason = why_missing(kind, name)
+        if not reason:
+            usable = ", ".join(sorted((known | OWN_SETTINGS) - {"audit", "changed", "resume"}))
+            raise InvalidSetting(f"the backend has no setting {name}: use {usable}")
+        if kind not in JAILS or name not in options_of(ExecutorKind.VERIFIED | ExecutorKind.NATIVE):
+            raise InvalidSetting(f"the backend has no setting {name}, which {reason}")
+        # `NativeExecutor` refuses the rest itself, but released programs may pass them to a local block.
+        if kind is ExecutorKind.LOCAL_NATIVE and passed.pop(name):
+            warnings.warn(f"the backend ignores {name}, which {reason}", stacklevel=_level_of_caller())
+    if kind is ExecutorKind.VERIFIED and settings.get("audit"):
         raise InvalidSetting("joblib cannot take back a result that an audit corrects later: remove audit")
-    return BatchRunner(Executor(**settings))
+    return passed
 
 
 def _closing(unregister: Callable[[Any], None]) -> Callable[[Any], None]:

@@ -165,7 +165,6 @@ class LocalExecutor(Executor):
         self._pool = self._backend.pool
         # Dask and other libraries read this attribute of the standard executors.
         self._max_workers = workers
-        self._prints_logs = logs
         if (console := console_for(progress)) is not None:
             bar = ProgressBar(_progress_reader(self._calls.counter, self._pool), console)
             self._calls.show(bar)

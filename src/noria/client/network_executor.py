@@ -272,7 +272,6 @@ class Executor(BudgetFirst, futures.Executor):
         run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice)
         self.choice = settings.choice
         self._runtime = runtime
-        self._prints_logs = logs
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files)
         self._job_thread = self._job.thread

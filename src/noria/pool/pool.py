@@ -29,14 +29,14 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 import noria.client.job.exit  # noqa: F401
 from noria.client.dispatch.backend import Items, ReadItems
 from noria.client.dispatch.labels import function_name
+from noria.client.dispatch.options import JAILS
 from noria.client.maps.mapping import check_arguments
 from noria.client.maps.reading import read_all
-from noria.native.client.executor import NativeExecutor
+from noria.native.client.opening import AnyExecutor
 from noria.pool import executors
 from noria.pool.counters import RestartedCounters
 from noria.pool.delivery import PoolTask, ResultDelivery
 from noria.pool.differences import ForkedVariables
-from noria.pool.executors import AnyExecutor
 from noria.pool.feeding import MapFeeder, outcome_of
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
@@ -117,21 +117,21 @@ class Pool(multiprocessing.pool.Pool):
             raise ValueError(f"processes must be at least 1, not {processes}")
         if maxtasksperchild is not None and (not isinstance(maxtasksperchild, int) or maxtasksperchild < 1):
             raise ValueError(f"maxtasksperchild must be an integer above 0, not {maxtasksperchild!r:.40}")
-        self.executor = executors.open_executor(
+        self.executor = executors.pool_executor(
             processes, initializer, initargs, native=native, local=local, executor=executor, **options
         )
-        executors.copy_like_pickle(self.executor)
-        executors.limit_units_per_process(self.executor, maxtasksperchild)
         self._processes = processes or self.executor._max_workers
         # Libraries such as Dask count the workers with `len(pool._pool)`.
         self._pool = range(self._processes)
         self._dispatcher = executors.dispatcher_of(self.executor)
+        self._backend = self._dispatcher.backend
+        self._backend.serve_pool(maxtasksperchild)
         self._variables = ForkedVariables(initializer)
         self._owner = os.getpid()
         self._task_thread = SerialThread("noria-pool-tasks")
         # Only then does a process pool have a single worker, whose counters are predictable.
         self._has_one_worker = processes == 1 and maxtasksperchild is None
-        self._counters = RestartedCounters(initializer, is_native=isinstance(self.executor, NativeExecutor))
+        self._counters = RestartedCounters(initializer, is_native=self._backend.kind in JAILS)
         self._delivery = ResultDelivery(self._counters)
         self._state = RUN
         _POOLS.add(self)
@@ -237,7 +237,7 @@ class Pool(multiprocessing.pool.Pool):
         """Prepare a map whose result is one list. Return its task, and the function that starts its calls."""
         # Programs compute their chunk size from the number of items, and so get 0 for none.
         if chunksize is None or not items:
-            chunksize = executors.default_chunksize(self.executor, len(items))
+            chunksize = self._backend.default_chunksize(len(items))
         task, feed = self._prepare(func, items, chunksize, result)
         task.stops_at_error = not executors.finishes_failed_maps(self.executor)
         return task, feed
@@ -279,7 +279,7 @@ class Pool(multiprocessing.pool.Pool):
         task = PoolTask(self, function_name(func), receiver, feeder.stop, counter=self._counter(func))
         self._delivery.add(task)
         submitting = ExitStack()
-        submitting.enter_context(executors.submitting(self.executor))
+        submitting.enter_context(self._backend.submitting())
 
         def feed() -> None:
             with submitting, self._abandoning(task):

@@ -2,15 +2,19 @@
 
 import inspect
 import re
+from functools import partial
 
 import pytest
+from joblib import parallel_config
 
+import noria.joblib  # noqa: F401
 from noria import Executor, LocalExecutor, NativeExecutor, Pool, ProgramExecutor
 from noria.client.dispatch.options import OPTIONS, ExecutorKind, options_of, why_missing
 from noria.client.job.settings import JobOptions
 from noria.client.wallet import Wallet
 from tests.client.network_world import world
 from tests.market.requester.fakes import key_of
+from tests.native.jails import require_jail
 
 CONSTRUCTORS = {
     ExecutorKind.VERIFIED: Executor,
@@ -73,3 +77,26 @@ def test_max_workers_is_the_size_that_libraries_see(monkeypatch, tmp_path):
                 assert executor._max_workers == len(pool._pool) == 4
         with Pool(**options) as pool:
             assert len(pool._pool) == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("native", [False, True])
+@pytest.mark.parametrize("make", [Pool, partial(parallel_config, "noria")])
+def test_local_alone_moves_a_pool_or_a_block_to_this_machine(make, native):
+    if native:
+        require_jail()
+    with make(local=True, native=native, max_workers=1, budget="1 NOR", replicas=3) as opened:
+        executor = (opened if make is Pool else opened["backend"]).executor
+        assert type(executor) is (NativeExecutor if native else LocalExecutor)
+        assert executor._max_workers == 1
+    with pytest.raises(TypeError, match="budgte"):
+        make(local=True, native=native, budgte="1 NOR")
+
+
+def test_a_local_jail_does_not_drop_detach_silently():
+    require_jail()
+    options = {"local": True, "native": True, "detach": "1d"}
+    with pytest.raises(ValueError, match="detach needs miners"):
+        Pool(**options)
+    with pytest.warns(UserWarning, match="ignores detach"), parallel_config("noria", **options):
+        pass

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
+from noria.client.dispatch.options import ExecutorKind
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
@@ -101,7 +103,11 @@ class ExecutorBackend(Protocol[F_co]):
     must not.
     """
 
+    kind: ExecutorKind
     calls: Submissions
+    audit: float
+    """The share of the results that are checked only after their delivery."""
+    prints_logs: bool
     keeps_files: bool
     """Whether a future holds the files that its call wrote."""
 
@@ -114,6 +120,18 @@ class ExecutorBackend(Protocol[F_co]):
 
     def resume_tier(self) -> ResumeTier:
         """Return what ``resume`` needs to know of this backend's calls."""
+
+    def lend_to(self, library: str) -> None:
+        """Prepare for a library that groups calls and keeps their results, or raise `InvalidOption`."""
+
+    def serve_pool(self, units_per_process: int | None) -> None:
+        """Let calls copy values as `pickle` does, and replace a process after so many units."""
+
+    def default_chunksize(self, calls: int) -> int | None:
+        """Return the calls for each unit of a pool's map that names no size; None if the size adapts."""
+
+    def submitting(self) -> AbstractContextManager[None]:
+        """Return a context in which a map starts its calls. A detached job cannot be left during it."""
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``. `lot` is that of the earlier units which have held the same work."""

@@ -56,6 +56,11 @@ class CallDispatcher(Generic[F]):
         return other
 
     @property
+    def backend(self) -> ExecutorBackend[F]:
+        """The place where the calls run."""
+        return self._backend
+
+    @property
     def view(self) -> ViewCalls | None:
         """The calls that this dispatcher's view shuts down; None if it is the executor's own."""
         return self._views[-1] if self._views else None

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import copy
+import math
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -29,6 +31,8 @@ from noria.work.workers import Outcome, ProgramSource, WorkerPool
 if TYPE_CHECKING:
     from noria.client.resume.tier import ResumeTier
 
+CHUNKS_PER_WORKER: Final = 4
+"""The standard pool divides a list into so many chunks for each worker."""
 WINDOW_PER_WORKER: Final = 4
 """Maximum number of a map's queued or running calls per worker."""
 
@@ -39,6 +43,7 @@ class LocalBackend:
     kind = ExecutorKind.LOCAL
     future_type = CallFuture
     keeps_files = True
+    audit = 0.0
 
     def __init__(
         self,
@@ -53,6 +58,7 @@ class LocalBackend:
         logs: bool = False,
     ) -> None:
         self._logs = LogPublisher(logs)
+        self.prints_logs = logs
         self.sandbox = sandbox
         self._workers = workers
         self._fuel_limit = fuel_limit
@@ -84,6 +90,21 @@ class LocalBackend:
         from noria.client.resume.sandbox import SandboxTier
 
         return SandboxTier(self.sandbox)
+
+    def lend_to(self, library: str) -> None:
+        """Do nothing, because any library can use these calls."""
+
+    def serve_pool(self, units_per_process: int | None) -> None:
+        """Let calls copy values as `pickle` does. Each unit starts afresh anyway."""
+        self.sandbox = replace(self.sandbox, is_pool=True)
+
+    def submitting(self) -> AbstractContextManager[None]:
+        """Return an empty context, because the sandbox's calls cannot be detached."""
+        return nullcontext()
+
+    def default_chunksize(self, calls: int) -> int | None:
+        """Return the chunk size of the standard pool."""
+        return max(1, math.ceil(calls / (CHUNKS_PER_WORKER * self._workers)))
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -50,6 +51,8 @@ class NetworkBackend:
         self.sandbox = sandbox
         self.calls = job.calls
         self.inputs = JobInputs(job.thread, sandbox.choice, sandbox.objects)
+        self.audit = job.thread.settings.choice.audit
+        self.prints_logs = job.thread.settings.logs
         self._job = job
         self._tier: ResumeTier | None = None
         self.fuel_limit = job.thread.settings.fuel_limit
@@ -72,6 +75,22 @@ class NetworkBackend:
         # Views share it, because fingerprints must not depend on the runtime that a call has chosen since.
         self._tier = self._tier or SandboxTier(self.sandbox, self.inputs.require)
         return self._tier
+
+    def lend_to(self, library: str) -> None:
+        """Warn if audits may correct results that a library has used."""
+        self._job.lend_to(library)
+
+    def serve_pool(self, units_per_process: int | None) -> None:
+        """Let calls copy values as `pickle` does. Each unit starts afresh anyway."""
+        self.sandbox = replace(self.sandbox, is_pool=True)
+
+    def submitting(self) -> AbstractContextManager[None]:
+        """Return an empty context, because the sandbox's calls cannot be detached."""
+        return nullcontext()
+
+    def default_chunksize(self, calls: int) -> int | None:
+        """Return None, because the size adapts to the calls."""
+        return None
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""

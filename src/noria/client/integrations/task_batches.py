@@ -71,6 +71,8 @@ class BatchRunner:
     def __init__(self, executor: Executor | LocalExecutor, *, is_borrowed: bool = False) -> None:
         self.executor = executor
         self._dispatcher = executor._dispatcher
+        self._dispatcher.calls.refuse_resume("joblib, which groups its tasks differently in each run")
+        self._dispatcher.backend.lend_to("joblib")
         self._is_borrowed = is_borrowed
         self._is_closed = False
         self._pending: set[ChunkFuture] = set()
@@ -109,7 +111,7 @@ class BatchRunner:
             with suppress(InvalidStateError, OSError, ValueError):
                 result_bytes = unit._result_bytes if isinstance(unit, NetworkFuture) else 0
                 sizer.note(max(1, calls), unit.fuel, 0, result_bytes)
-                if not self.executor._prints_logs:
+                if not self._dispatcher.backend.prints_logs:
                     print(unit.log, end="", file=sys.stderr)
 
         future = ChunkFuture(list(zip(keys, tasks, strict=True)), start_unit, note)

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import InvalidStateError
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
@@ -53,6 +53,7 @@ from noria.work.preludes.call_setup import CallSetup
 
 if TYPE_CHECKING:
     from noria.client.resume.tier import ResumeTier
+    from noria.native.client.detached.thread import DetachedThread
     from noria.native.client.resume.unit import ResumedUnit
 
 T = TypeVar("T")
@@ -183,6 +184,7 @@ class NativeBackend:
 
     future_type = NativeFuture
     keeps_files = False
+    audit = 0.0
 
     def __init__(
         self, native: NativeCalls, job: NativeJobThread | LocalJob, lifetime: JobLifetime, workers: int
@@ -193,8 +195,9 @@ class NativeBackend:
         self._job = job
         self._lifetime = lifetime
         self.workers = workers
-        self.is_detached = False
-        """Whether a map hands over all its units at once, however large, so that the user can leave."""
+        self.prints_logs = False
+        self.detached: DetachedThread | None = None
+        """The job if it is detached. A map then hands over all its units at once, so the user can leave."""
         self._requirements: dict[Hashable, Requirements] = {}
         self._costs: dict[Hashable, CallCosts] = {}
         if not isinstance(job, LocalJob):
@@ -222,6 +225,24 @@ class NativeBackend:
 
         assert self.calls.run is not None
         return open_tier(self.native, self.calls.run.folder)
+
+    def lend_to(self, library: str) -> None:
+        """Raise `InvalidOption` if a library must not group these calls."""
+        self.native.refuse_groups(library)
+
+    def serve_pool(self, units_per_process: int | None) -> None:
+        """Let calls copy values as `pickle` does, and let a jail replace its process after so many units."""
+        self.native.is_pool = True
+        if units_per_process is not None:
+            self.native.units_per_process = units_per_process
+
+    def default_chunksize(self, calls: int) -> int | None:
+        """Return 1 in a detached job, which orders all units before it knows the time of a call."""
+        return None if self.detached is None else 1
+
+    def submitting(self) -> AbstractContextManager[None]:
+        """Return a context during which a detached job does not let the program leave."""
+        return nullcontext() if self.detached is None else self.detached.mapping(None)
 
     def plan_call(self, fn: Callable[..., Any], files: UnitFiles, lot: SeatLot | None = None) -> CallPlan:
         """Begin a ``submit``."""
@@ -271,7 +292,7 @@ class NativeBackend:
                 is_bounded=True,
             )
 
-        if self.is_detached:
+        if self.detached is not None:
             return MapPlan(start, sys.maxsize)
         if chunksize is not None or not self.native.may_group:
             return MapPlan(start, lambda: meter.window(self._widen(WINDOW)))

@@ -234,9 +234,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)
         if self._detached is not None:
             self._detached.graph = self._backend.calls.graph
-            self._backend.is_detached = True
+            self._backend.detached = self._detached
         self._hired_for = per_call.connect
-        self._prints_logs = logs
+        self._backend.prints_logs = logs
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
     @classmethod
@@ -309,10 +309,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         refuse_prepaid(run)
         job = LocalJob(max_workers, logs=logs, allowed=allowed)
         self = cls.__new__(cls)
-        self._prints_logs = logs
         self._open(
             native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers, run
         )
+        self._backend.prints_logs = logs
         return self
 
     def _open(
