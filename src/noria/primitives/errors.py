@@ -10,6 +10,12 @@ from typing import ClassVar, Self
 class Error(Exception):
     """The base of every error that Noria defines. Your own function's exceptions keep their class."""
 
+    def _render_traceback_(self) -> list[str]:
+        """Return what IPython shows. Its own traceback buries the message under Noria's frames."""
+        from noria.primitives.short_tracebacks import short_traceback
+
+        return short_traceback(self)
+
 
 class OperationError(Error):
     """An operation failed. The message names the wrong value and the remedy.

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import Flag, auto
 from typing import Final
 
-from noria.primitives.errors import InvalidOption
+from noria.primitives.errors import Error, InvalidOption
 
 
 class ExecutorKind(Flag):
@@ -43,7 +43,11 @@ PYTHON: Final = SANDBOXES | JAILS
 ALL: Final = PAID | FREE
 
 
-class UnsupportedOption(InvalidOption, TypeError):
+class UnexpectedKeyword(Error, TypeError):
+    """An executor has got a keyword that it does not take."""
+
+
+class UnsupportedOption(InvalidOption, UnexpectedKeyword):
     """A native executor has got an option that only other executors take."""
 
 
@@ -124,7 +128,7 @@ def why_missing(kind: ExecutorKind, name: str) -> str:
 
 
 def check_options(kind: ExecutorKind, given: Mapping[str, object]) -> None:
-    """Raise `TypeError` for a keyword that an executor lacks.
+    """Raise `UnexpectedKeyword` for a keyword that an executor lacks.
 
     Released programs rely on two exceptions: `ProgramExecutor` only warns, and a native executor accepts
     another's option that is switched off.
@@ -140,7 +144,7 @@ def check_options(kind: ExecutorKind, given: Mapping[str, object]) -> None:
             raise UnsupportedOption(name, reason)
         explanation = f", which {reason}" if reason else _spelling_hint(kind, name)
         if kind is not ExecutorKind.PROGRAM:
-            raise TypeError(f"{NAMES[kind]} got an unexpected keyword argument {name!r}{explanation}")
+            raise UnexpectedKeyword(f"{NAMES[kind]} got an unexpected keyword argument {name!r}{explanation}")
         warnings.warn(f"{NAMES[kind]} ignores the keyword {name!r}{explanation}", stacklevel=3)
 
 

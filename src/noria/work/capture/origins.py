@@ -23,7 +23,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue
+from noria.work.capture.values import UnencodableValue  # That module makes it a `noria.Error`.
+from noria.work.guest.kinds import HEAP_TYPE
 from noria.work.runtimes import catalogue
 from noria.work.science_guest.libraries import LIBRARIES, package_of
 
