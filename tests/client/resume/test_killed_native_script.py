@@ -13,7 +13,10 @@ SCRIPT = """
 import time
 from noria import NativeExecutor
 
+REGIONS = set("abcdefghijklmnop")
+
 def began(seconds):
+    assert "a" in REGIONS
     now = time.time()
     print("running", seconds, flush=True)
     time.sleep(seconds)
@@ -27,7 +30,8 @@ with NativeExecutor("100 NOR", resume="run", time_limit="1m", memory="256 MiB", 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("call", ["executor.submit(began, 5).result()", "*executor.map(began, [5])"])
-def test_the_unchanged_script_collects_the_call(call):
+def test_the_unchanged_script_collects_the_call(call, monkeypatch):
+    monkeypatch.setenv("PYTHONHASHSEED", "random")
     Path("script.py").write_text(SCRIPT.format(call=call))
     command = [sys.executable, "-u", "script.py"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as first:

@@ -39,6 +39,18 @@ create table if not exists outputs (name text primary key, key blob, digest blob
 create index if not exists outputs_of_call on outputs (key);
 create table if not exists prepaid (key blob primary key, call blob, folder blob);
 create index if not exists prepaid_of_call on prepaid (call);
+create table if not exists sent (seed blob primary key, expiry integer, sealed blob not null);
+create index if not exists sent_by_expiry on sent (expiry);
+create table if not exists sent_pieces (seed blob, digest blob, primary key (seed, digest)) without rowid;
+create index if not exists users_of_piece on sent_pieces (digest);
+create table if not exists pieces (digest blob primary key, data blob not null);
+create trigger if not exists end_sent after delete on sent begin
+    delete from sent_pieces where seed = old.seed;
+end;
+create trigger if not exists end_piece after delete on sent_pieces
+when not exists (select 1 from sent_pieces where digest = old.digest) begin
+    delete from pieces where digest = old.digest;
+end;
 """
 """The tables of a resume folder.
 
@@ -48,6 +60,7 @@ create index if not exists prepaid_of_call on prepaid (call);
 - ``shared`` holds fingerprints and symbol tables by their digests.
 - ``outputs`` says which call wrote each output file.
 - ``prepaid`` and ``mixed`` concern unfinished native units; see `with_other_files` and `is_mixed`.
+- ``sent`` lists those whose pickles hold sets. ``pieces`` has these pickles while ``sent_pieces`` uses them.
 """
 SYMBOL_TABLES_MAX: Final = 64
 

@@ -193,6 +193,8 @@ class NativeBackend:
         self.native = native
         self.calls = lifetime.calls
         self._job = job
+        self._secret = b"" if isinstance(job, LocalJob) else job.wallet.key.secret
+        """Seals the pickles in a resume folder. This machine's jail keeps no results, and so needs none."""
         self._lifetime = lifetime
         self.workers = workers
         self.prints_logs = False
@@ -380,6 +382,8 @@ class NativeBackend:
             call = resumed.header(call)
         if not isinstance(self._job, LocalJob):
             call = needed.put_into(call)
+        if resumed is not None and self._secret:
+            sent = resumed.as_first_sent(sent, call.seconds, self._secret)
         future = NativeFuture(name, sent.decode, call, files, self.native.files.output, may_split=may_split)
         future.resumed = resumed
         parts = self._shared.split(sent.pieces)

@@ -74,6 +74,14 @@ class Decode(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
+class PayloadOutline:
+    """What the order of sets cannot change in a payload: the pieces before its pickles, and its facts."""
+
+    head_pieces: int
+    facts: tuple[object, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class NativeCall:
     """An encoded call or chunk of calls: its payload, its packages, and the decoder of its result."""
 
@@ -91,6 +99,8 @@ class NativeCall:
     """The large values, which the call must get as files."""
     own_bytes: int = 0
     """The size of the function and the arguments, of which each call of a chunk gets a copy."""
+    outline: PayloadOutline | None = None
+    """None unless the call may be resumed, and another process may pickle its sets in another order."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -143,6 +153,7 @@ class NativeFunction:
         self.kind = kind_of(fn)
         self._fn = fn
         self._trusts = trusts
+        self._is_pool = is_pool
         self._streams = streams
         self._units_per_process = units_per_process
         self._is_replicated = is_replicated
@@ -226,7 +237,15 @@ class NativeFunction:
             setup=self._builder.setup,
         )
         sets = self._sets(image.top, *parcels.values())
-        return _ImagePayload(image, pieces, tuple(packer.values), numbers, generators, decode, sets)
+        may_vary = self._may_vary(image.top, *parcels.values())
+        return _ImagePayload(image, pieces, tuple(packer.values), numbers, generators, decode, sets, may_vary)
+
+    def _may_vary(self, *picklers: pickle.Pickler) -> bool:
+        if not self._builder.is_resumed:
+            return False
+        from noria.native.client.identity.set_orders import has_varying_set
+
+        return any(map(has_varying_set, picklers))
 
     def _sets(self, *picklers: pickle.Pickler) -> tuple[SetOrder, ...]:
         if not self._builder.is_resumed:
@@ -287,8 +306,19 @@ class NativeFunction:
         if copies := [*image.reach.notes.shared, *self._function.notes.shared, *arguments.notes.shared]:
             decode = partial(_decode_beside_shared_memory, self._builder, self.name, copies, decode)
         own_bytes = self._function.sink.size + arguments.sink.size
+        outline = None
+        if shared.may_vary or self._may_vary(arguments):
+            outline = PayloadOutline(1 + len(image.head), (*facts, self._is_pool))
         return NativeCall(
-            PYTHON, image.needs.requirements, pieces, decode, image.reach.code, sets, values, own_bytes
+            PYTHON,
+            image.needs.requirements,
+            pieces,
+            decode,
+            image.reach.code,
+            sets,
+            values,
+            own_bytes,
+            outline,
         )
 
 
@@ -303,6 +333,7 @@ class _ImagePayload:
     generators: set[bytes]
     decode: Decode
     sets: tuple[SetOrder, ...]
+    may_vary: bool
 
 
 def _numbers(parcel: Parcel, image: ModuleImage) -> list[int]:

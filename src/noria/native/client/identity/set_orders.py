@@ -41,6 +41,12 @@ def orders_in(
     return orders
 
 
+def has_varying_set(pickler: pickle.Pickler) -> bool:
+    """Return whether a pickler has written a set whose order can differ between processes."""
+    sets = (value for _, value in pickler.memo.copy().values() if issubclass(type(value), (set, frozenset)))
+    return any(len(members) > 1 and not all(map(has_fixed_hash, members)) for members in sets)
+
+
 def _groups(members: list[Any]) -> Iterator[list[Any]]:
     """Yield the members, and those among them whose order may outlast a change of the others' hashes."""
     numbers = list(filter(has_fixed_hash, members))

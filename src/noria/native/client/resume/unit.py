@@ -22,6 +22,7 @@ from noria.native.calls import Call
 from noria.native.client.functions import NativeCall
 from noria.native.client.identity.calls import is_covered
 from noria.native.client.result import NativeResult
+from noria.native.client.resume.sent_pickles import as_first_sent, forget_sent
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.values.returned import save_appendix
 from noria.primitives.disk.storage_faults import is_disk_full
@@ -75,6 +76,7 @@ class ResumedUnit:
         self.attempts = self._attempts(record.seed)
         self._take_over_prepayments()
         self._has_other_files = False
+        self._has_stored_pickles = False
         self._withdraw_replaced()
         if (self.is_prepaid or has_checkpoint) and not record.problem:
             if self._is_kept:
@@ -95,6 +97,11 @@ class ResumedUnit:
             return call
         env = dict(call.env) | {RUN_VARIABLE: self._run.checks.run.hex()}
         return msgspec.structs.replace(call, env=tuple(sorted(env.items())))
+
+    def as_first_sent(self, sent: NativeCall, seconds: int, secret: bytes) -> NativeCall:
+        """Return the call with the payload by which a miner may know it. A prepaid one needs no payload."""
+        self._has_stored_pickles = sent.outline is not None and not self.is_prepaid
+        return as_first_sent(self._record, sent, seconds, secret) if self._has_stored_pickles else sent
 
     def note_order(self, unit: WorkUnit) -> None:
         """Prepare for the result of an attempt, which a later run may get."""
@@ -150,6 +157,8 @@ class ResumedUnit:
             if release is not None:
                 if self.is_prepaid:
                     run.tables.end_prepayment((call.key for call in self._record.calls), self._record.seed)
+                if self._has_stored_pickles:
+                    forget_sent(self._record)
                 run.folder.after_flush(release)
             if not run.open_units:
                 # The job may close now, and could then acknowledge nothing.

@@ -1,0 +1,87 @@
+"""Let a later run send a unit's pickles again, although its own have their sets in another order.
+
+A miner finds a running call or a kept result by the unit's id, which hashes the payload. A set of strings has
+another order in each process, so the resume folder keeps such pickles until their unit has ended. A jail runs
+them with the user's files and secrets, so they are sealed with a key that the folder does not hold.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from typing import Final
+
+import msgspec
+
+from noria.client.resume.identity.fingerprint import digest_of
+from noria.client.resume.legends import SetOrder
+from noria.client.resume.record import ResultRecord
+from noria.client.resume.stored import pack, unpack
+from noria.client.resume.tables import ResumeTables
+from noria.native.client.functions import NativeCall
+from noria.primitives.hashes import blake3
+from noria.primitives.seals import seal, unseal
+
+KEPT_SECONDS: Final = 30 * 86_400
+"""How long pickles stay after their call's time limit: well over a week in a queue and a day at a miner."""
+
+
+class _SentPickles(msgspec.Struct, frozen=True, array_like=True):
+    """The digests of a unit's pickled pieces, and the orders of the sets in them."""
+
+    digests: list[bytes]
+    sets: tuple[SetOrder, ...]
+
+
+def as_first_sent(record: ResultRecord, sent: NativeCall, seconds: int, secret: bytes) -> NativeCall:
+    """Return a call with the pickles of an earlier run's unfinished unit, or else store its own.
+
+    `seconds` is its time limit. The earlier pickles serve only where their result would be reused too.
+    """
+    if sent.outline is None or record.problem:
+        return sent
+    tables = record.run.tables
+    key = blake3(b"noria sent pickles" + secret)
+    head = sent.pieces[: sent.outline.head_pieces]
+    # The seed does not cover the sources, the numbers of the classes in a result, or code that has changed
+    # since a checkpoint.
+    context = digest_of(
+        (
+            record.seed,
+            record.shape,
+            record.symbols.names,
+            [call.fingerprint.digest for call in record.calls],
+            [blake3(piece) for piece in head],
+            [value.name for value in sent.values],
+            sent.outline.facts,
+        )
+    )
+    rows = tables.query("select cast(sealed as blob) from sent where seed = ?", record.seed)
+    earlier = unpack(unseal(key, rows[0][0], context), _SentPickles) if rows else None
+    if earlier is not None:
+        symbols = msgspec.structs.replace(record.symbols, sets=earlier.sets)
+        pickles = [_piece(tables, digest) for digest in earlier.digests]
+        if list(map(blake3, pickles)) == earlier.digests and not symbols.is_reordered(record.symbols):
+            record.symbols = symbols
+            return replace(sent, pieces=(*head, *pickles))
+    pieces = [(blake3(piece), piece) for piece in sent.pieces[len(head) :]]
+    digests = [digest for digest, _ in pieces]
+    sealed = seal(key, pack(_SentPickles(digests, record.symbols.sets)), context)
+    now = int(time.time())
+    tables.write(
+        ("delete from sent where seed = ? or expiry < ?", [(record.seed, now)]),
+        ("insert into sent values (?, ?, ?)", [(record.seed, now + seconds + KEPT_SECONDS, sealed)]),
+        ("insert or ignore into sent_pieces values (?, ?)", [(record.seed, digest) for digest in digests]),
+        ("insert or ignore into pieces values (?, ?)", pieces),
+    )
+    return sent
+
+
+def forget_sent(record: ResultRecord) -> None:
+    """Delete the pickles of a unit that has ended."""
+    record.run.tables.write(("delete from sent where seed = ?", [(record.seed,)]))
+
+
+def _piece(tables: ResumeTables, digest: bytes) -> bytes:
+    rows = tables.query("select cast(data as blob) from pieces where digest = ?", digest)
+    return bytes(rows[0][0]) if rows else b""
