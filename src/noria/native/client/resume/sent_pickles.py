@@ -65,7 +65,7 @@ def as_first_sent(record: ResultRecord, sent: NativeCall, seconds: int, secret: 
             record.symbols = symbols
             return replace(sent, pieces=(*head, *pickles))
     pieces = [(blake3(piece), piece) for piece in sent.pieces[len(head) :]]
-    digests = [digest for digest, _ in pieces]
+    digests: list[bytes] = [digest for digest, _ in pieces]
     sealed = seal(key, pack(_SentPickles(digests, record.symbols.sets)), context)
     now = int(time.time())
     tables.write(
