@@ -31,6 +31,7 @@ from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.preludes.gaps import watcher_of
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.preludes.streams import KeyWriter, may_draw
 from noria.work.results.positions import positions_finisher
@@ -157,9 +158,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return call
+            return self._watched(call)
         usual = [self.key(positional, named or {}, index, call)]
-        return self._keyed(call, list(keys or usual), is_group=False)
+        call = self._keyed(call, list(keys or usual), is_group=False)
+        return self._watched(call)
 
     def group(
         self,
@@ -177,9 +179,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return call
+            return self._watched(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
-        return self._keyed(call, list(keys or usual), is_group=True)
+        call = self._keyed(call, list(keys or usual), is_group=True)
+        return self._watched(call)
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -233,6 +236,10 @@ class PreparedFunction:
         if head not in self._writers:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys, is_group=is_group)
+
+    def _watched(self, call: Call) -> Call:
+        watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
+        return watcher.call(call)
 
     def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
         return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None

@@ -23,6 +23,7 @@ from noria.work.results.notices import SandboxWarning
 from noria.work.science_patches.start import INSTALLED
 
 FOLDER: Final = Path(__file__).parents[1] / "science_patches"
+GAP_GUEST: Final = Path(__file__).with_name("gap_guest.py")
 COMPILE_FUEL: Final = 10**11
 
 
@@ -79,7 +80,7 @@ def compiled(name: str) -> bytes:
     sandbox = Sandbox(compiled_folder())
     program = sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
     texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("[!.]*.py")}
-    text = texts.pop(name)
+    text = GAP_GUEST.read_text("utf-8") if name == GAP_GUEST.stem else texts.pop(name)
     others = set(re.findall(r"\b[A-Z_]+\b", "\n".join(texts.values())))
     call = capture(guest_function(_compile)).call((name, text, others))
     return bytes(decode_result(program.run(call.archive, COMPILE_FUEL).output))
@@ -126,5 +127,5 @@ def _compile(name: str, text: str, others: set[str]) -> bytes:
 
 
 if __name__ == "__main__":
-    for each in FOLDER.glob("[a-z]*.py"):
+    for each in (*FOLDER.glob("[a-z]*.py"), GAP_GUEST):
         each.with_suffix(".z").write_bytes(compiled(each.stem))

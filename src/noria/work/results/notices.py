@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from noria.work.guest.decoder import MalformedValue
+from noria.work.results.gaps import GAP, warning_of_gap
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
 
 MISSED: Final = "missed: "
@@ -24,7 +25,10 @@ def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -
     first, data = split_notices(data)
     second, data = split_notices(data)
     for notice in (*first, *second):
-        if not notice.startswith(MISSED):
+        if notice.startswith(GAP):
+            if text := warning_of_gap(notice):
+                warnings.warn(text, SandboxWarning, stacklevel=1)
+        elif not notice.startswith(MISSED):
             warnings.warn(notice, SandboxWarning, stacklevel=1)
         elif on_miss is not None:
             on_miss(notice)

@@ -1,0 +1,109 @@
+"""Add `gap_guest` to the input of a Python unit, to observe what the sandbox's gaps do to the call.
+
+The steps follow those of a call's arguments and of its random stream, so they change neither its numbers nor
+its identity in a resume folder. Code that can neither catch an error nor read a clock is not observed.
+"""
+
+from __future__ import annotations
+
+import pickle
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from functools import lru_cache
+from typing import Final
+
+from noria.work.capture import archive
+from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.work.functions import STANDARD, Call
+from noria.work.guest import container
+from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
+from noria.work.preludes.patch_code import FOLDER, GAP_GUEST
+from noria.work.science_guest import layout
+
+SIGNS: Final = {
+    "errors": re.compile(r"\b(except|suppress|__exit__|ExitStack)\b"),
+}
+"""The words without which code cannot do what is observed. A false alarm only costs some fuel."""
+SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}
+
+
+class GapWatcher:
+    """Adds the observer to the calls that belong to one function part."""
+
+    def __init__(self, function: bytes, *, has_packages: bool) -> None:
+        steps = container.parse_part(function, FUNCTION_TAG)[0]
+        self._first = len(steps)
+        self._helpers = _helper_modules(steps, 0)
+        # Packages are compressed, so their code cannot be searched.
+        self._subjects = set(SIGNS) if has_packages else _subjects(steps, self._helpers)
+
+    def call(self, call: Call) -> Call:
+        """Return a call or a group with the steps, if it needs them and has room for them."""
+        subjects = self._subjects
+        if any(call.code.arguments):
+            subjects = subjects | self._subjects_of_arguments(call)
+        if not subjects:
+            return call
+        if call.runtime == STANDARD.runtime:
+            last = self._part(call.pieces[-1], subjects)
+        else:
+            tail = layout._parse_tail(call.pieces[-1][:-4])
+            parts = self._part(tail.calls[0], subjects), *tail.calls[1:]
+            last = layout.pack_tail(tail._replace(calls=parts))
+        pieces = (*call.pieces[:-1], last)
+        if sum(map(len, pieces)) > container.MAX_ARCHIVE_BYTES:
+            return call
+        return replace(call, pieces=pieces)
+
+    def _subjects_of_arguments(self, call: Call) -> set[str]:
+        last = call.pieces[-1]
+        parts = (last,) if call.runtime == STANDARD.runtime else layout._parse_tail(last[:-4]).calls
+        subjects: set[str] = set()
+        for part in parts:
+            steps = container.parse_part(part, ARGUMENTS_TAG, self._first)[0]
+            subjects |= _subjects(steps, self._helpers | _helper_modules(steps, self._first))
+        return subjects
+
+    def _part(self, arguments: bytes, subjects: set[str]) -> bytes:
+        steps, values = container.parse_part(arguments, ARGUMENTS_TAG, self._first)
+        added = _installation(self._first + len(steps), " ".join(sorted(subjects)))
+        return archive.pack_arguments((*steps, *added), values)
+
+
+@lru_cache(maxsize=4)
+def watcher_of(head: bytes, *, has_packages: bool) -> GapWatcher:
+    """Return the watcher for the first piece of a call. Each ``submit`` captures its function anew."""
+    return GapWatcher(head[12 : 12 + int.from_bytes(head[8:12])], has_packages=has_packages)
+
+
+def _helper_modules(steps: Iterable[Step], first: int) -> set[int]:
+    """Return the numbers of the modules that hold Noria's own guest code."""
+    numbered = enumerate(steps, first)
+    return {
+        number for number, step in numbered if step[0] == container.MODULE and step[1].startswith("noria_")
+    }
+
+
+def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
+    texts = []
+    for step in steps:
+        if step[0] == container.IMPORT:
+            texts.append(step[2])
+        elif step[0] in SOURCE_FIELDS and step[1] not in helpers:
+            texts.append(step[SOURCE_FIELDS[step[0]]])
+    return {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
+
+
+@lru_cache(maxsize=64)
+def _installation(first: int, subjects: str) -> tuple[Step, ...]:
+    """Return the steps that run `gap_guest`, numbered from `first`."""
+    values = GAP_GUEST.with_suffix(".z").read_bytes(), (FOLDER / "notices.z").read_bytes(), subjects.encode()
+    # This pickle runs `exec(marshal.loads(zlib.decompress(code)), {"NOTICES": ..., "SUBJECTS": ...})`, for
+    # less fuel than further steps would. Only the sandbox loads it.
+    template = (
+        b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtR}VNOTICES\n%bsVSUBJECTS\n%bstR."
+    )
+    program = template % tuple(pickle.BINBYTES + len(data).to_bytes(4, "little") + data for data in values)
+    call = encode_with_refs((StepRef(first), (program,), {}))
+    return (container.IMPORT, "pickle", "loads"), (container.CALL, call)

@@ -1,0 +1,28 @@
+"""Tell the user what `noria.work.preludes.gap_guest` has observed in a call."""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+GAP: Final = "gap: "
+NATIVE: Final = "use NativeExecutor or Pool(native=True)"
+
+
+def warning_of_gap(notice: str) -> str:
+    """Return the warning for an untrusted notice, or an empty text if it deserves none."""
+    match notice.removeprefix(GAP).split(" | "):
+        case ["name", name, *_] if _is_missing_here(name):
+            return ""
+        case ["name" | "error", what, place, *_]:
+            return (
+                f"the sandbox lacks {what}, and a call has caught the error, so its result may differ from "
+                f"this machine's: do without it, or {NATIVE} [used by {place}]"
+            )
+    return notice
+
+
+def _is_missing_here(name: str) -> bool:
+    """Return whether this interpreter would raise the same error. A miner's word imports nothing."""
+    module, _, attribute = name.partition(".")
+    return module in sys.modules and attribute not in dir(sys.modules[module])

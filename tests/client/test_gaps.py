@@ -1,0 +1,138 @@
+"""A gap of the sandbox that changes a result causes a warning, and the same code without the gap none."""
+
+import contextlib
+import hashlib
+import io
+import os
+import signal
+import threading
+
+import pandas as pd
+import pytest
+from PIL import Image
+
+from noria import LocalExecutor, SandboxWarning
+from noria.client.calls import PreparedFunction
+from noria.client.runtime_choice import RuntimeChoice
+from noria.work.functions import capture
+from noria.work.preludes.patch_code import GAP_GUEST, compiled
+from noria.work.science_patches.intent import marks
+from tests.client.runtime import python_runtime
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(scope="module")
+def executor():
+    with LocalExecutor(1, runtime=python_runtime()) as opened:
+        yield opened
+
+
+def succeeds(action, *arguments):
+    try:
+        action(*arguments)
+    except Exception:
+        return False
+    return True
+
+
+def quiet_alarm():
+    with contextlib.suppress(AttributeError):
+        signal.alarm(0)
+
+
+@pytest.mark.parametrize(
+    ("action", "gap"),
+    [
+        (lambda: signal.alarm(0), "signal.alarm"),
+        (lambda: os.dup(1), "a system call"),
+        (lambda: threading.Thread(target=int).start(), "new thread"),
+        (lambda: hashlib.new("ripemd160"), "ripemd160"),
+    ],
+)
+def test_a_caught_error_of_a_gap_warns(executor, action, gap):
+    with pytest.warns(SandboxWarning, match=f"the sandbox lacks .*{gap}.*test_gaps.py, line"):
+        assert executor.submit(succeeds, action).result() is False
+
+
+def test_a_function_among_the_arguments_is_observed_too(executor):
+    with pytest.warns(SandboxWarning, match="lacks signal.alarm"):
+        executor.submit(lambda action: action(), quiet_alarm).result()
+
+
+def test_a_gap_joins_the_other_warnings_of_a_call(executor):
+    with pytest.warns(SandboxWarning) as seen:
+        executor.submit(lambda: (quiet_alarm(), list({(1, 2), (3, 4)}))).result()
+    assert ["signal.alarm" in str(one.message) for one in seen] == [True, False]
+
+
+@pytest.mark.parametrize("action", [lambda: int("x"), lambda: {}[1], lambda: os.no_such_function()])
+def test_an_error_that_this_machine_raises_too_is_no_gap(executor, action):
+    assert executor.submit(succeeds, action).result() is False
+
+
+def test_an_uncaught_error_needs_no_warning(executor):
+    with pytest.raises(AttributeError):
+        executor.submit(lambda: (succeeds(int), signal.alarm(0))).result()
+
+
+def deepest(depth):
+    try:
+        return deepest(depth + 1)
+    except RecursionError:
+        return depth
+
+
+def test_a_call_can_still_catch_its_recursion_error(executor):
+    assert executor.options(fuel_limit=10**9).submit(deepest, 0).result() > 900
+
+
+def test_the_observer_does_not_look_like_code_with_narrow_integers():
+    call = PreparedFunction(succeeds, RuntimeChoice(None, ())).call([1])
+    # Compressed bytes can match by chance. Any change to the observer's code then gives other ones.
+    assert not any(marks(call.pieces[-1], ()))
+
+
+def is_intact(data):
+    return succeeds(lambda: Image.open(io.BytesIO(data)).load())
+
+
+def is_writable(kind):
+    return succeeds(Image.new("RGB", (8, 8)).save, io.BytesIO(), kind)
+
+
+def image(kind):
+    file = io.BytesIO()
+    Image.new("RGB", (8, 8)).save(file, kind)
+    return file.getvalue()
+
+
+@pytest.mark.long
+def test_a_missing_codec_warns_and_a_damaged_image_does_not(science):
+    with LocalExecutor(1, runtime=science) as executor:
+        assert list(executor.map(is_intact, [image("PNG"), b"damaged"], chunksize=2)) == [True, False]
+        for kind in ("JPEG", "WEBP"):
+            with pytest.warns(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
+                assert list(executor.map(is_intact, [image("PNG"), image(kind)], chunksize=2)) == [
+                    True,
+                    False,
+                ]
+            with pytest.warns(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
+                assert not executor.submit(is_writable, kind).result()
+        with pytest.warns(SandboxWarning, match="lacks a package that pandas.io.parquet needs"):
+            assert not executor.submit(succeeds, lambda: pd.DataFrame().to_parquet()).result()
+
+
+def test_code_with_nothing_to_observe_keeps_its_input():
+    def double(number):
+        return 2 * number
+
+    prepared = PreparedFunction(double, RuntimeChoice(None, ()))
+    assert prepared.call([1]).archive == capture(double).call([1]).archive
+
+
+@pytest.mark.long
+def test_the_compiled_observer_is_current():
+    python_runtime()
+    stored = GAP_GUEST.with_suffix(".z").read_bytes()
+    assert compiled(GAP_GUEST.stem) == stored, "run: python -m noria.work.preludes.patch_code"
