@@ -6,6 +6,9 @@ import io
 import os
 import signal
 import threading
+import time
+from datetime import datetime, timedelta
+from time import monotonic as watch
 
 import pandas as pd
 import pytest
@@ -136,3 +139,48 @@ def test_the_compiled_observer_is_current():
     python_runtime()
     stored = GAP_GUEST.with_suffix(".z").read_bytes()
     assert compiled(GAP_GUEST.stem) == stored, "run: python -m noria.work.preludes.patch_code"
+
+
+def until_deadline():
+    end = time.process_time() + 0.01
+    while time.process_time() < end:
+        pass
+
+
+def until_date():
+    end = datetime.now() + timedelta(seconds=0.01)
+    while datetime.now() < end:
+        pass
+
+
+def until_elapsed():
+    start = watch()
+    elapsed = 0
+    while elapsed < 0.01:
+        elapsed = watch() - start
+
+
+def spent_at_once():
+    start = time.time()
+    while True:
+        sum(range(10_000))
+        if time.time() - start > 1e-5:
+            return
+
+
+@pytest.mark.parametrize("search", [until_deadline, until_date, until_elapsed, spent_at_once])
+def test_a_time_budget_warns(executor, search):
+    with pytest.warns(SandboxWarning, match="a time budget buys far fewer steps"):
+        executor.submit(search).result()
+
+
+def test_calls_that_only_time_themselves_do_not_warn(executor):
+    def clock():
+        return time.perf_counter()
+
+    def timed(number):
+        start = clock()
+        print(clock() - start)
+        return number
+
+    assert list(executor.map(timed, range(4), chunksize=4)) == [0, 1, 2, 3]

@@ -8,6 +8,7 @@ import builtins
 import errno
 import marshal
 import sys
+import time
 import zlib
 from typing import Any
 
@@ -16,6 +17,10 @@ TOOL = 5
 CAUSES_MAX = 8
 """Libraries wrap an error once or twice, and a chain of causes may be a cycle."""
 HARMLESS = (StopIteration, IndexError, ZeroDivisionError, GeneratorExit, RecursionError, MemoryError)
+HARNESSES = ("noria_guest.", "noria_work.")
+CLOCKS = ("time", "monotonic", "perf_counter", "process_time", "clock_gettime")
+FUEL_COUNTER = "perf_counter_ns"
+"""The manual offers this clock to calls that mean to count fuel."""
 MESSAGES = ("can't start new thread", "unsupported hash algorithm", "No username set in the environment")
 """The interpreter gives these gaps neither a class nor a number."""
 IMPORTERS = ("importlib", "_frozen_importlib", "noria_")
@@ -26,14 +31,19 @@ FORMATS = ("WEBP", "AVIF")
 monitoring: Any = vars(sys).get("monitoring")
 notices: dict[str, Any] = {}
 watched: set[str] = set()
+readings: set[Any] = set()
+"""The places at which the present call has read a clock."""
 
 
 def install(subjects: list[str]) -> None:
-    """Watch ``errors`` until the unit ends."""
+    """Watch ``errors`` or ``clocks`` until the unit ends."""
     watched.update(subjects)
     monitoring.use_tool_id(TOOL, "noria")
     monitoring.register_callback(TOOL, monitoring.events.EXCEPTION_HANDLED, _on_handler)
+    monitoring.register_callback(TOOL, monitoring.events.CALL, _on_call)
     events = monitoring.events.EXCEPTION_HANDLED if "errors" in watched else 0
+    if watched != {"errors"}:
+        events |= monitoring.events.CALL
     monitoring.set_events(TOOL, events)
 
 
@@ -119,6 +129,54 @@ def _gap_of_library(error: Any) -> str:
         f"{last.tb_frame.f_locals.get('warning_messages', '')} {error if type(error) is KeyError else ''}"
     )
     return next((f"error | Pillow's codec for {name}" for name in FORMATS if name in reasons), "")
+
+
+def _on_call(_code: Any, _offset: int, function: Any, first: Any) -> Any:
+    """Look at a call. A place that calls something else is switched off, and then runs at full speed."""
+    frame = sys._getframe(1)
+    if "clocks" in watched and _is_clock(function) and _is_sent(frame):
+        _note_reading(frame)
+        return None
+    return monitoring.DISABLE
+
+
+def _is_clock(function: Any) -> bool:
+    if type(function) is not type(len):
+        return False
+    name = function.__name__
+    if function.__self__ is time:
+        return name.removesuffix("_ns") in CLOCKS and name != FUEL_COUNTER
+    return name in ("now", "utcnow")
+
+
+def _note_reading(frame: Any) -> None:
+    """Report a call that polls the clock. One that only measures its duration reads it at two places."""
+    place = []
+    outermost = caller = frame
+    while caller and not str(caller.f_globals.get("__name__")).startswith(HARNESSES):
+        if _is_sent(caller):
+            outermost = caller
+            place.append((id(caller.f_code), caller.f_lasti))
+        caller = caller.f_back
+    # A chunk has many calls. This flag marks the present one: to hold its frame would keep its data alive.
+    if outermost.f_trace_lines:
+        outermost.f_trace_lines = False
+        readings.clear()
+    is_repeated = tuple(place) in readings
+    # A budget may be spent at its first test.
+    is_tested = bool(readings) and not is_repeated and _is_in_condition(frame)
+    readings.add(tuple(place))
+    # Packages also poll the clock for their progress bars and statistics.
+    if is_tested or (is_repeated and _is_own(frame)):
+        watched.remove("clocks")
+        _tell("clock | ", frame)
+
+
+def _is_in_condition(frame: Any) -> bool:
+    code = frame.f_code
+    ends = (end for start, end, _ in code.co_lines() if start <= frame.f_lasti < end)
+    end = next(ends)
+    return any(frame.f_lasti < branch < end for branch, _, _ in code.co_branches())
 
 
 if "SUBJECTS" in globals():

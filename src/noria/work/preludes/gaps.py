@@ -23,6 +23,10 @@ from noria.work.science_guest import layout
 
 SIGNS: Final = {
     "errors": re.compile(r"\b(except|suppress|__exit__|ExitStack)\b"),
+    "clocks": re.compile(
+        r"\b(time(?!\.)|time_ns|monotonic(_ns)?|perf_counter|process_time(_ns)?"
+        r"|clock_gettime(_ns)?|default_timer|now|utcnow)\b"
+    ),
 }
 """The words without which code cannot do what is observed. A false alarm only costs some fuel."""
 SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}

@@ -19,6 +19,12 @@ def warning_of_gap(notice: str) -> str:
                 f"the sandbox lacks {what}, and a call has caught the error, so its result may differ from "
                 f"this machine's: do without it, or {NATIVE} [used by {place}]"
             )
+        case ["clock", _, place, *_]:
+            return (
+                "a call keeps reading the clock, which counts fuel in the sandbox. Durations are much longer "
+                "than real ones, so a time budget buys far fewer steps: count the steps instead, or "
+                f"{NATIVE} [used by {place}]"
+            )
     return notice
 
 
