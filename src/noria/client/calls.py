@@ -114,6 +114,7 @@ class PreparedFunction:
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._writers: dict[bytes, KeyWriter] = {}
+        self._repeats_draws = is_pool and streams is not None and not (streams.is_seeded or streams.is_secret)
         self._map_key = b""
         self._checked = 0
         self._items: ItemState | None = None
@@ -161,7 +162,7 @@ class PreparedFunction:
             return self._watched(call)
         usual = [self.key(positional, named or {}, index, call)]
         call = self._keyed(call, list(keys or usual), is_group=False)
-        return self._watched(call)
+        return self._watched(call, watches_draws=self._repeats_draws and not keys)
 
     def group(
         self,
@@ -182,7 +183,7 @@ class PreparedFunction:
             return self._watched(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
         call = self._keyed(call, list(keys or usual), is_group=True)
-        return self._watched(call)
+        return self._watched(call, watches_draws=self._repeats_draws and not keys)
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -237,9 +238,9 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys, is_group=is_group)
 
-    def _watched(self, call: Call) -> Call:
+    def _watched(self, call: Call, *, watches_draws: bool = False) -> Call:
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
-        return watcher.call(call)
+        return watcher.call(call, watches_draws=watches_draws)
 
     def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
         return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None

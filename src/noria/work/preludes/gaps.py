@@ -42,9 +42,9 @@ class GapWatcher:
         # Packages are compressed, so their code cannot be searched.
         self._subjects = set(SIGNS) if has_packages else _subjects(steps, self._helpers)
 
-    def call(self, call: Call) -> Call:
+    def call(self, call: Call, *, watches_draws: bool) -> Call:
         """Return a call or a group with the steps, if it needs them and has room for them."""
-        subjects = self._subjects
+        subjects = self._subjects | {"draws"} if watches_draws else self._subjects
         if any(call.code.arguments):
             subjects = subjects | self._subjects_of_arguments(call)
         if not subjects:

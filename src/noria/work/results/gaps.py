@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 import sys
+from functools import cache
 from typing import Final
 
 GAP: Final = "gap: "
+LOGGER: Final = logging.getLogger("noria.jobs")
 NATIVE: Final = "use NativeExecutor or Pool(native=True)"
 
 
@@ -25,6 +28,9 @@ def warning_of_gap(notice: str) -> str:
                 "than real ones, so a time budget buys far fewer steps: count the steps instead, or "
                 f"{NATIVE} [used by {place}]"
             )
+        case ["draw", *_]:
+            _tell_of_repeats()
+            return ""
     return notice
 
 
@@ -32,3 +38,12 @@ def _is_missing_here(name: str) -> bool:
     """Return whether this interpreter would raise the same error. A miner's word imports nothing."""
     module, _, attribute = name.partition(".")
     return module in sys.modules and attribute not in dir(sys.modules[module])
+
+
+@cache
+def _tell_of_repeats() -> None:
+    # This is no warning, because the results are right, and a filter must not turn them into errors.
+    LOGGER.warning(
+        "The pool's calls draw random numbers, and a second run of this program repeats them. For new "
+        "samples, give Pool another seed= in each run, such as seed=time.time_ns()."
+    )
