@@ -1,4 +1,4 @@
-"""``--files`` and ``--output-dir``: the folder of a command's units, and the files that they return."""
+"""``--files``, ``--output-dir`` and ``--writes``: the folder of a command's units, and their new files."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names
+from noria.client.files.places import WrittenPlaces, places_for, with_folders, writes_option
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
@@ -31,6 +32,7 @@ RENAMED: Final = ".returned"
 """The suffix of a returned file that has the name of the ``--output`` file."""
 _IN_FLAGS: Final = {
     r"^files=": "--files",
+    r"^writes ": "--writes ",
     r"^output ": "--output-dir ",
     r", or pass it (to the function )?as an? (Path )?argument.*": "",
     r"pass each call only its part as a Path argument": "run the command once for each part",
@@ -47,6 +49,8 @@ class UnitFolder:
         The options ``--files``, ``--output-dir``, ``--output`` and ``--receipts``.
     script
         The Python script, or None for a program.
+    writes
+        The option ``--writes``.
     native_bytes
         For a native command, the size limit of its files.
     is_confidential
@@ -58,6 +62,8 @@ class UnitFolder:
     ----------
     source
         The folder of every unit, or None.
+    places
+        The places of ``--writes``, or None.
     lookups
         Checks a script's calls, once `function` has selected one.
 
@@ -75,6 +81,7 @@ class UnitFolder:
         receipts: Path | None = None,
         script: Path | None = None,
         *,
+        writes: Sequence[str] = (),
         native_bytes: int = 0,
         is_confidential: bool = False,
         reporter: BatchReporter = QUIET,
@@ -82,17 +89,22 @@ class UnitFolder:
         self._reporter = reporter
         self.source: FolderSource | None = None
         self.lookups: ScriptLookups | None = None
+        self.places: WrittenPlaces | None = None
         self._script = script
         self._home = ""
         self._has_discarded = False
         self._output_dir: OutputFolder | None = None
         self._output = ""
-        if not names and (output_dir is None or not (script or native_bytes)):
+        if not names and not writes and (output_dir is None or not (script or native_bytes)):
             return
         _refuse_changing(names, {"--output-dir": output_dir, "--output": output, "--receipts": receipts})
         with _in_flags():
             files = ExecutorFiles(
-                names, output_dir, is_confidential=is_confidential, bytes_max=native_bytes or FOLDER_BYTES_MAX
+                names,
+                output_dir,
+                writes or None,
+                is_confidential=is_confidential,
+                bytes_max=native_bytes or FOLDER_BYTES_MAX,
             )
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
@@ -100,7 +112,10 @@ class UnitFolder:
                 files.on_reading = lambda done, total: progress.update(
                     done, f"{done / 1e6:,.0f} MB", "", total
                 )
-                self.source = files.call(None)[2].source
+                self.source = files.call(None)[2].inputs
+            if files.places is not None:
+                _refuse_mixing(files.places, script, output, receipts)
+                self._add_places(files.places, is_native=bool(native_bytes))
             if script is not None:
                 self._place(script)
         if output_dir is not None:
@@ -125,36 +140,48 @@ class UnitFolder:
         return UnitFiles(self.source, on_scratch=lambda: None)
 
     def save(self, files: Mapping[str, bytes], unit: bytes, below: str = "") -> None:
-        """Write a unit's files to ``--output-dir``, or to the folder `below` in it.
+        """Write a unit's files to their places, or else to ``--output-dir`` or the folder `below` in it.
 
         Raises
         ------
         FileExistsError
-            If a file is saved under another name, because it differs from an existing one.
+            If a file is saved under another name, because it differs from an existing one, or if two
+            calls write it.
         OperationError, MalformedResult
             If a file cannot be written.
         """
-        if self._output_dir is None:
-            if files and not self._has_discarded:
-                self._has_discarded = True
-                line = (
-                    f"written files such as {min(files)!r} are discarded: keep them with --output-dir FOLDER"
-                )
-                self._reporter.warn(one_line(line))
-            return
-        try:
-            self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
-        except OSError as error:
-            if error.errno is None:
-                raise
-            with writing(self._output_dir.path):
-                raise
+        if self.places is not None:
+            placed, files = self.places.split(files)
+            with _disk_errors(self.places.base):
+                self.places.write(placed, object())
+        if self._output_dir is not None:
+            with _disk_errors(self._output_dir.path):
+                self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
+        elif files and not self._has_discarded:
+            self._has_discarded = True
+            line = f"written files such as {min(files)!r} are discarded: keep them with --output-dir FOLDER"
+            if needed := places_for(files):
+                line += f", or under their own paths with {writes_option(needed, self.places)}"
+            self._reporter.warn(one_line(with_writes_flags(line)))
 
     def lacks(self, names: Iterable[str]) -> bool:
-        """Return whether ``--output-dir`` lacks one of the files that an earlier run has received."""
+        """Return whether a file of an earlier run's call is lost. Otherwise no other call may write them."""
+        files = dict.fromkeys(names)
+        placed, others = self.places.split(files) if self.places else ({}, files)
         folder = self._output_dir
-        saved = saved_names(map(self._name, names)).values()
-        return folder is not None and not all(map(folder.has, saved))
+        saved = saved_names(map(self._name, others)).values()
+        if folder is not None and not all(map(folder.has, saved)):
+            return True
+        return self.places is not None and not self.places.keep(placed)
+
+    def _add_places(self, places: WrittenPlaces, *, is_native: bool) -> None:
+        source = self.source or SCRATCH
+        # The subfolders that calls create would change the units, so that the command could not resume.
+        folders = places.folders(subfolders_max=0)
+        if is_native:
+            folders |= places.writable_marks(source)
+        self.source = with_folders(source, folders)
+        self.places = places
 
     def _name(self, name: str, below: str = "") -> str:
         name = f"{below}/{name}" if below else name
@@ -203,6 +230,35 @@ def file_errors() -> Iterator[None]:
         if error.errno is not None:
             raise
         raise OperationError(str(error)) from error
+
+
+def with_writes_flags(message: str) -> str:
+    """Spell the option ``writes=`` in a message as the command line does."""
+
+    def flags(option: re.Match[str]) -> str:
+        return "--writes " + option[1].replace('", ', '" --writes ')
+
+    return re.sub(r"writes=\[(.*)\]", flags, message)
+
+
+@contextmanager
+def _disk_errors(folder: Path) -> Iterator[None]:
+    """Report a failure of the disk as a command's error. A clash of two files has no number, and passes."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno is None:
+            raise
+        with writing(folder):
+            raise
+
+
+def _refuse_mixing(places: WrittenPlaces, *own: Path | None) -> None:
+    """Refuse places in which a miner could replace the command's own files."""
+    for path in filter(None, own):
+        for name in places.names:
+            if _below(path, real_path(name)) is not None:
+                raise BadArgument(f"--writes {name} would let calls replace {path}: keep the two apart")
 
 
 @contextmanager

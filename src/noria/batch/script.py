@@ -30,7 +30,7 @@ NO_OBJECTS: Final = (
 )
 NO_FILE: Final = (
     "a script sees only the files that --files names, by their paths from the current folder; to write a "
-    "file, create its folder first"
+    "file, create its folder first or name it with --writes"
 )
 
 

@@ -87,6 +87,8 @@ class LocalExecutor(Executor):
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.
     output
         The folder for the files that calls write. No existing file is overwritten.
+    writes
+        The files and folders that calls write. They return to the same paths, and replace older files.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`.
     resume
@@ -125,6 +127,7 @@ class LocalExecutor(Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -146,6 +149,7 @@ class LocalExecutor(Executor):
             seed=seed,
             files=files,
             output=output,
+            writes=writes,
             trust_results=trust_results,
         )
         run = run_of(resume, changed, sandbox.files, sandbox.streams)

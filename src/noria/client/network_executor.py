@@ -147,6 +147,8 @@ class Executor(BudgetFirst, futures.Executor):
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.
     output
         The folder for the files that calls write. No existing file is overwritten.
+    writes
+        The files and folders that calls write. They return to the same paths, and replace older files.
     trust_results
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`. **This lets the
         miners run code on this machine.** See `docs/guide/objects.md`.
@@ -206,6 +208,7 @@ class Executor(BudgetFirst, futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -239,6 +242,7 @@ class Executor(BudgetFirst, futures.Executor):
             seed=seed,
             files=files,
             output=output,
+            writes=writes,
             trust_results=trust_results,
             is_confidential=confidential is not None,
         )

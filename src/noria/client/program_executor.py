@@ -72,6 +72,8 @@ class ProgramExecutor:
         The address under which ``noria program list`` shows the program. The job then pays its royalty.
     files, output
         The files that every unit gets, and the folder for those that it writes; see `docs/guide/files.md`.
+    writes
+        The files and folders that units write. They return to the same paths, and replace older files.
     options
         The options of `noria.Executor`: ``node``, ``replicas``, ``confidence``, ``max_price`` and so on.
         Those for Python functions, such as ``resume``, and unknown ones are ignored with a warning.
@@ -101,11 +103,12 @@ class ProgramExecutor:
         developer: Address | str | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         **options: Unpack[JobOptions],
     ) -> None:
         check_options(ExecutorKind.PROGRAM, options)
         is_confidential = options.get("confidential") is not None
-        self._files = ExecutorFiles(files, output, is_confidential=is_confidential)
+        self._files = ExecutorFiles(files, output, writes, is_confidential=is_confidential)
         console = console_for(progress)
         self._streams = RandomStreams(options.get("seed"))
         given = given_program(program)

@@ -84,4 +84,4 @@ def finishes_failed_maps(executor: AnyExecutor) -> bool:
     backend = dispatcher_of(executor).backend
     calls = backend.calls
     is_free = backend.kind in FREE
-    return is_free or calls.run is not None or calls.files.output is not None
+    return is_free or calls.run is not None or calls.files.saves_files

@@ -234,7 +234,7 @@ def test_a_full_disk_pauses_the_job(monkeypatch, tmp_path):
     is_full, has_room = threading.Event(), threading.Event()
 
     def save(*arguments, save=OutputFolder._save):
-        if folder.is_full:
+        if folder.room.is_full:
             is_full.set()
         if not has_room.is_set():
             raise OSError(errno.ENOSPC, "full")

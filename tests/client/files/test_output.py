@@ -98,7 +98,7 @@ def test_a_full_disk_warns_once_and_is_tried_again(monkeypatch):
     folder = OutputFolder("results")
     with pytest.warns(MachineTrouble) as caught:
         folder.write({"a": b"1"}, UNIT)
-    assert (len(caught), saved(), folder.is_full) == (1, {"a": b"1"}, False)
+    assert (len(caught), saved(), folder.room.is_full) == (1, {"a": b"1"}, False)
 
 
 def test_the_wait_for_a_full_disk_ends(monkeypatch):

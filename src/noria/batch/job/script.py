@@ -26,6 +26,7 @@ def map_on_miners(
     *,
     files: Sequence[str] = (),
     output_dir: Path | None = None,
+    writes: Sequence[str] = (),
     receipts: Path | None = None,
 ) -> MapCounts:
     """Run a map on miners.
@@ -36,6 +37,8 @@ def map_on_miners(
         Files and folders that every call can open.
     output_dir
         Folder for the files that calls write.
+    writes
+        Files and folders whose returned files keep their paths.
     receipts
         An existing folder for receipt files, or None to save none.
 
@@ -51,7 +54,14 @@ def map_on_miners(
     rule = options.get("confidential")
     source = read_script(script)
     folder = UnitFolder(
-        files, output_dir, output, receipts, script, is_confidential=rule is not None, reporter=job.reporter
+        files,
+        output_dir,
+        output,
+        receipts,
+        script,
+        writes=writes,
+        is_confidential=rule is not None,
+        reporter=job.reporter,
     )
     called = folder.function(source, request.function)
 

@@ -42,6 +42,8 @@ class NativeCommand:
         Files and folders that every call can open.
     output_dir
         Folder for the files that calls write. Only a run with such a folder resumes.
+    writes
+        Files and folders whose returned files keep their paths.
     options
         The limits, retries and destinations of each call.
     is_local
@@ -52,6 +54,7 @@ class NativeCommand:
     lines: Sequence[Line]
     files: Sequence[str] = ()
     output_dir: Path | None = None
+    writes: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
 
@@ -94,7 +97,13 @@ def run_lines(
     connect = tuple(map(str, owner_list(command.options.connect).entries))
     keeps_attempts = is_resumable and bool(command.options.retries or command.options.checkpoint or connect)
     with file_errors(), ExitStack() as stack:
-        folder = UnitFolder(command.files, output_dir, native_bytes=FOLDER_BYTES_MAX, reporter=job.reporter)
+        folder = UnitFolder(
+            command.files,
+            output_dir,
+            writes=command.writes,
+            native_bytes=FOLDER_BYTES_MAX,
+            reporter=job.reporter,
+        )
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
         files_id = b"" if folder.source is None else folder.source.folder.id
         record = stack.enter_context(opened_record(place, command.template, files_id, connect))
@@ -103,6 +112,8 @@ def run_lines(
             calls.deliver_ready()
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
+                    if folder.places is not None:
+                        executor._use_places(folder.places)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
             calls.check()
         except KeyboardInterrupt:
@@ -121,6 +132,8 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
     of_calls: dict[str, Any] = {
         **command.options.keywords(),
         "output": command.output_dir,
+        # The places follow, once they know the files of the lines that earlier runs have finished.
+        "writes": [] if command.writes else None,
         "progress": False,
         "logs": job.options.get("logs", False),
     }

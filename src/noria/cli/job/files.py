@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from noria.batch.program import is_program
-from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption
+from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption, WritesOption
 from noria.primitives.errors import BadArgument
 
 
@@ -59,6 +59,7 @@ class Files:
     ] = None
     names: FilesOption = None
     output_dir: OutputDirOption = None
+    writes: WritesOption = None
     receipts: Annotated[
         Path | None,
         typer.Option(metavar="FOLDER", help="Save each unit's receipt here, for `noria receipt verify`."),

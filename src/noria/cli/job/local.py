@@ -48,7 +48,13 @@ def run_here(
     script = None if for_programs else files.path
     with file_errors():
         folder = UnitFolder(
-            files.names or (), files.output_dir, files.output, None, script, reporter=TERMINAL
+            files.names or (),
+            files.output_dir,
+            files.output,
+            None,
+            script,
+            writes=files.writes or (),
+            reporter=TERMINAL,
         )
         if for_programs:
             _run_inputs(files, folder, limits, logs, as_json=as_json)
@@ -61,7 +67,9 @@ def run_here(
 def _run_inputs(
     files: Files, folder: UnitFolder, limits: UnitLimits, logs: LogPublisher | None, *, as_json: bool
 ) -> None:
-    tasks = plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names))
+    tasks = plan_tasks(
+        files.inputs or [], files.output, files.output_dir, has_files=bool(files.names or files.writes)
+    )
     streams = RandomStreams(limits.seed)
     failed = 0
     for task in tasks:

@@ -92,14 +92,30 @@ def _run_script(job: BatchJob, files: Files, input_format: InputFormat) -> None:
     request = ScriptMap(
         files.path, files.map_file, files.output or print_record, files.function, input_format
     )
-    map_on_miners(job, request, files=files.names or (), output_dir=files.output_dir, receipts=files.receipts)
+    map_on_miners(
+        job,
+        request,
+        files=files.names or (),
+        output_dir=files.output_dir,
+        writes=files.writes or (),
+        receipts=files.receipts,
+    )
 
 
 def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json: bool) -> None:
-    folder = UnitFolder(files.names or (), files.output_dir, files.output, files.receipts, reporter=TERMINAL)
+    folder = UnitFolder(
+        files.names or (),
+        files.output_dir,
+        files.output,
+        files.receipts,
+        writes=files.writes or (),
+        reporter=TERMINAL,
+    )
     request = ProgramMap(
         files.path,
-        plan_tasks(files.inputs or [], files.output, files.output_dir, has_files=bool(files.names)),
+        plan_tasks(
+            files.inputs or [], files.output, files.output_dir, has_files=bool(files.names or files.writes)
+        ),
         on_result=_print_report if as_json else partial(_print_ending, with_log=not job.options.get("logs")),
         on_output=None if as_json else print_output,
         results=files.output_dir or files.output,

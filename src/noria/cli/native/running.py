@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from noria.batch.folder import with_writes_flags
 from noria.batch.native.lines import Line, plan_lines
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import Ending
@@ -49,6 +50,7 @@ def run_command(
         plan_lines(template, files.map_file, encoding, TERMINAL),
         files=files.names or (),
         output_dir=files.output_dir,
+        writes=files.writes or (),
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,
             memory=native.memory,
@@ -102,5 +104,5 @@ def _has_unread_input() -> bool:
 
 
 def _show_warning(message: Warning | str, *_: object, **__: object) -> None:
-    text = str(message).replace('output="results"', "--output-dir FOLDER")
+    text = with_writes_flags(str(message)).replace('output="results"', "--output-dir FOLDER")
     show_warning(text.replace("connect=", "--connect"))

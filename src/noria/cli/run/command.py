@@ -113,11 +113,15 @@ def run(
 
 def _as_program(files: RunFiles, limits: UnitLimits, *, as_json: bool) -> None:
     files.check_for_program()
-    folder = UnitFolder(files.names or (), files.output_dir, files.output, reporter=TERMINAL)
+    folder = UnitFolder(
+        files.names or (), files.output_dir, files.output, writes=files.writes or (), reporter=TERMINAL
+    )
     task = ProgramTask(files.input_file, files.output)
     if files.output_dir is not None:
         inputs = [] if files.input_file is None else [files.input_file]
-        (task,) = plan_tasks(inputs, files.output, files.output_dir, has_files=bool(files.names))
+        (task,) = plan_tasks(
+            inputs, files.output, files.output_dir, has_files=bool(files.names or files.writes)
+        )
     run_program(files.target, task, folder, limits, as_json=as_json)
 
 
@@ -126,7 +130,14 @@ def _as_script(
 ) -> None:
     files.check_for_script(as_json=as_json)
     script = files.target
-    folder = UnitFolder(files.names or (), files.output_dir, files.output, script=script, reporter=TERMINAL)
+    folder = UnitFolder(
+        files.names or (),
+        files.output_dir,
+        files.output,
+        script=script,
+        writes=files.writes or (),
+        reporter=TERMINAL,
+    )
     if files.map_file is None:
         from noria.cli.run.script import run_script
 

@@ -27,6 +27,14 @@ OutputDirOption = Annotated[
         "there, and its files to INPUT.files.",
     ),
 ]
+WritesOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--writes",
+        metavar="PATH",
+        help="File or folder that calls write. Its files return to the same paths. Repeat for several.",
+    ),
+]
 
 
 MAP_HELP: Final = (

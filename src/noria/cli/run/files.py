@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption
+from noria.cli.run.file_options import MAP_HELP, FilesOption, OutputDirOption, WritesOption
 from noria.primitives.errors import BadArgument
 
 
@@ -48,6 +48,7 @@ class RunFiles:
     ] = None
     names: FilesOption = None
     output_dir: OutputDirOption = None
+    writes: WritesOption = None
     function: Annotated[
         str, typer.Option("--function", "-f", metavar="NAME", help="Script function to call.")
     ] = "main"
@@ -58,6 +59,8 @@ class RunFiles:
             raise BadArgument("a model reads only --prompt: remove --input, --map and --function")
         if self.names or self.output_dir is not None:
             raise BadArgument("a model has no files: remove --files and --output-dir")
+        if self.writes:
+            raise BadArgument("a model has no files: remove --writes")
 
     def check_for_program(self) -> None:
         """Refuse the options of scripts."""

@@ -42,12 +42,13 @@ class SandboxCalls:
         files: Iterable[AnyPath] | None,
         output: AnyPath | None,
         trust_results: bool,
+        writes: Iterable[AnyPath] | None = None,
         is_confidential: bool = False,
     ) -> Self:
         """Validate the options. `noria.Executor` documents them and their errors."""
         streams = RandomStreams(seed, is_sealed=is_confidential)
-        executor_files = ExecutorFiles(files, output, is_confidential=is_confidential)
-        has_folder = files is not None or output is not None
+        executor_files = ExecutorFiles(files, output, writes, is_confidential=is_confidential)
+        has_folder = files is not None or executor_files.saves_files
         room = SEALED_FOLDER_BYTES_MAX if is_confidential else VALUES_BYTES_MAX
         choice = RuntimeChoice(
             runtime, packages, has_folder, setup, is_seeded=streams.is_seeded, values_bytes_max=room

@@ -11,7 +11,7 @@ for lack of one.
 - Sending: `arguments.py` finds the paths, `trees.py` lists them, `names.py` names them, and `hashing.py`
   hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
-  script's names in that result, and `output.py` writes its files.
+  script's names in that result, and `output.py` and `places.py` write its files.
 - Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
   computes something else. `lookups.py` warns of this. `survey.py` finds the code that a call can reach,
   `sought.py` and `path_values.py` read which paths it uses, and `missing.py` looks for them on this machine.
@@ -21,8 +21,8 @@ Invariants:
 
 - Hidden files, private keys and links that leave their folder are never sent.
 - A unit with a folder holds one call. Grouped calls would see each other's files.
-- Miners choose the names of returned files. These stay inside the output folder, cross no link, and overwrite
-  nothing.
+- Miners choose the names of returned files. These stay inside the output folder and the places of
+  ``writes=``, and cross no link. They replace files only in those places.
 - The warnings only read code, and never run it. Watching a call in the sandbox would change its unit's id.
 
 The thread that submits a call lists and hashes its files. The thread that completes its future writes the

@@ -13,8 +13,7 @@ from types import CodeType
 from typing import Any, Final, NamedTuple
 
 from noria.client.files.arguments import PATH
-from noria.client.files.names import JAIL_FOLDER
-from noria.client.files.renaming import CURRENT, RELATIVE, RENAMED, Renaming
+from noria.client.files.renaming import CURRENT, JAIL_FOLDER, RELATIVE, RENAMED, Renaming
 from noria.client.files.survey import ReachableCode
 
 RELATIONS: Final = frozenset({"relative_to", "is_relative_to", "relpath", "commonpath", "parents"})

@@ -1,4 +1,4 @@
-"""An executor's options ``files`` and ``output``, and the files of its calls."""
+"""An executor's options ``files``, ``output`` and ``writes``, and the files of its calls."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -14,11 +15,12 @@ from noria.client.files.arguments import paths_in, renamed
 from noria.client.files.errors import FileNotSent, FileNotWritten, NeedsOwnUnit
 from noria.client.files.lookups import Lookups
 from noria.client.files.names import PathNames
-from noria.client.files.output import Content, OutputFolder, expanded
+from noria.client.files.output import Content, DiskRoom, OutputFolder, expanded
+from noria.client.files.places import Deliver, WrittenPlaces, places_for, with_folders, writes_option
 from noria.client.files.references import FileReferenceChecker
-from noria.client.files.renaming import UNCHANGED, Renaming
+from noria.client.files.renaming import CURRENT, UNCHANGED, Renaming
 from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees
-from noria.client.files.spellings import real_path
+from noria.client.files.spellings import real_path, relative_name
 from noria.client.files.trees import Tree
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job
@@ -54,6 +56,8 @@ class ExecutorFiles:
         Files and folders below the current folder that every call gets; None for no folder.
     output
         The folder for returned files.
+    writes
+        The files and folders whose returned files keep their paths.
     is_confidential
         Whether a folder must fit in a sealed part, and no call is repeated.
     bytes_max
@@ -82,6 +86,7 @@ class ExecutorFiles:
         self,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         *,
         is_confidential: bool = False,
         bytes_max: int = FOLDER_BYTES_MAX,
@@ -89,19 +94,27 @@ class ExecutorFiles:
     ) -> None:
         if isinstance(files, str | bytes | os.PathLike):
             raise TypeError(f'files must be a list of paths, such as ["data"], not {files!r:.80}')
-        self._has_folder = files is not None or output is not None
+        self._has_folder = files is not None or output is not None or writes is not None
+        self._is_native = keeps_tmp
+        self._is_fixed = False
         bytes_max = SEALED_FOLDER_BYTES_MAX if is_confidential else bytes_max
         self._is_confidential = is_confidential
         self._bytes_max = bytes_max
         self._path_names = PathNames(is_native=keeps_tmp)
         self._base = self._path_names.base
         self._names = [_relative(name, self._base) for name in files or ()]
-        self.output = None if output is None else OutputFolder(output)
+        self.room = DiskRoom()
+        self.output = None if output is None else OutputFolder(output, self.room)
+        self.places = None if writes is None else WrittenPlaces(writes, self._base, self.room)
+        if self.places is not None:
+            self._path_names.is_written = self.places.covers
+            for name in self.places.assumed[:LISTED_MAX]:
+                _say(f"{name!r} does not exist, so the calls get it as a folder; if it is a file, create it")
         self.on_reading: OnReading = lambda _done, _total: None
         self.window_max = sys.maxsize
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
-        self._unsaved = _UnsavedFileNotices()
+        self._unsaved = _UnsavedFileNotices(self.places)
         self.lookups = Lookups(self.output.path if self.output else None, is_native=keeps_tmp)
         self._told: set[object] = set()
         # The sandbox has none of the libraries that follow references between files.
@@ -113,22 +126,35 @@ class ExecutorFiles:
         self.snapshot()
 
     @property
+    def saves_files(self) -> bool:
+        """Whether returned files can reach the disk."""
+        return self.output is not None or self.places is not None
+
+    @property
     def sends_output(self) -> bool:
-        """Whether the output folder lies among ``files=``."""
-        output = self.output
-        return output is not None and any(
-            output.path.is_relative_to(real_path(self._base / name)) for name in self._names
-        )
+        """Whether the output folder, or a place of ``writes=``, lies among ``files=``."""
+        written = [self._base / name for name in self.places.names] if self.places else []
+        written += [self.output.path] if self.output else []
+        sent = [real_path(self._base / name) for name in self._names]
+        return any(path.is_relative_to(folder) for path in written for folder in sent)
 
     def snapshot(self) -> Snapshot:
         """List the files of ``files=`` as they are now."""
-        return Snapshot(self._names, self._base, self._bytes_max)
+        folders = self.places.folders() if self.places and not self._is_fixed else frozenset()
+        return Snapshot(self._names, self._base, self._bytes_max, folders)
 
     def fix(self, source: FolderSource) -> None:
         """Give every later call this folder, in place of ``files=``. A command lists its files only once."""
         self._has_folder = True
+        self._is_fixed = True
         self._names = []
         self._least = source
+
+    def use_places(self, places: WrittenPlaces) -> None:
+        """Take over a command's places, whose folders `fix` has given to the calls."""
+        places.room = self.room
+        self.places = places
+        self._unsaved = _UnsavedFileNotices(places)
 
     def has_folder(self, kind: Hashable) -> bool:
         """Whether even the calls of this kind that have no paths start with a folder."""
@@ -157,7 +183,7 @@ class ExecutorFiles:
         """
         positional = tuple(positional)
         named = dict(named or {})
-        if not self._names and not paths_in((*positional, *named.values())):
+        if not self._names and self.places is None and not paths_in((*positional, *named.values())):
             return positional, named, self.unit(kind, self._empty, {}, calls, has_future=has_future)
         snapshot = self.snapshot()
         positional, named, mounts, renaming = self.attach(snapshot, positional, named)
@@ -192,7 +218,9 @@ class ExecutorFiles:
         paths = paths_in((*positional, *named.values()))
         if not paths:
             return Attached(positional, named, {}, UNCHANGED)
-        trees = snapshot.existing(paths)
+        # A folder of results changes while the calls run, so an argument gives only its name.
+        sent = filterfalse(self.places.is_named_folder, paths) if self.places else paths
+        trees = snapshot.existing(sent)
         missing = [path for path in paths if path not in trees]
         renaming = self._path_names.choose(list(trees), missing, snapshot.shared_tops)
         lost = (path for path in missing if path not in renaming.names)
@@ -260,19 +288,40 @@ class ExecutorFiles:
             raise NeedsOwnUnit
         if source is not None and mounts and self._is_confidential:
             self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
-        deliver = self.output.write if self.output else None if has_future else self._unsaved.discard
+        inputs = source
+        source = source and self._with_places(source, snapshot, renaming)
         on_scratch = None if self._is_confidential else partial(self._scratch.add, kind)
         review = self.lookups.review_of(kind, source)
         return UnitFiles(
             source,
-            deliver,
+            self._receiver(has_future=has_future),
             on_scratch,
             calls,
             is_kept=has_future,
             review=review,
             told=self._told,
             renaming=renaming,
+            inputs=inputs,
+            places=self.places,
         )
+
+    def _with_places(self, source: FolderSource, snapshot: Snapshot, renaming: Renaming) -> FolderSource:
+        """Add the folders of ``writes=`` to a call's files."""
+        if self.places is None or self._is_fixed:
+            return source
+        folders = snapshot.folders
+        if self._is_native:
+            folders |= self.places.writable_marks(source)
+        elif any(name.is_relative_to(CURRENT) for name in renaming.names.values()):
+            folders |= {str(CURRENT / name).lstrip("/") for name in folders}
+        return with_folders(source, folders)
+
+    def _receiver(self, *, has_future: bool) -> Deliver | None:
+        """Return what gets the files of one call; None if they only stay in its future."""
+        elsewhere: Deliver = self.output.write if self.output else self._unsaved.discard
+        if self.places is not None:
+            return self.places.receiver(elsewhere)
+        return None if has_future and self.output is None else elsewhere
 
     def check_lookups(
         self,
@@ -287,14 +336,14 @@ class ExecutorFiles:
 
     def abandon(self) -> None:
         """Let no result wait for room on the disk."""
-        if self.output is not None:
-            self.output.abandon()
+        self.room.abandon()
 
 
 class _UnsavedFileNotices:
     """Says once what becomes of written files that are not saved."""
 
-    def __init__(self) -> None:
+    def __init__(self, places: WrittenPlaces | None) -> None:
+        self._places = places
         self._has_mentioned = self._has_discarded = self._has_noted = False
 
     def note_scratch(self, path: Path) -> None:
@@ -305,18 +354,21 @@ class _UnsavedFileNotices:
     def mention(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_mentioned:
             self._has_mentioned = True
-            _say(
-                f'written files such as {min(files)!r} are only in future.files; output="results" saves them'
-            )
+            _say(f"written files such as {min(files)!r} are only in future.files; {self._remedy(files)}")
 
     def discard(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_discarded:
             self._has_discarded = True
             warn_of_job(
-                f"the files that the calls write, such as {min(files)!r}, are discarded: keep them with "
-                'output="results", or write temporary files with tempfile',
+                f"the files that the calls write, such as {min(files)!r}, are discarded: "
+                f"{self._remedy(files)}, or write temporary files with tempfile",
                 FileNotWritten,
             )
+
+    def _remedy(self, files: Iterable[str]) -> str:
+        needed = places_for(files)
+        in_place = f", or under their own paths with {writes_option(needed, self._places)}" if needed else ""
+        return f'keep them with output="results"{in_place}'
 
 
 def _say(line: str) -> None:
@@ -329,15 +381,12 @@ def _relative(name: AnyPath, base: Path) -> Path:
     path = Path(os.path.abspath(expanded(name)))  # noqa: PTH100 - it keeps links
     if not os.fspath(name) or not os.path.lexists(path):
         raise ValueError(f"files= names {os.fspath(name)!r}, which does not exist in {base}")
-    if not path.is_relative_to(base):
-        # A shell's name for the current folder may lead through a link.
-        if alias := next((each for each in path.parents if real_path(each) == real_path(base)), None):
-            return path.relative_to(alias)
+    if (relative := relative_name(path, base)) is None:
         raise ValueError(
             f"files= names {os.fspath(name)!r}, which is outside the current folder {base}: move it there, "
             "or pass it to the function as a Path argument"
         )
-    return path.relative_to(base)
+    return Path(relative)
 
 
 def _summary(trees: list[Tree]) -> str:

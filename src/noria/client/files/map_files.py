@@ -108,14 +108,15 @@ class MapFiles:
     def _attach_lazily(self, calls: Iterator[Arguments]) -> Iterator[Arguments]:
         for index, call in enumerate(calls):
             is_plain = SCALARS.issuperset(map(type, call)) or not paths_in(call)
-            yield call if is_plain and not self._snapshot.shared else self._attach_now(index, call)
+            is_fixed = not self._snapshot.shared and self._files.places is None
+            yield call if is_plain and is_fixed else self._attach_now(index, call)
 
     def _attach_now(self, index: int, call: Arguments) -> Arguments:
         try:
             snapshot = self._files.snapshot()
             call, _, mounts, renaming = self._files.attach(snapshot, call, {})
             self._files.read([*snapshot.shared.values(), *mounts.values()])
-            if mounts or snapshot.shared or renaming.names:
+            if mounts or snapshot.shared or snapshot.folders or renaming.names:
                 self._own[index] = _CallFiles(snapshot, mounts, renaming)
         except (ValueError, FileChanged) as error:
             self._own[index] = error

@@ -14,19 +14,17 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from itertools import filterfalse
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from noria.client.files.renaming import CURRENT, OUTER, RENAMED, Renaming
+from noria.client.files.renaming import CURRENT, JAIL_FOLDER, OUTER, RENAMED, Renaming
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import real_path
 
-JAIL_FOLDER: Final = Path("/job")
-"""The working folder of a native call, which cannot write below the aliases."""
 SHARED_FOLDERS: Final = (Path("/"), Path("/tmp"))
 """A missing path in these may mean the call's scratch space, or a file of the miner."""
 
@@ -45,6 +43,8 @@ class PathNames:
     ----------
     base
         The current folder when the executor was created. `os.chdir` does not move it.
+    is_written
+        Says whether ``writes=`` covers a relative path.
     """
 
     def __init__(self, *, is_native: bool) -> None:
@@ -52,6 +52,7 @@ class PathNames:
         # A program whose current folder was deleted can still make calls without files.
         with suppress(FileNotFoundError):
             self.base = Path.cwd()
+        self.is_written: Callable[[str], bool] = lambda _name: False
         self._is_native = is_native
         self._lock = threading.Lock()
         self._working: dict[str, Path] = {}
@@ -97,7 +98,7 @@ class PathNames:
         renaming = Renaming(tuple(existing))
         for path, (root, rest) in locations.items():
             alias = aliases[root]
-            if self._is_native and alias == CURRENT and path in outputs:
+            if self._is_native and alias == CURRENT and (path in outputs or self.is_written(str(rest))):
                 alias = JAIL_FOLDER
             renaming.add(path, alias, root, rest)
         return renaming

@@ -14,7 +14,7 @@ from collections import UserDict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from noria.client.files.errors import FileNotWritten
 from noria.client.files.renaming import RENAMED
@@ -22,6 +22,8 @@ from noria.client.files.spellings import DiskSpellings, contrast, real_path, sto
 from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.primitives.system.storage import sync_descriptor
 from noria.work.functions import MalformedResult
+
+T = TypeVar("T")
 
 CODE_SUFFIXES: Final = (".py", ".pyc", ".pyw", ".pyd", ".pth", ".so")
 """Python runs these files if their folder is, or becomes, a package or a part of `sys.path`."""
@@ -50,13 +52,46 @@ class FilesOnDisk(UserDict[str, Any]):
         return Path(self.data[name]).read_bytes()
 
 
-class OutputFolder:
-    """The folder for returned files, created with the first of them. Any thread may write.
+class DiskRoom:
+    """Lets the writes of one executor wait for room on a full disk.
 
     Attributes
     ----------
     is_full
-        Whether a write waits for room on the disk.
+        Whether a write waits.
+    """
+
+    def __init__(self) -> None:
+        self.is_full = False
+        self._abandoned = threading.Event()
+
+    def abandon(self) -> None:
+        """Stop waiting."""
+        self._abandoned.set()
+
+    def retry(self, write: Callable[[], T], name: str, folder: Path) -> T:
+        """Repeat the write of a file for as long as the disk is full, up to `FULL_SECONDS`."""
+        end = time.monotonic() + FULL_SECONDS
+        try:
+            while True:
+                try:
+                    return write()
+                except OSError as error:
+                    error.add_note(f"The call ended, but its file {name!r} cannot be written to {folder}")
+                    if error.errno not in FULL or self._abandoned.is_set():
+                        raise
+                    if not self.is_full:
+                        self.is_full = True
+                        warn_of_job(f"the disk of {folder} is full: calls wait for room", MachineTrouble)
+                    if time.monotonic() > end:
+                        self.abandon()
+                    self._abandoned.wait(RETRY_SECONDS)
+        finally:
+            self.is_full = False
+
+
+class OutputFolder:
+    """The folder for returned files, created with the first of them. Any thread may write.
 
     Raises
     ------
@@ -64,30 +99,19 @@ class OutputFolder:
         If the folder is or holds the current folder, the home folder or a part of `sys.path`, or is a file.
     """
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
+    def __init__(self, path: str | os.PathLike[str], room: DiskRoom | None = None) -> None:
         self.path = real_path(expanded(path))
-        self.is_full = False
+        self.room = room or DiskRoom()
         self._lock = threading.Lock()
-        self._abandoned = threading.Event()
         self._spellings = DiskSpellings()
-        guarded: dict[str, Sequence[str | Path]] = {
-            "the current folder": ["."],
-            "the home folder": [Path.home()],
-            "a part of sys.path": sys.path,
-        }
-        for name, folders in guarded.items():
-            if any(real_path(folder).is_relative_to(self.path) for folder in folders):
-                raise ValueError(
-                    f"output {os.fspath(path)!r} is or holds {name}, where a returned file could be run as "
-                    'code: choose a folder of its own, such as "results"'
-                )
+        if name := guarded_folders().get(self.path):
+            raise ValueError(
+                f"output {os.fspath(path)!r} is or holds {name}, where a returned file could be run as "
+                'code: choose a folder of its own, such as "results"'
+            )
         existing = next(folder for folder in (self.path, *self.path.parents) if folder.exists())
         if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
             raise ValueError(f"output {os.fspath(path)!r} needs {existing} to be a writable folder")
-
-    def abandon(self) -> None:
-        """Stop waiting for room on the disk."""
-        self._abandoned.set()
 
     def write(self, files: Mapping[str, Content], unit: bytes) -> None:
         """Write the files that `split_output` has found in the result of the unit with this id.
@@ -103,8 +127,6 @@ class OutputFolder:
             If the disk stays full, or fails otherwise.
         """
         wanted = saved_names(files)
-        hidden = files.keys() - wanted
-        code = [name for name, path in wanted.items() if name != path]
         suffix = f".{unit.hex()[:UNIT_DIGITS]}"
         with self._lock:
             for name in wanted.values():
@@ -112,24 +134,7 @@ class OutputFolder:
             saved = [
                 (path, self._write_patiently(path, files[name], suffix)) for name, path in wanted.items()
             ]
-        if moved := {name for name in hidden if name.startswith(f"{RENAMED}/")}:
-            warn_of_job(
-                f"files such as {min(moved)!r} are not written to {self.path}, because the call wrote them "
-                "to a Path argument under an alias: pass a relative path below the current folder",
-                FileNotWritten,
-            )
-        if hidden := hidden - moved:
-            warn_of_job(
-                f"hidden files such as {min(hidden)!r} are not written to {self.path}: let the call write to "
-                "a relative name without a leading dot",
-                FileNotWritten,
-            )
-        if code:
-            warn_of_job(
-                f"Python could run returned files such as {min(code)!r}, so they get the suffix .txt in "
-                f"{self.path}",
-                FileNotWritten,
-            )
+        warn_of_unsafe_names(files, self.path)
         if clashes := [(name, other) for name, other in saved if name != other]:
             name, other = clashes[0]
             more = f", and so it is with {len(clashes) - 1:,} more files" if len(clashes) > 1 else ""
@@ -180,26 +185,13 @@ class OutputFolder:
                 )
 
     def _write_patiently(self, name: str, content: Content, suffix: str) -> str:
-        data = Streamed(len(content), lambda: [content]) if isinstance(content, bytes) else content
-        end = time.monotonic() + FULL_SECONDS
-        try:
-            while True:
-                try:
-                    with self._parent(name, suffix) as (folder, parts):
-                        names = _candidates(name.rpartition("/")[2], suffix)
-                        return "/".join([*parts, self._save(folder, self.path.joinpath(*parts), names, data)])
-                except OSError as error:
-                    error.add_note(f"The call ended, but its file {name!r} cannot be written to {self.path}")
-                    if error.errno not in FULL or self._abandoned.is_set():
-                        raise
-                    if not self.is_full:
-                        self.is_full = True
-                        warn_of_job(f"the disk of {self.path} is full: calls wait for room", MachineTrouble)
-                    if time.monotonic() > end:
-                        self.abandon()
-                    self._abandoned.wait(RETRY_SECONDS)
-        finally:
-            self.is_full = False
+        def attempt() -> str:
+            with self._parent(name, suffix) as (folder, parts):
+                names = _candidates(name.rpartition("/")[2], suffix)
+                saved = self._save(folder, self.path.joinpath(*parts), names, streamed(content))
+                return "/".join([*parts, saved])
+
+        return self.room.retry(attempt, name, self.path)
 
     @contextmanager
     def _parent(self, name: str, suffix: str) -> Iterator[tuple[int, list[str]]]:
@@ -233,16 +225,11 @@ class OutputFolder:
         """Create a file atomically unless an equal one exists, and return the name under which it lies."""
 
         def is_saved(name: str) -> bool:
-            return _holds(folder, name, data) and self._entry(place, name) == name
+            return has_content(folder, name, data) and self._entry(place, name) == name
 
         if is_saved(names[0]):
             return names[0]
-        partial = f".noria-{os.urandom(8).hex()}.partial"
-        try:
-            with os.fdopen(_create(folder, partial), "wb") as file:
-                file.writelines(data.pieces())
-                file.flush()
-                sync_descriptor(file.fileno())
+        with staged(folder, data) as partial:
             for name in names:
                 if _publish(folder, partial, name):
                     self._spellings.note(place, name)
@@ -250,9 +237,58 @@ class OutputFolder:
                 if is_saved(name):
                     return name
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), names[-1])
-        finally:
-            with suppress(FileNotFoundError):
-                os.unlink(partial, dir_fd=folder)
+
+
+def guarded_folders() -> dict[Path, str]:
+    """Return the folders in which a returned file could be run as code, and those above, with the reason."""
+    named: list[tuple[str | Path, str]] = [(folder, "a part of sys.path") for folder in sys.path]
+    named += (Path.home(), "the home folder"), (".", "the current folder")
+    real = ((real_path(folder), name) for folder, name in named)
+    return {step: name for folder, name in real for step in (folder, *folder.parents)}
+
+
+def streamed(content: Content) -> Streamed:
+    """Return any content as a stream."""
+    return Streamed(len(content), lambda: [content]) if isinstance(content, bytes) else content
+
+
+@contextmanager
+def staged(folder: int, data: Streamed) -> Iterator[str]:
+    """Write a hidden file in an open folder, and yield its name, which is removed afterwards."""
+    partial = f".noria-{os.urandom(8).hex()}.partial"
+    try:
+        with os.fdopen(_create(folder, partial), "wb") as file:
+            file.writelines(data.pieces())
+            file.flush()
+            sync_descriptor(file.fileno())
+        yield partial
+    finally:
+        with suppress(FileNotFoundError):
+            os.unlink(partial, dir_fd=folder)
+
+
+def warn_of_unsafe_names(files: Mapping[str, Content], folder: Path) -> None:
+    """Warn of the files that `saved_names` leaves out or renames."""
+    wanted = saved_names(files)
+    hidden = files.keys() - wanted
+    code = [name for name, path in wanted.items() if name != path]
+    if moved := {name for name in hidden if name.startswith(f"{RENAMED}/")}:
+        warn_of_job(
+            f"files such as {min(moved)!r} are not written to {folder}, because the call wrote them "
+            "to a Path argument under an alias: pass a relative path below the current folder",
+            FileNotWritten,
+        )
+    if hidden := hidden - moved:
+        warn_of_job(
+            f"hidden files such as {min(hidden)!r} are not written to {folder}: let the call write to "
+            "a relative name without a leading dot",
+            FileNotWritten,
+        )
+    if code:
+        warn_of_job(
+            f"Python could run returned files such as {min(code)!r}, so they get the suffix .txt in {folder}",
+            FileNotWritten,
+        )
 
 
 def saved_names(names: Iterable[str]) -> dict[str, str]:
@@ -298,7 +334,8 @@ def _publish(folder: int, partial: str, name: str) -> bool:
     return True
 
 
-def _holds(folder: int, name: str, data: Streamed) -> bool:
+def has_content(folder: int, name: str, data: Streamed) -> bool:
+    """Return whether an open folder has a regular file with this name and content."""
     with suppress(OSError):
         status = os.lstat(name, dir_fd=folder)
         if stat.S_ISREG(status.st_mode) and status.st_size == data.size:

@@ -20,6 +20,8 @@ RENAMED: Final = ".noria"
 CURRENT: Final = Path("/", RENAMED, "current-folder")
 OUTER: Final = Path("/", RENAMED, "outer-folder")
 """The aliases of the current folder, and of one above it."""
+JAIL_FOLDER: Final = Path("/job")
+"""The working folder of a native call, which cannot write below the aliases."""
 NEXT_PART: Final = re.compile(r"/[^/]+")
 RELATIVE: Final = "pass a relative path from a folder further up, or pass the name as another argument"
 

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from noria.client.files.errors import refusal
 from noria.client.files.hashing import hash_file, known_chunks
-from noria.client.files.renaming import CURRENT, Renaming
+from noria.client.files.renaming import CURRENT, JAIL_FOLDER, Renaming
 from noria.client.files.spellings import DiskSpellings, contrast, folded, real_path
 from noria.client.files.trees import LocalFile, Tree, check_size, scan
 from noria.work.files.manifest import CHUNK_BYTES, FILES_MAX, Entry, Folder, InvalidFolder
@@ -36,6 +36,7 @@ class Snapshot:
     """The listing of the user's files for one ``submit`` or ``map``, from which its calls get folders.
 
     Each path is listed only once. `names` are those of ``files=``, relative to the resolved folder `base`.
+    `folders` are those of ``writes=``.
 
     Raises
     ------
@@ -43,7 +44,10 @@ class Snapshot:
         Here and in the methods, if a path must not be sent.
     """
 
-    def __init__(self, names: Sequence[Path], base: Path, bytes_max: int) -> None:
+    def __init__(
+        self, names: Sequence[Path], base: Path, bytes_max: int, folders: frozenset[str] = frozenset()
+    ) -> None:
+        self.folders = folders
         self._trees: dict[Path, Tree] = {}
         self._base = base
         self._bytes_max = bytes_max
@@ -74,7 +78,8 @@ class Snapshot:
     def mount(self, trees: Mapping[Path, Tree], renaming: Renaming) -> Mounts:
         """Return a call's `existing` trees by their places in its folder."""
         current = Path.cwd()
-        mounts = {str(renaming.names.get(path, path)).lstrip("/"): tree for path, tree in trees.items()}
+        named = {str(renaming.names.get(path, path)): tree for path, tree in trees.items()}
+        mounts = {name.removeprefix(f"{JAIL_FOLDER}/").lstrip("/"): tree for name, tree in named.items()}
         own = self._own_files(mounts)
         if own and len(mounts) + len(self.shared) > 1:
             self._refuse_respelled(mounts, _by_folded(own), current)
@@ -120,7 +125,7 @@ class Snapshot:
 
     def _refuse_respelled(self, mounts: Mounts, known: Mapping[str, set[str]], current: Path) -> None:
         """Refuse a second spelling of a `known` path. A call would get two files, and count both."""
-        for name in (each for top in mounts for each in _steps(top)):
+        for name in (each for top in mounts for each in steps_of(top)):
             for other in sorted(known.get(folded(name), set()) - {name}):
                 if self._spellings.path(current / name) == self._spellings.path(current / other):
                     reason = f"{contrast(name, other)}, but a call would get both"
@@ -168,14 +173,14 @@ def _refuse_wide(path: Path, current: Path) -> None:
                 )
 
 
-def _steps(name: str) -> list[str]:
+def steps_of(name: str) -> list[str]:
     """Return a relative path and those of its folders."""
     return list(accumulate(name.rstrip("/").split("/"), "{}/{}".format))
 
 
 def _by_folded(names: Iterable[str]) -> dict[str, set[str]]:
     found: dict[str, set[str]] = {}
-    for step in {step for name in names for step in _steps(name)}:
+    for step in {step for name in names for step in steps_of(name)}:
         found.setdefault(folded(step), set()).add(step)
     return found
 

@@ -67,6 +67,16 @@ def real_path(path: str | os.PathLike[str]) -> Path:
     return DiskSpellings().path(Path(os.path.realpath(path)))
 
 
+def relative_name(name: str | os.PathLike[str], base: Path) -> str | None:
+    """Return a path from the folder `base`, or None if it lies outside. Links below `base` stay."""
+    path = Path(os.path.abspath(name))  # noqa: PTH100 - it keeps links
+    if path.is_relative_to(base):
+        return str(path.relative_to(base))
+    # A shell's name for the current folder may lead through a link.
+    real = real_path(base)
+    return next((str(path.relative_to(each)) for each in path.parents if real_path(each) == real), None)
+
+
 def taken_for(folder: Path, name: str) -> str:
     """Explain how a new path, or a folder in it, would merge with another spelling. Else return nothing."""
     spellings = DiskSpellings()

@@ -10,6 +10,7 @@ from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.missing import spelling_noted
 from noria.client.files.output import Content
+from noria.client.files.places import Deliver, WrittenPlaces
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
 from noria.client.job.warnings import warn_of_job
 from noria.work.capture.large.files import with_values
@@ -65,10 +66,14 @@ class UnitFiles:
         With ``resume``: what saves the result, and the key of each call's random stream.
     values_bytes
         The size of the arguments and globals that travel in the folder.
+    inputs
+        The folder without those of ``writes=``, which change from run to run. ``resume`` compares this.
+    places
+        The places of ``writes=``.
     """
 
     source: FolderSource | None = None
-    deliver: Callable[[Mapping[str, Content], bytes], object] | None = None
+    deliver: Deliver | None = None
     on_scratch: Callable[[], None] | None = None
     calls: int = 1
     is_python: bool = True
@@ -82,6 +87,8 @@ class UnitFiles:
     record: ResultRecord | None = None
     streams: Sequence[bytes] = ()
     values_bytes: int = 0
+    inputs: FolderSource | None = None
+    places: WrittenPlaces | None = None
 
     def note_call(self, call: Call) -> None:
         """Learn what a unit for the sandbox sends, and add its large values to the folder."""
@@ -96,6 +103,7 @@ class UnitFiles:
         """Start with scratch space if its function has come to need it while the call waited for futures."""
         if has_folder and self.source is None and self.calls == 1:
             self.source = SCRATCH
+            self.inputs = SCRATCH
 
     def repeats(self, outcome: Outcome) -> bool:
         """Return whether the same input must run again, with the folder that `source` then holds."""
@@ -126,6 +134,7 @@ class UnitFiles:
         # The future may live long, and a folder's list of chunks is large.
         source = self.source
         self.source = SCRATCH
+        self.inputs = None
         outcome, files = self.split(outcome)
         if self.first_error and self.first_error != file_error(outcome.output, self.classes):
             assert self.on_scratch is not None

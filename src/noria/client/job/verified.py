@@ -73,8 +73,8 @@ class VerifiedJob:
         if settings.rule is not None and settings.rule.simulated:
             warnings.warn(SIMULATED_NOTICE, SimulatedEnclaves, stacklevel=3)
         self.owner = os.getpid()
-        output = files.output
-        self.thread = JobThread(settings, lambda: output is not None and output.is_full)
+        room = files.room
+        self.thread = JobThread(settings, lambda: room.is_full)
         key = self.thread.job_key
         self._folders = None if key is None else SealedFolders(key)
         self._lifetime = JobLifetime(self.thread, files, console)

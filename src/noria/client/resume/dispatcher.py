@@ -44,7 +44,7 @@ class ResumingDispatcher(CallDispatcher[F]):
         known = arguments
         if found.futures:
             known = found.filled([self._run.keys.get(future) for future in found.futures])
-        call = function.keyed(known, files.source, files.renaming)
+        call = function.keyed(known, files.inputs, files.renaming)
         key = call.key
         record = ResultRecord(self._run, function.reader, [call], "one", _values(known))
         if found.futures:
@@ -79,7 +79,7 @@ class ResumingDispatcher(CallDispatcher[F]):
             waiting.discard(call.key)
             call.key = blake3(call.key + digest)
             if call.numbered_key:
-                former = function.numbered_digest(arrived, files.source, files.renaming)
+                former = function.numbered_digest(arrived, files.inputs, files.renaming)
                 call.numbered_key = blake3(call.numbered_key + former)
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]

@@ -37,8 +37,8 @@ def run_of(
     if files.sends_output:
         raise InvalidOption(
             "resume",
-            "would reuse nothing, because files= holds the output folder, which changes with each "
-            "result: name only the inputs in files=",
+            "would reuse nothing, because files= holds the output folder or a place of writes=, which "
+            "changes with each result: name only the inputs in files=",
         )
     from noria.client.resume.run import ResumeSession
 

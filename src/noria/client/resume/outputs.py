@@ -62,7 +62,7 @@ class OutputTracker:
     def write(self, key: bytes, files: Mapping[str, Content], unit: bytes) -> dict[str, bytes]:
         """Write a call's files like `OutputFolder.write`, and return their digests."""
         names = saved_names(files)
-        digests = {name: _content_digest(files[name]) for name in names}
+        digests = {name: content_digest(files[name]) for name in names}
         with self._lock:
             new = []
             for name, saved in names.items():
@@ -180,15 +180,17 @@ def _warn_of_left(
     warn_of_stale(names, "calls that only an earlier run has made")
 
 
-def _content_digest(content: Content) -> bytes:
+def content_digest(content: Content) -> bytes:
+    """Return the digest by which a resume folder knows a returned file."""
     return _digest([content] if isinstance(content, bytes) else content.pieces())
 
 
 def _file_digest(output: OutputFolder, name: str) -> bytes | None:
+    return path_digest(output.path / name) if output.spelling(name) == name else None
+
+
+def path_digest(path: Path) -> bytes | None:
     """Return None for a missing file, and a digest of no content for a link or a folder."""
-    if output.spelling(name) != name:
-        return None
-    path = output.path / name
     try:
         if not stat.S_ISREG(os.lstat(path).st_mode):
             return b"other"

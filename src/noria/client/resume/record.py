@@ -10,6 +10,7 @@ from typing import Any, Final
 from noria.client.files.output import Content
 from noria.client.files.unit_files import UnitFiles
 from noria.client.resume.legends import SymbolTable
+from noria.client.resume.outputs import content_digest
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.reuse import values_of
 from noria.client.resume.run import ResumeSession
@@ -56,11 +57,16 @@ class ResultRecord:
     def attach(self, files: UnitFiles) -> None:
         """Attach this record to a unit, give its calls their random streams, and track its returned files."""
         deliver = files.deliver
+        places = files.places
         outputs = self.run.outputs
         calls = self.calls
         digests = self._files
 
         def deliver_and_note(returned: Mapping[str, Content], unit: bytes) -> None:
+            if places is not None and deliver is not None:
+                placed, returned = places.split(returned)
+                digests.update({name: content_digest(content) for name, content in placed.items()})
+                deliver(placed, unit)
             if outputs is not None:
                 digests.update(outputs.write(calls[0].key, returned, unit))
             elif deliver is not None:

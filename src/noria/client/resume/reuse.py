@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.output import saved_names
+from noria.client.files.places import WrittenPlaces, saved_paths
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.legends import SymbolTable
-from noria.client.resume.outputs import OutputTracker
+from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
@@ -73,12 +74,14 @@ class StoredValues:
         tables: ResumeTables,
         checks: ReuseChecks,
         outputs: OutputTracker | None,
+        places: WrittenPlaces | None,
         report: ReuseReport,
         repeats: RepeatDetector,
     ) -> None:
         self._tables = tables
         self._checks = checks
         self._outputs = outputs
+        self._places = places
         self._report = report
         self._repeats = repeats
         self._lock = threading.RLock()
@@ -94,7 +97,7 @@ class StoredValues:
         Raises
         ------
         FileExistsError
-            If the user has edited one of its files.
+            If the user has edited one of its files in ``output``, or two calls write one file.
         """
         row = call.earlier
         if row is None or row.result is None:
@@ -115,16 +118,8 @@ class StoredValues:
             self._keep(row.result, unit)
         if not is_kept and reader.is_reordered(unit.symbols, values):
             return self._refuse(REORDERED)
-        paths = {}
-        if self._outputs is not None:
-            if unit.files:
-                self._outputs.write(call.key, unit.files, unit.result.unit_id)
-            elif not self._outputs.holds(call.key, finished.files):
-                return self._refuse(DELETED)
-            # Another executor may yet reuse another version of this call. A sandbox's files can be restored
-            # from the folder, but native ones cannot, so those are not moved away.
-            self._outputs.finish(call.key, clears=unit.files is not None)
-            paths = {name: self._outputs.path / saved for name, saved in saved_names(finished.files).items()}
+        if (paths := self._restore_files(call.key, unit)) is None:
+            return self._refuse(DELETED)
         self._repeats.add(reader.name, call, may_repeat=unit.symbols.may_draw, is_kept=is_kept)
         self._report.add_reused(is_kept=is_kept)
         return ReusedResult(value, unit.result, unit.log, unit.files, paths)
@@ -134,6 +129,31 @@ class StoredValues:
         with self._lock:
             self._open.clear()
             self._open_bytes = 0
+
+    def _restore_files(self, key: bytes, unit: _DecodedUnit) -> dict[str, Path] | None:
+        """Return the paths of a result's files once they are on the disk, or None if one is lost."""
+        places = self._places
+        files = unit.files or {}
+        placed, others = places.split(files) if places else ({}, files)
+        digests = unit.finished.files
+        placed_digests, other_digests = places.split(digests) if places else ({}, digests)
+        paths = saved_paths(placed_digests, None, places)
+        if not placed and any(path_digest(path) != digests[name] for name, path in paths.items()):
+            return None
+        if self._outputs is not None:
+            if others:
+                self._outputs.write(key, others, unit.result.unit_id)
+            elif not self._outputs.holds(key, other_digests):
+                return None
+            # Another executor may yet reuse another version of this call. A sandbox's files can be restored
+            # from the folder, but native ones cannot, so those are not moved away.
+            self._outputs.finish(key, clears=unit.files is not None)
+            paths |= {name: self._outputs.path / saved for name, saved in saved_names(other_digests).items()}
+        if places is not None and placed:
+            places.write(placed, key)
+        elif places is not None and not places.keep(placed_digests):
+            return None
+        return paths
 
     def _refuse(self, reason: str) -> ReusedResult | None:
         self._report.add(AGAIN.format(reason))

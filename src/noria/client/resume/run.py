@@ -111,7 +111,9 @@ class ResumeSession:
             self.outputs.replaces_all = changed == "rerun"
             self.outputs.watch(self.folder.id)
         self.repeats = RepeatDetector(self.folder.id, is_seeded=streams.is_seeded)
-        self.values = StoredValues(self.tables, self.checks, self.outputs, self.report, self.repeats)
+        self.values = StoredValues(
+            self.tables, self.checks, self.outputs, files.places, self.report, self.repeats
+        )
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None
         self.open_units: set[object] = set()

@@ -77,6 +77,7 @@ class NativeCalls:
         files: Iterable[AnyPath] | None,
         output: AnyPath | None,
         trust_results: bool,
+        writes: Iterable[AnyPath] | None = None,
     ) -> None:
         if type(trust_results) is not bool:
             raise TypeError(f"trust_results must be True or False, not {trust_results!r:.40}")
@@ -86,7 +87,7 @@ class NativeCalls:
         self.limits = msgspec.structs.replace(options.header(), env=setup.env)
         self.streams = RandomStreams(seed)
         self._builder = ImageBuilder(origins, setup, is_seeded=self.streams.is_seeded)
-        self.files = ExecutorFiles(files, output, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
+        self.files = ExecutorFiles(files, output, writes, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
         self.is_pool = False

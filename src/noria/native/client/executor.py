@@ -28,8 +28,8 @@ from noria.client.dispatch.options import (
     refuse_in_view,
 )
 from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, worker_count
-from noria.client.files.executor_files import AnyPath
-from noria.client.files.output import OutputFolder
+from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.files.places import WrittenPlaces
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
@@ -112,6 +112,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     output
         The folder for the files that calls write. Without it they are discarded.
+    writes
+        The files and folders that calls write. They return to the same paths, and replace older files.
     fresh
         Your modules and packages that calls import from their files, like libraries. Of all others, calls get
         a copy as they are at `submit`.
@@ -174,6 +176,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -202,7 +205,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         )
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
         native = NativeCalls(
-            per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results
+            per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results, writes
         )
         options = JobOptions(
             node=node,
@@ -230,7 +233,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             run.withdraw = self._detached.withdraw
         else:
             refuse_prepaid(run)
-        job = self._detached or _job_thread(settings, native.files.output, patience, per_call.connect)
+        job = self._detached or _job_thread(settings, native.files, patience, per_call.connect)
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)
         if self._detached is not None:
             self._detached.graph = self._backend.calls.graph
@@ -258,6 +261,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
+        writes: Iterable[AnyPath] | None = None,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -303,7 +307,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
         native = NativeCalls(
-            per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results
+            per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results, writes
         )
         run = run_of(resume, changed, native.files, native.streams)
         refuse_prepaid(run)
@@ -503,6 +507,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
         self._backend.calls.files.fix(source)
 
+    def _use_places(self, places: WrittenPlaces) -> None:
+        """Write the calls' files to the places of a command's ``--writes``."""
+        self._backend.calls.files.use_places(places)
+
     def estimate(self, *arguments: Any, compare: bool = False, **named: Any) -> Estimate:
         """Run a sample in one process of this machine's jail, and report results that differ outside it.
 
@@ -538,12 +546,12 @@ class NativeExecutor(BudgetFirst, futures.Executor):
 
 
 def _job_thread(
-    settings: JobThreadSettings, output: OutputFolder | None, patience: float | None, connect: tuple[str, ...]
+    settings: JobThreadSettings, files: ExecutorFiles, patience: float | None, connect: tuple[str, ...]
 ) -> NativeJobThread:
-    if output is None:
+    if not files.saves_files:
         return NativeJobThread(settings, queue_seconds=patience, connect=connect)
     spools = PrivateFolder()
-    job = NativeJobThread(settings, lambda: output.is_full, spools.path, patience, connect=connect)
+    job = NativeJobThread(settings, lambda: files.room.is_full, spools.path, patience, connect=connect)
     # `NoAgreement` keeps files in there.
     weakref.finalize(job, PrivateFolder.remove, spools)
     return job

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from noria.client.errors import failure
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.missing import spelling_noted
-from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed, saved_names
+from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed
+from noria.client.files.places import saved_paths
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import ConnectionTrouble, warn_of_job, warn_without_raising
 from noria.client.maps.chunks import LongCallFailed
@@ -86,7 +87,7 @@ class NativeFuture(NetworkFuture[T]):
         super().__init__(name, partial(self._finish, decode, call, files, may_split))
         self._output = output
         self._checkpoint = call.checkpoint_path
-        self._saved: dict[str, str] = {}
+        self._saved: dict[str, Path] = {}
         self._is_kept = self._is_resumable = call.is_resumable
         self._attempts = 0
         self._earlier_log = b""
@@ -124,11 +125,9 @@ class NativeFuture(NetworkFuture[T]):
 
     @property
     def paths(self) -> dict[str, Path]:
-        """Where the call's files lie in ``output``, by the names that the call gave them."""
+        """Where the call's files lie on this machine, by the names that the call gave them."""
         self._known()
-        return (
-            {name: self._output.path / saved for name, saved in self._saved.items()} if self._output else {}
-        )
+        return dict(self._saved)
 
     @property
     def files(self) -> Mapping[str, bytes]:  # type: ignore[override]
@@ -320,7 +319,7 @@ class NativeFuture(NetworkFuture[T]):
             self.resumed.save(result, value)
             self._is_kept = False
         losses = reports.losses(outcome.log)
-        has_output = self._output is not None
+        has_output = self._output is not None or files.places is not None
         if call.checkpoint and has_output and not entries and not has_folder(folder, call.checkpoint_path):
             losses.append(f"the checkpoint {call.checkpoint!r} is deleted: save results under another name")
         notices = dict(result_notices(self._name, call, outcome.log, has_output=has_output))
@@ -341,7 +340,7 @@ class NativeFuture(NetworkFuture[T]):
             for each in entries
         }
         if files.deliver is not None:
-            self._saved = saved_names(streams)
+            self._saved = saved_paths(streams, self._output, files.places)
         try:
             files.hand_over(streams, result.unit_id, sought)
         except (OSError, MalformedResult, OperationError) as error:

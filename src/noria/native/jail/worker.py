@@ -44,6 +44,8 @@ LOG_SECONDS = 0.05
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
+WRITABLE = f"{FILES}/.noria/writable"
+"""Has an empty folder for each file or folder of which the call gets a copy that it may change."""
 ESCAPE = "noria-escaped-"
 """Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
 DETAILS = ".noria-details"
@@ -129,6 +131,41 @@ def link_files(checkpoint: str, folder: str = "") -> None:
             link_files(checkpoint, path + "/")
 
 
+def copy_writable() -> None:
+    """Replace the links in the places of `WRITABLE` with copies that keep the times of their files."""
+    for mark, below, _ in os.walk(WRITABLE):
+        if not below:
+            place = WORK + mark.removeprefix(WRITABLE)
+            copy_link(place)
+            for folder, _, names in os.walk(place):
+                for name in names:
+                    copy_link(f"{folder}/{name}")
+
+
+def copy_link(path: str) -> None:
+    """Replace a link to one of the call's files with a copy."""
+    import shutil
+
+    source = FILES + path.removeprefix(WORK)
+    if os.path.islink(path) and os.readlink(path) == source:
+        os.unlink(path)
+        shutil.copy2(source, path)
+        os.chmod(path, 0o755)
+
+
+def is_untouched_copy(path: str) -> bool:
+    """Return whether a file is as `copy_writable` has left it."""
+    source = f"{FILES}/{path}"
+    if not os.path.isdir(WRITABLE) or not os.path.isfile(source):
+        return False
+    import filecmp
+
+    # Times are coarse, so equal ones prove nothing.
+    filecmp.clear_cache()
+    is_as_old = os.stat(path).st_mtime_ns == os.stat(source).st_mtime_ns
+    return is_as_old and filecmp.cmp(path, source, shallow=False)
+
+
 def restore_folder(name: str) -> None:
     """Give the working folder a writable copy of a checkpoint folder, as the last attempt left it.
 
@@ -175,7 +212,8 @@ def new_files(lost: list[str]) -> Iterator[str]:
                 pending.append(path + "/")
             elif entry.is_file(follow_symlinks=False):
                 os.chmod(path, 0o644)
-                yield path
+                if not is_untouched_copy(path):
+                    yield path
             elif os.path.isfile(path) and os.readlink(path) != f"{FILES}/{path}" and os.access(path, os.R_OK):
                 yield path
             elif os.path.isdir(path) and not os.path.realpath(path).startswith((WORK, FILES)):
@@ -374,6 +412,7 @@ class Worker:
         while True:
             order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
             link_files(order["checkpoint"])
+            copy_writable()
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
                 self.halt(may_keep_runner=False, has_succeeded=False)

@@ -23,7 +23,7 @@ def reused_command(
     # The renamed words are paths again, so that their former names can be found.
     paths = {str(name): name for name in files.renaming.names.values()}
     words = tuple(paths.get(word, word) for word in command)
-    call = function.keyed((words, {}), files.source, files.renaming)
+    call = function.keyed((words, {}), files.inputs, files.renaming)
     future = function.reused(call, (), NativeFuture)
     if future is None:
         ResultRecord(run, function.reader, [call], "one", ()).attach(files)
