@@ -1,8 +1,20 @@
-"""A project folder with some data, as the current folder."""
+"""A project folder with some data, as the current folder, and a local executor of each tier."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
+
+from noria import LocalExecutor, NativeExecutor
+from tests.native.jails import require_jail
+
+
+@pytest.fixture(params=[pytest.param(name, marks=pytest.mark.long) for name in ("sandbox", "native")])
+def tier(request):
+    if request.param == "sandbox":
+        return partial(LocalExecutor, 1)
+    require_jail()
+    return partial(NativeExecutor.local, 1)
 
 
 @pytest.fixture(autouse=True)

@@ -60,3 +60,16 @@ def test_the_journal_knows_the_exception_of_a_call_with_files(monkeypatch, tmp_p
         )
     with closing(JobJournal()) as journal, closing(UnitListing(journal, 1)) as listing:
         assert [each.kind for each in listing.summary().failures] == ["ValueError"]
+
+
+def test_an_unchecked_miner_cannot_replace_a_file_that_writes_does_not_name(monkeypatch, tmp_path):
+    Path("mine").write_text("mine")
+    name = str(Path("input").absolute())
+    with (
+        world(monkeypatch, tmp_path, [forger(b"copy", b"mine")]),
+        executor(miners=1, replicas=1, sample=0, files=["input"], writes=["a.txt"]) as made,
+    ):
+        made.submit(lambda: Path("a.txt").write_text(Path(name).read_text())).result()
+        with pytest.warns(UserWarning, match="'mine', are discarded"):
+            made.submit(shout, Path("input")).result()
+    assert (Path("a.txt").read_text(), Path("mine").read_text()) == ("true", "mine")

@@ -9,9 +9,11 @@ for lack of one.
 `ExecutorFiles` (`executor_files.py`) is the entry point, and `map_files.py` applies it to a map:
 
 - Sending: `arguments.py` finds the paths, `trees.py` lists them, `names.py` names them, and `hashing.py`
-  hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder.
+  hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder. `absolute_names.py` lets a call reach
+  that through the current folder's name.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
-  script's names in that result, and `output.py` and `places.py` write its files.
+  script's names in that result, and `output.py` and `places.py` write its files. `advice.py` explains its
+  errors.
 - Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
   computes something else. `lookups.py` warns of this. `survey.py` finds the code that a call can reach,
   `sought.py` and `path_values.py` read which paths it uses, and `missing.py` looks for them on this machine.

@@ -11,6 +11,7 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.arguments import paths_in, renamed
 from noria.client.files.errors import FileNotSent, FileNotWritten, NeedsOwnUnit
 from noria.client.files.lookups import Lookups
@@ -102,6 +103,7 @@ class ExecutorFiles:
         self._bytes_max = bytes_max
         self._path_names = PathNames(is_native=keeps_tmp)
         self._base = self._path_names.base
+        self.current = CurrentFolder(self._base)
         self._names = [_relative(name, self._base) for name in files or ()]
         self.room = DiskRoom()
         self.output = None if output is None else OutputFolder(output, self.room)
@@ -115,7 +117,7 @@ class ExecutorFiles:
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
         self._unsaved = _UnsavedFileNotices(self.places)
-        self.lookups = Lookups(self.output.path if self.output else None, is_native=keeps_tmp)
+        self.lookups = Lookups(self.output.path if self.output else None, self.current, is_native=keeps_tmp)
         self._told: set[object] = set()
         # The sandbox has none of the libraries that follow references between files.
         self._references = FileReferenceChecker(_say) if keeps_tmp else None
@@ -303,6 +305,7 @@ class ExecutorFiles:
             renaming=renaming,
             inputs=inputs,
             places=self.places,
+            current=self.current,
         )
 
     def _with_places(self, source: FolderSource, snapshot: Snapshot, renaming: Renaming) -> FolderSource:

@@ -14,12 +14,14 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from types import FunctionType
 from typing import Any, Final, NamedTuple
 
+from noria.client.files.absolute_names import UNLINKED, CurrentFolder
 from noria.client.files.alias_checks import alias_problem, parameters_of
 from noria.client.files.code_folders import WITHHELD, CodeFolders, current_folders
 from noria.client.files.errors import FileNotSent, FileNotWritten, refusal
@@ -85,9 +87,10 @@ class Lookups:
         The packages that are sent together with their data files.
     """
 
-    def __init__(self, output: Path | None, *, is_native: bool) -> None:
+    def __init__(self, output: Path | None, current: CurrentFolder, *, is_native: bool) -> None:
         self.packages: Collection[str] = ()
         self._output = output
+        self._current = current
         self._is_native = is_native
         self._code_folders = CodeFolders(current_folders())
         self._checked: Counter[Hashable] = Counter()
@@ -155,16 +158,24 @@ class Lookups:
             raise refusal(misspelt, search.cause(misspelt), RESPELL)
         if sought.patterns or sought.is_unsure:
             self._looking.add(kind)
-        problems = surprises(found.names, [*found.texts, *found.strings], sought, source)
+        linked = copy(sought)
+        linked.written = set(self._as_linked(sought.written, source))
+        problems = surprises(found.names, [*found.texts, *found.strings], linked, source)
         if self._is_native:
             problems.pop(FileNotWritten, None)
-        patterns = patterns_of(sought, [*found.strings, *found.texts])
+        patterns = self._as_linked(patterns_of(sought, [*found.strings, *found.texts]), source)
         parameters = parameters_of(call.function, call.positional, call.named) if call.renaming.names else {}
         if call.renaming.names and (problem := alias_problem(found, call.renaming, parameters)):
             problems[FileNotSent] = problem
         elif missing := search.beside(patterns, call.renaming) or search.here(patterns, [*_OUTPUTS]):
             problems[FileNotSent] = _not_found(search, missing)
         return problems
+
+    def _as_linked(self, patterns: Iterable[str], source: FolderSource | None) -> list[str]:
+        """Make the paths in the current folder relative if the call has files, and so a link to them."""
+        if source and source.folder.entries and (self._is_native or self._current.fits_sandbox(source)):
+            return list(map(self._current.shorten, patterns))
+        return list(patterns)
 
     def _sought(self, call: _CheckedCall, kind: Hashable, found: ReachableCode) -> FileAccesses:
         if kind in self._large:
@@ -196,6 +207,9 @@ class Lookups:
         """
         # A library may look beside the file of the code that calls it.
         patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in reported]
+        if kind is None:
+            # A command's patterns come from its words, and not from its jail.
+            patterns = self._as_linked(patterns, source)
         vague: list[str] = []
         beside = ""
         if call is not None and (kind, FileNotSent) not in self._warned:
@@ -204,7 +218,7 @@ class Lookups:
             read = patterns_of(sought, [*found.strings, *found.texts])
             beside = MissingFileSearch(source, may_list=False).beside(read, call.renaming)
             if not self._is_native:
-                patterns += read
+                patterns += self._as_linked(read, source)
                 vague = sought.vague
         with self._lock:
             is_due = (patterns or vague) and (kind, FileNotSent) not in self._warned
@@ -233,6 +247,8 @@ class Lookups:
             if is_near and (missing := search.saved([*patterns, *vague], folder, own)):
                 return WRITTEN.format(missing)
         missing = search.here(patterns, outputs)
+        if missing and search.is_sent(self._current.shorten(missing)):
+            return f"did not find {missing!r}, which was sent: {UNLINKED}"
         return missing and _not_found(search, missing)
 
     def _is_first(self, kind: Hashable, category: type[Warning]) -> bool:

@@ -69,6 +69,10 @@ class MissingFileSearch:
         paths = self._unsent(patterns, ()) if self._source else ()
         return next((path for path in paths if self.cause(path) and os.path.isfile(path)), "")  # noqa: PTH113
 
+    def is_sent(self, path: str) -> bool:
+        """Return whether the call gets a file or folder under this relative name."""
+        return path in self._sent
+
     def cause(self, path: str) -> str:
         """Explain a missing path that the call gets in another spelling. Return nothing for any other."""
         for other in self._sent_by_folded.get(folded(path), ()):

@@ -76,7 +76,8 @@ class WrittenPlaces:
         self._writers: dict[Path, object] = {}
         """The call that has written each file, by the disk's spelling."""
         guarded = guarded_folders()
-        given = {_checked(text, base, guarded): text for text in map(os.fspath, writes)}
+        texts = [os.fsdecode(place) for place in writes]
+        given = {_checked(text, base, guarded): text for text in texts}
         self.names = given.keys()
         marked = {name for name, text in given.items() if text.endswith("/")}
         bare = (name for name in given if name not in marked and not Path(name).suffix)

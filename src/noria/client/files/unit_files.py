@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
+from noria.client.files.absolute_names import CurrentFolder
+from noria.client.files.advice import advise
 from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.missing import spelling_noted
@@ -70,6 +73,8 @@ class UnitFiles:
         The folder without those of ``writes=``, which change from run to run. ``resume`` compares this.
     places
         The places of ``writes=``.
+    current, link
+        The executor's current folder, and its name if that leads to the unit's folder in the sandbox.
     """
 
     source: FolderSource | None = None
@@ -89,9 +94,31 @@ class UnitFiles:
     values_bytes: int = 0
     inputs: FolderSource | None = None
     places: WrittenPlaces | None = None
+    current: CurrentFolder | None = None
+    link: str = ""
+
+    def link_for(self, pieces: Iterable[bytes]) -> str:
+        """Return the current folder's name if a call with this input may reach its files through it."""
+        has_files = self.places is not None or bool(self.inputs and self.inputs.folder.entries)
+        current = self.current
+        return str(current.path) if has_files and current and current.is_named_in(pieces) else ""
+
+    @contextmanager
+    def decoding(self, source: FolderSource | None) -> Iterator[None]:
+        """Give a result the script's names, and explain its error about a file, given the call's folder."""
+        try:
+            with spelling_noted(source), self.renaming.restoring():
+                yield
+        except OSError as error:
+            if self.current is not None:
+                advise(error, self.current.path, source, self.places, self.renaming)
+            raise
 
     def note_call(self, call: Call) -> None:
         """Learn what a unit for the sandbox sends, and add its large values to the folder."""
+        link = self.link_for(call.pieces)
+        if link and self.current and self.source and self.current.fits_sandbox(self.source):
+            self.link = link
         if call.files:
             self.source = with_values(self.source or SCRATCH, call.files)
             self.values_bytes = sum(map(len, call.files.values()))
@@ -139,7 +166,7 @@ class UnitFiles:
         if self.first_error and self.first_error != file_error(outcome.output, self.classes):
             assert self.on_scratch is not None
             self.on_scratch()
-        with spelling_noted(source), self.renaming.restoring():
+        with self.decoding(source):
             result = decode(outcome)
         if self.is_kept:
             self.returned = files

@@ -111,7 +111,7 @@ class UnitAttempts:
             on_error = partial(future.fail_over, before)
         unit = WorkUnit(
             thread.program.id,
-            parts_with_file_setup(self._parts) if needs_setup else self._parts,
+            parts_with_file_setup(self._parts, future.unit_files.link) if needs_setup else self._parts,
             self._limit,
             on_result=partial(self._on_result, corrector),
             on_error=on_error,
@@ -190,6 +190,6 @@ class UnitAttempts:
             warnings.other_random_numbers()
 
 
-def parts_with_file_setup(parts: tuple[Part, ...]) -> tuple[Part, ...]:
+def parts_with_file_setup(parts: tuple[Part, ...], link: str = "") -> tuple[Part, ...]:
     """Add the set-up for files to the input of a Python call."""
-    return edited(parts, with_file_setup(WorkUnit.join(parts)))
+    return edited(parts, with_file_setup(WorkUnit.join(parts), link))

@@ -20,7 +20,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from noria.native.bootstrap import modules
-from noria.native.bootstrap.references import moved
+from noria.native.bootstrap.references import LINK_VARIABLE, moved
 from noria.native.bootstrap.saves import CHECKPOINT, reporting
 
 SOUGHT: Final = "noria: looked for "
@@ -35,6 +35,8 @@ _JAILS_OWN: Final = re.compile(
 )
 _WITHHELD: Final = "/.noria/withheld-folder"
 """The start of the file names of the user's code."""
+_LINK: Final = os.environ.get(LINK_VARIABLE, "")
+_IS_LINKED: Final = os.path.realpath(_LINK) == WORK
 _PASSING: Final = ("os", "genericpath", "posixpath", "pathlib", "glob", __name__)
 """Modules that look on behalf of their caller."""
 _UNRELATED: Final = ("importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache")
@@ -173,6 +175,8 @@ def _as_in_script(path: str) -> str:
     if path.startswith((moved("/"), _WITHHELD)):
         # The client knows which files it has there, and which it has sent.
         return path
+    if _LINK and path.startswith(f"{_LINK}/") and not path.startswith(f"{sys.base_prefix}/"):
+        return path.removeprefix(f"{_LINK}/") if _IS_LINKED else path
     if _JAILS_OWN.match(path) or path.startswith(f"{sys.base_prefix}/"):
         return ""
     if path.startswith(f"{HOME}/"):

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from copy import copy
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
@@ -32,6 +33,7 @@ from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
+from noria.native.bootstrap.references import LINK_VARIABLE
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, Call, check_env
 from noria.native.client.chunk_sizes import LOCAL_SECONDS, NETWORK_SECONDS, CallCosts, ChunkSizes
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
@@ -49,7 +51,7 @@ from noria.native.client.values.stored import forget_recent, is_large_buffer, wi
 from noria.primitives.errors import InvalidOption
 from noria.work.capture.large.stored import StoredValue
 from noria.work.functions import Arguments
-from noria.work.preludes.call_setup import CallSetup
+from noria.work.preludes.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX, CallSetup
 
 if TYPE_CHECKING:
     from noria.client.resume.tier import ResumeTier
@@ -334,7 +336,7 @@ class NativeBackend:
                 return reused
         resumed = self._resumed(files, None)
         record = resumed.attempts if resumed else record or AttemptRecord(seed=nonce)
-        call = self._header(record, command=command)
+        call = self._with_link(self._header(record, command=command), files, map(os.fsencode, command))
         output = self.native.files.output
         future = NativeFuture(command[0], lambda stdout, _log, **_: bytes(stdout), call, files, output)
         future.resumed = resumed
@@ -361,6 +363,18 @@ class NativeBackend:
     def _header(self, record: AttemptRecord, **what: Any) -> Call:
         return msgspec.structs.replace(self.native.limits, is_resumable=record.is_resumable, **what)
 
+    def _with_link(self, call: Call, files: UnitFiles, pieces: Iterable[bytes]) -> Call:
+        """Ask the jail for a link under the current folder's name, if the calls hold that name."""
+        current = self.native.files.current
+        if not current.is_linked and not files.link_for(chain(pieces, (one.encode() for _, one in call.env))):
+            return call
+        current.is_linked = True
+        env = dict(call.env) | {LINK_VARIABLE: str(current.path)}
+        size = sum(len(f"{name}{value}".encode()) for name, value in env.items())
+        if len(env) > ENV_COUNT_MAX or size > ENV_BYTES_MAX:
+            return call
+        return msgspec.structs.replace(call, env=tuple(sorted(env.items())))
+
     def _start(
         self,
         name: str,
@@ -378,7 +392,8 @@ class NativeBackend:
         self._requirements[kind] = needed
         resumed = self._resumed(files, replace(sent, requirements=needed))
         record = resumed.attempts if resumed else AttemptRecord()
-        call = self._header(record, python=sent.python)
+        # The first piece is Noria's own code.
+        call = self._with_link(self._header(record, python=sent.python), files, sent.pieces[1:])
         if resumed is not None:
             call = resumed.header(call)
         if not isinstance(self._job, LocalJob):

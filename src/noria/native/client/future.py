@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from noria.client.errors import failure
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
-from noria.client.files.missing import spelling_noted
 from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed
 from noria.client.files.places import saved_paths
 from noria.client.files.unit_files import UnitFiles
@@ -306,7 +305,7 @@ class NativeFuture(NetworkFuture[T]):
         assert isinstance(result, NativeResult)
         try:
             usual = partial(decode, stdout, outcome.log, files=result.files)
-            with spelling_noted(files.source), files.renaming.restoring():
+            with files.decoding(files.source):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
             # Any call of the unit may have returned a value without an encoding.

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from noria.client.files.advice import STAYED_BEHIND
 from noria.client.files.code_folders import SHOWN, CodeFolders
 from noria.native.bootstrap.appendix import APPENDED
 from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, moved
@@ -30,9 +31,6 @@ from noria.work.results.parts import decode_any
 
 TRACEBACK_LENGTH_MAX: Final = 1 << 18
 """A longer traceback keeps its aliases, because a miner could fill it with them to use up memory."""
-STAYED_BEHIND: Final = (
-    "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
-)
 SHARED_BLOCK: Final = (
     "A call cannot open your machine's shared memory by its name: pass the SharedMemory object, or an "
     "array in it."

@@ -15,6 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from noria.native.bootstrap.references import LINK_VARIABLE
 from noria.native.calls import Call
 from noria.native.gpus.devices import Gpu
 from noria.native.jail import launcher, process_ids, worker
@@ -338,7 +339,8 @@ class Jail:
             (self.folder / "filter").open("rb") as rules,
             (self.folder / "errors").open("wb") as errors,
         ):
-            options = view.options(self.folder, python, packages, call.cores, memory, gpus, data)
+            link = "" if data else dict(call.env).get(LINK_VARIABLE, "")
+            options = view.options(self.folder, python, packages, call.cores, memory, gpus, data, link)
             command = [
                 *(_scope(*limits) if has_scopes() else ()),
                 *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),

@@ -43,6 +43,8 @@ LIBRARIES: Final = "/.libraries"
 """Has a folder for each interpreter that needs libraries from ``LD_LIBRARY_PATH``."""
 RESERVED: Final = (WORK, HOME, OWN, LIBRARIES, "/packages", "/proc", "/dev", "/sys", "/run")
 """The jail has its own, or must not see the machine's."""
+PLAIN_PATH: Final = re.compile(rb"(?!/\.)(?=.{,1024}\Z)(/(?!\.\.?(/|\Z))[^/]{1,255}){1,32}")
+"""An absolute path within the system's limits, without ``.``, ``..`` or a hidden top-level folder."""
 THREAD_COUNTS: Final = (
     *(
         f"{library}_NUM_THREADS"
@@ -166,10 +168,12 @@ class View:
         memory_bytes: int,
         gpus: Sequence[Gpu] = (),
         data: Path | None = None,
+        link: str = "",
     ) -> list[str]:
         """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on.
 
         A service has `data` as its working folder, and each folder of packages at its `site_folder`.
+        `link` is a client's name for the working folder, which the jail gets if that name is free.
         """
         words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]
         words += "--uid", 1000, "--gid", 1000, "--hostname", "noria", "--as-pid-1"
@@ -179,6 +183,8 @@ class View:
             words += "--bind", folder / name, path
         # A call must not move or fill the folders that lead to a mount below /tmp.
         covers = {Path(*path.parts[:3]) for path in self._added if path.is_relative_to("/tmp")}
+        links = [Path(link)] if self._is_free(link, gpus) else []
+        covers |= {Path(*path.parts[:3]) for path in links if Path("/tmp") in path.parents[1:]}
         for cover in covers:
             words += "--tmpfs", cover
         mounted: list[Path] = []
@@ -202,6 +208,8 @@ class View:
         # Blender prints an error in each call without it.
         words += "--symlink", "/proc/self/mounts", "/etc/mtab"
         words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", DATA if data else WORK
+        for free in links:
+            words += "--symlink", WORK, free
         for fixed in (*covers, "/dev", "/"):
             words += "--remount-ro", fixed
         search = [f"{VENV}/bin"] if data else []
@@ -216,6 +224,17 @@ class View:
         for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
             words += "--setenv", name, value
         return [str(word) for word in words]
+
+    def _is_free(self, name: str, gpus: Sequence[Gpu]) -> bool:
+        """Return whether a stranger's path is plain, and neither holds nor enters a mount or a link.
+
+        Bubblewrap creates its folders while it still sees the machine, so it must follow nothing on the way.
+        """
+        if not name.isprintable() or not PLAIN_PATH.fullmatch(name.encode()) or name == "/tmp":
+            return False
+        drivers = (word for word in map(str, jail_options(gpus)) if word.startswith("/"))
+        taken = map(Path, (*RESERVED, *SYSTEM, "/etc", *map(str, self._added), *drivers))
+        return not any(path.is_relative_to(name) or Path(name).is_relative_to(path) for path in taken)
 
     def _libraries_of(self, python: Python) -> dict[str, Path]:
         extensions = sorted(python.prefix.glob(f"lib*/python{python.version}/lib-dynload/*.so"))

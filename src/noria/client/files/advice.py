@@ -1,0 +1,70 @@
+"""Correct the advice of a call's error about a file, given what the call got. A miner wrote the error."""
+
+from __future__ import annotations
+
+import errno
+import os
+import posixpath
+import re
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from noria.client.files.absolute_names import UNLINKED
+from noria.client.files.places import WrittenPlaces, paths_of, places_for, writes_option
+from noria.client.files.renaming import Renaming
+from noria.client.files.spellings import relative_name
+from noria.work.files.source import FolderSource
+from noria.work.results.decode import file_advice
+
+NAME_LENGTH_MAX: Final = 1024
+"""A longer name gets no advice, because each of its folders costs a look at the disk."""
+QUOTED: Final = re.compile(r"'([^']+)'")
+STAYED_BEHIND: Final = (
+    "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
+)
+
+
+def advise(
+    error: OSError, base: Path, source: FolderSource | None, places: WrittenPlaces | None, renaming: Renaming
+) -> None:
+    """Replace the advice to send a file that was sent, and name the ``writes=`` that a call needs."""
+    if not (given := _path_in(error, base)):
+        return
+    sent = paths_of(source.folder) if source else frozenset[str]()
+    name = relative_name(base / given, base) or ""
+    folder = posixpath.dirname(name)
+    is_here = os.path.lexists(base / given)
+    is_missing = error.errno == errno.ENOENT
+    is_covered = places is not None and places.covers(name)
+    if is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
+        _correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
+    elif is_missing and name in sent:
+        cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
+        _correct(error, f"{name!r} was sent, but {cause}")
+    elif error.errno == errno.EROFS and name in sent and is_covered:
+        _correct(error, f"a miner of release 0.5.0 keeps {name!r} read-only: let the call remove it first")
+    elif is_covered and given.startswith("/") and not is_here:
+        _correct(error, f"{name!r} or its folder does not exist, or {UNLINKED}")
+    elif is_missing and folder in sent and not is_here:
+        _correct(error, f"the call has the folder {folder!r}, but {name!r} is not on your machine either")
+    elif is_missing and folder in sent and posixpath.basename(name).startswith("."):
+        _correct(error, f"hidden files are never sent: give {name!r} a name without a leading dot")
+    elif name and not is_covered and (folder or not is_missing) and (needed := places_for([name])):
+        error.add_note(f"If the call writes to {name!r}, set {writes_option(needed, places)}")
+
+
+def _path_in(error: OSError, base: Path) -> str:
+    """Return the path that a call could not find or write, or nothing."""
+    name = ""
+    if error.errno in (errno.ENOENT, errno.EROFS) and isinstance(error.filename, str | PurePosixPath):
+        name = str(error.filename)
+    elif error.errno is None:
+        # pandas checks a file's folder itself, and names it only in its message.
+        quoted = QUOTED.findall(str(error)[:NAME_LENGTH_MAX])
+        name = next((one for one in quoted if os.path.isdir(base / one)), "")  # noqa: PTH112
+    return name if len(name) <= NAME_LENGTH_MAX and name.isprintable() else ""
+
+
+def _correct(error: OSError, advice: str) -> None:
+    general = file_advice(error), STAYED_BEHIND
+    error.__notes__ = [*(note for note in getattr(error, "__notes__", ()) if note not in general), advice]

@@ -1,0 +1,39 @@
+"""Guest code that gives a unit's folder a second, absolute name. Unit ids depend on the text of `install`."""
+
+# ruff: noqa: PTH103, PTH116, PTH211
+
+from typing import Any
+
+
+def install(name: str) -> None:  # noqa: D103
+    import os
+
+    parent, last = os.path.split(name)
+    os.makedirs(parent, exist_ok=True)
+    os.symlink(os.path.relpath("/", parent), name)
+    holder = os.stat(parent).st_ino
+    scan, list_names = os.scandir, os.listdir
+
+    # No listing shows the link, because a recursive search would find each file again behind it.
+    class Entries(filter):  # type: ignore[type-arg]
+        def __enter__(self) -> Any:
+            return self
+
+        def close(self, *_: Any) -> None:
+            pass
+
+        __exit__ = close
+
+    def is_shown(entry: Any) -> bool:
+        return os.fsdecode(getattr(entry, "name", entry)) != last
+
+    def holds_link(path: Any) -> bool:
+        return os.stat("." if path is None else path).st_ino == holder
+
+    def scandir(path: Any = None) -> Any:
+        return Entries(is_shown, list(scan(path))) if holds_link(path) else scan(path)
+
+    def listdir(path: Any = None) -> Any:
+        return list(filter(is_shown, list_names(path))) if holds_link(path) else list_names(path)
+
+    vars(os).update(scandir=scandir, listdir=listdir)

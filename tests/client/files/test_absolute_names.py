@@ -1,0 +1,85 @@
+"""A sent file opens under its absolute name, or the message says why it does not."""
+
+# ruff: noqa: PTH109, PTH110, PTH207
+
+import glob
+import os
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from noria import FileNotSent, NativeExecutor
+from noria.client.files.absolute_names import CurrentFolder
+from noria.native.jail.view import View
+from tests.native.jails import require_jail
+
+pytestmark = pytest.mark.filterwarnings("error::noria.FileNotSent", "error::noria.FileNotWritten")
+
+
+def read(name):
+    return Path(name).read_text()
+
+
+def load(name):
+    os.environ["LOADED"] = read(name)
+
+
+def test_any_holder_of_the_name_reaches_the_file(tier, project):
+    settings = SimpleNamespace(data=project / "data")
+    root = str(project)
+    with tier(files=["data"], writes=["plots"]) as made:
+        assert made.submit(lambda: read(settings.data / "a.txt")).result() == "one"
+        assert list(made.map(read, [f"{root}/data/a.txt"])) == ["one"]
+        found = made.submit(lambda: glob.glob(f"{root}/**/a.txt", recursive=True)).result()
+        assert found == [f"{root}/data/a.txt"]
+        made.submit(lambda: Path(f"{root}/plots/a").write_text("drawn")).result()
+        [note] = made.submit(read, f"{root}/data/typo").exception().__notes__
+    assert read("plots/a") == "drawn"
+    assert "not on your machine either" in note
+
+
+@pytest.mark.soak
+def test_an_initializer_reaches_the_file(tier, project):
+    with tier(files=["data"], initializer=load, initargs=[f"{project}/data/a.txt"]) as made:
+        assert made.submit(lambda: os.environ["LOADED"]).result() == "one"
+
+
+def test_a_folder_outside_the_scratch_space_is_linked_too(tier, monkeypatch):
+    elsewhere = CurrentFolder(Path("/home/ada/study"))
+    monkeypatch.setattr("noria.client.files.executor_files.CurrentFolder", lambda _: elsewhere)
+    with tier(files=["data"]) as made:
+        assert made.submit(read, "/home/ada/study/data/a.txt").result() == "one"
+
+
+@pytest.mark.filterwarnings("ignore::noria.FileNotSent")
+def test_a_name_that_the_input_lacks_stays_private_and_the_advice_works(tier, project):
+    Path("data/list").write_text(f"{project}/data/a.txt")
+    with tier(files=["data"]) as made:
+        [note] = made.submit(lambda: read(read("data/list"))).exception().__notes__
+    assert "'data/a.txt' was sent" in note
+    assert "files=" not in note
+    with tier(files=["data"], env={"PROJECT": os.getcwd()}) as made:
+        assert made.submit(lambda: read(read("data/list"))).result() == "one"
+
+
+@pytest.mark.long
+def test_compiled_code_follows_the_link_and_a_jail_without_it_causes_a_warning(project, monkeypatch):
+    require_jail()
+    name = f"{project}/data/a.txt"
+    with NativeExecutor.local(1, files=["data"]) as made:
+        assert made.submit_command(["cat", name]).result() == b"one"
+        monkeypatch.setattr(View, "_is_free", lambda *_: False)
+        with pytest.warns(FileNotSent, match="which was sent"):
+            assert not made.submit(lambda: os.path.exists(name)).result()
+
+
+def test_a_client_gets_no_link_in_or_above_a_mount():
+    require_jail()
+    view = View([], [], [])
+    usual = view.options(Path("jail"), None, [], 1, 1)
+    taken = ["/", "/tmp", "/usr/a", "/lib/a", "/proc/a", "/etc/a", "/.noria/a", "/job/a", sys.base_prefix]
+    for name in (*taken, "a", "//usr", "/a/../usr", "/a/.", "/a/", "/a\n", "/a" * 33, "/" + "é" * 128):
+        assert view.options(Path("jail"), None, [], 1, 1, link=name) == usual, name
+    assert "/a/.b" in view.options(Path("jail"), None, [], 1, 1, link="/a/.b")

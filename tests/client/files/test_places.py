@@ -1,0 +1,196 @@
+"""With ``writes``, files return to their own paths, and a miner reaches no others."""
+
+import errno
+import os
+from importlib import import_module
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from noria import FileNotWritten, MalformedResult, Pool
+from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.output import Streamed
+from noria.native.calls import Call
+from noria.native.client.future import NativeFuture
+from noria.native.client.result import NativeResult
+from noria.native.outputs import pack_output
+from noria.work.files.manifest import Entry, Folder
+from noria.work.units.receipts import Status
+from tests.cli.command import noria
+from tests.native.jails import require_jail
+
+UNIT = bytes(32)
+
+
+def write(name, text="new"):
+    Path(name).write_text(text)
+
+
+def write_below(name):
+    Path(name).mkdir(exist_ok=True)
+    Path(name, "a").write_text(name)
+
+
+def texts(folder="."):
+    return {str(path): path.read_text() for path in Path(folder).rglob("*") if path.is_file()}
+
+
+def deliver(files, returned):
+    files.call(None)[2].hand_over(returned, UNIT)
+
+
+def test_files_arrive_in_their_places_and_the_replaced_ones_stay(tier):
+    names = ["data/a.txt", "data/empty/b", "plots/1.png", "summary.csv"]
+    with tier(writes=["data", "plots", "summary.csv"]) as made:
+        for name, _ in zip(names, made.map(write, names), strict=True):
+            assert Path(name).read_text() == "new"
+        Path("plots/later").mkdir()
+        assert made.submit(write, Path("plots/later/c").absolute()).result() is None
+        with pytest.raises(FileExistsError, match=r"two calls wrote 'summary\.csv'"):
+            made.submit(write, "summary.csv").result()
+        with pytest.warns(FileNotWritten, match=r'writes=\["data", "plots", "summary.csv", "log"\]'):
+            made.submit(write, "log").result()
+        assert '"summary.csv", "maps"]' in made.submit(write, "maps/1").exception().__notes__[-1]
+    assert texts("plots") == {"plots/1.png": "new", "plots/later/c": "new"}
+    assert texts(".noria-replaced") == {".noria-replaced/data/a.txt": "one"}
+    assert not Path("log").exists()
+
+
+def test_a_call_changes_a_sent_file_and_only_that_returns(tier):
+    with tier(files=["data"], writes=["data"], output="rest") as made:
+        for name in ("data/a.txt", Path("data/b é.txt").absolute(), "log"):
+            future = made.submit(write, name)
+            future.result()
+            assert list(future.files.values()) == [b"new"]
+    assert texts("data") | texts("rest") == dict.fromkeys(["data/a.txt", "data/b é.txt", "rest/log"], "new")
+
+
+@pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
+def test_a_resumed_run_reuses_its_calls_and_restores_their_files(tier):
+    names = ["plots/kept", "plots/lost", "plots/edited"]
+    with tier(writes=["plots"], resume="run") as made:
+        list(made.map(write_below, names))
+    before = texts("plots")
+    Path("plots/lost/a").unlink()
+    write("plots/edited/a", "mine")
+    with tier(writes=["plots"], resume="run") as made:
+        futures = [made.submit(write_below, name) for name in names]
+        assert isinstance(made.submit(write, "plots/kept/a").exception(), FileExistsError)
+    assert futures[0].is_reused
+    assert texts("plots") == before
+    assert texts(".noria-replaced") == {".noria-replaced/plots/edited/a": "mine"}
+
+
+@pytest.mark.long
+def test_a_pool_and_joblib_take_the_option():
+    import joblib
+
+    import_module("noria.joblib")
+
+    with Pool(1, local=True, writes=["plots"]) as pool:
+        list(pool.imap(write, iter(["plots/1", "plots/2"]), 2))
+    with joblib.parallel_config("noria", local=True, writes=["plots"]):
+        joblib.Parallel(2)(joblib.delayed(write)(f"plots/{number}", "again") for number in (2, 3))
+    assert texts("plots") == {"plots/1": "new", "plots/2": "again", "plots/3": "again"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_command_resumes_and_notices_a_clash_with_an_earlier_line(is_native):
+    write("draw.py", "def main(name):\n    open(f'plots/{name[0]}', 'w').write(name)\n")
+    words = ["draw.py", "--output", "out.jsonl"]
+    if is_native:
+        require_jail()
+        words = [
+            "--native",
+            "--output-dir",
+            "out",
+            "--",
+            "sh",
+            "-c",
+            "printf $0 >plots/$(printf %.1s $0)",
+            "{}",
+        ]
+    codes = []
+    for lines in ("ax\nbx\n", "ax\nbx\nay\n"):
+        write("lines.txt", lines)
+        ended = noria("job", "run", "--local", "--map", "lines.txt", "--writes", "plots", *words)
+        codes.append(ended.returncode)
+        assert texts("plots") == {"plots/a": "ax", "plots/b": "bx"}, ended.stderr
+        Path("plots/b").unlink()
+    assert codes == [0, 1]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [".", "", "..", "data/..", "/", "lib", "lib/own", "link", "link/a", ".git", "a.py", "tmp", "*.png"],
+)
+def test_a_dangerous_place_cannot_be_named(name, monkeypatch):
+    Path("link").symlink_to("data")
+    monkeypatch.syspath_prepend("lib/own")
+    with pytest.raises(ValueError, match="writes"):
+        ExecutorFiles(writes=[name])
+
+
+@pytest.mark.filterwarnings("ignore::noria.FileNotWritten")
+@pytest.mark.parametrize(
+    ("name", "error", "arrives"),
+    [
+        ("plots/a", None, "plots/a"),
+        ("plots/__init__.py", None, "plots/__init__.py.txt"),
+        ("plots/../data/a.txt", MalformedResult, None),
+        ("../outside.txt", MalformedResult, None),
+        ("{above}/outside.txt", MalformedResult, None),
+        ("plots/up/outside.txt", MalformedResult, None),
+        ("plots/link", MalformedResult, None),
+        ("data/a.txt/b", NotADirectoryError, None),
+        ("plots", IsADirectoryError, None),
+        *((name, None, None) for name in ("plots2/a", "data/b", "plots/.git/config", ".noria-replaced/a")),
+    ],
+)
+def test_a_hostile_manifest_reaches_only_the_named_places(tmp_path, name, error, arrives):
+    Path("plots").mkdir()
+    Path("plots/up").symlink_to(tmp_path)
+    Path("plots/link").symlink_to(tmp_path / "outside.txt")
+    before = texts(tmp_path)
+    name = name.format(above=tmp_path)
+    honest = "x" * len(name)
+    output = pack_output(b"", Folder([Entry(honest, 0, ())])).replace(honest.encode(), name.encode())
+    files = ExecutorFiles(writes=["plots", "data/a.txt"], keeps_tmp=True).call(None)[2]
+    future = NativeFuture("true", lambda *_, **__: None, Call(1, 64 << 20, 1, b"", ("true",)), files, None)
+    ids = dict.fromkeys(("unit_id", "program", "input_id"), UNIT)
+    numbers = dict.fromkeys(("fuel_limit", "fuel", "cost", "seconds"), 1)
+    future.receive(
+        NativeResult(**ids, **numbers, status=Status.OK, output=output, log=b"", replicas=(), own_run=False)
+    )
+    assert isinstance(future.exception(), error or type(None))
+    assert texts(tmp_path) == before | ({str(Path(arrives).absolute()): ""} if arrives else {})
+
+
+def test_a_link_that_appears_after_the_check_is_not_followed(monkeypatch, tmp_path):
+    files = ExecutorFiles(writes=["plots"])
+    monkeypatch.setattr("noria.client.files.places._link_in", lambda *_: Path("plots").symlink_to(tmp_path))
+    with pytest.raises(OSError, match="plots"):
+        deliver(files, {"plots/outside.txt": b""})
+    assert (tmp_path / "outside.txt").read_text() == "outside"
+
+
+def test_a_broken_transfer_leaves_the_old_file():
+    def pieces():
+        yield b"half"
+        raise ConnectionError
+
+    before = texts()
+    with pytest.raises(ConnectionError):
+        deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": Streamed(8, pieces)})
+    assert texts() == before
+
+
+def test_each_run_keeps_the_version_before_it_even_without_hard_links(monkeypatch):
+    Path("data/a.txt").chmod(0o700)
+    deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": b"second"})
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EXDEV, "another disk")))
+    deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": b"third"})
+    assert texts(".noria-replaced") == {".noria-replaced/data/a.txt": "second"}
+    assert Path("data/a.txt").stat().st_mode & 0o777 == 0o600
