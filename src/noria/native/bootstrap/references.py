@@ -16,7 +16,7 @@ LINK_VARIABLE: Final = "NORIA_CURRENT_FOLDER"
 """Holds an absolute name that shall lead to the working folder. Jails of release 0.5.0 ignore it."""
 SECTION: Final = struct.Struct("<BI")
 """The kind and the length of a section of the payload."""
-SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS = range(10)
+SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS, ZONE = range(11)
 FILE_BYTES: Final = 1 << 20
 """A value of this size travels as a file.
 

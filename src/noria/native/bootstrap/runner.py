@@ -30,11 +30,13 @@ from noria.native.bootstrap.references import (
     PASSING,
     SETTINGS,
     SOURCES,
+    ZONE,
     Facts,
     Sections,
     split,
 )
 from noria.native.bootstrap.segments import open_pickles
+from noria.native.bootstrap.zone import set_zone
 
 IMAGE: Final = Path(FOLDER, "image")
 """The running call's sections without its function and arguments, for the Python processes that it starts."""
@@ -52,6 +54,7 @@ class Runner:
         self._layers = Layers()
         self._sources = b""
         self._lines = b""
+        self._zone: list[bytes] = []
         self._saved: dict[int, list[bytes]] = {}
         self._own_settings: set[str] = set()
         """The settings that the initializer has changed."""
@@ -104,6 +107,9 @@ class Runner:
 
     def _open(self, sections: Sections) -> tuple[Any, Any]:
         """Load the image, run the initializer if necessary, and return the function and its calls."""
+        if sections[ZONE] != self._zone:
+            self._zone = sections[ZONE]
+            set_zone(self._zone)
         facts, wanted = self.load_image(sections)
         self._units += 1
         if 0 < facts.units_max <= self._units:

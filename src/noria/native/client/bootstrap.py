@@ -16,7 +16,7 @@ PACKAGES: Final = {
     "noria.native": "",
     "noria.native.bootstrap": (
         "appendix calls chunks copies layers lookups misses modules processes rebuild references results "
-        "runner saves segments settings systems"
+        "runner saves segments settings systems zone"
     ),
     "noria.work": "foreign_errors object_guest restore_guest results_guest science_forms watch_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",

@@ -35,6 +35,7 @@ from noria.native.client.image.misses import check_lookups, check_misses
 from noria.native.client.image.origins import ModuleTransferPolicy, is_global
 from noria.native.client.image.shared_memory import SharedCopy
 from noria.native.client.image.sink import section
+from noria.native.client.image.zone import zone_section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
@@ -217,6 +218,8 @@ class NativeFunction:
         values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
         parcels = {kind: parcel for kind, parcel in values.items() if parcel is not None}
         rest = [chunk for kind, parcel in parcels.items() for chunk in parcel.sink.section(kind)]
+        if "TZ" not in dict(self._builder.setup.env):
+            rest += zone_section()
         packer = PicklePacker()
         pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, rest)))
         pieces = packed_bootstrap(), *image.head, *pickles

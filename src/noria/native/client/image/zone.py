@@ -1,0 +1,42 @@
+"""Describe this process's time zone for `noria.native.bootstrap.zone`.
+
+It travels in the payload, because miners of release 0.3.0 refuse a header with variables. It is no part of
+an image, so it changes no fingerprint.
+"""
+
+from __future__ import annotations
+
+import marshal
+import os
+import time
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Final
+
+from noria.native.bootstrap.references import ZONE
+from noria.native.bootstrap.zone import DATABASE
+from noria.native.client.image.sink import section
+
+SYSTEM_ZONE: Final = "/etc/localtime"
+RULES_BYTES_MAX: Final = 1 << 16
+"""The largest files of the database have about 4 KiB."""
+
+
+def zone_section() -> list[bytes]:
+    """Return the section with the local time zone; nothing for UTC, which a jail has anyway."""
+    if time.tzname == ("UTC", "UTC") and not time.timezone:
+        return []
+    return section(ZONE, _described(os.environ.get("TZ", SYSTEM_ZONE).removeprefix(":")))
+
+
+@lru_cache(maxsize=1)
+def _described(setting: str) -> bytes:
+    """Encode a zone's name and its file. A setting such as ``EST5`` holds its rules itself."""
+    path = Path(os.environ.get("TZDIR", DATABASE), setting)
+    with suppress(OSError), path.open("rb") as file:
+        rules = file.read(RULES_BYTES_MAX)
+        if rules.startswith(b"TZif"):
+            _, is_named, name = str(path.resolve()).rpartition("/zoneinfo/")
+            return marshal.dumps((name if is_named else "local", rules), 2)
+    return marshal.dumps((setting, b""), 2)
