@@ -7,6 +7,7 @@ import ast
 import contextvars
 import gc
 import importlib
+import inspect
 import io
 import itertools
 import logging
@@ -21,6 +22,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
+from importlib.machinery import ExtensionFileLoader
 from pathlib import PurePath
 from types import MappingProxyType, ModuleType
 from typing import Any, Final
@@ -136,7 +138,14 @@ def reduce_object(value: Any, notes: PickleDependencies, origins: ModuleTransfer
     if kind is struct.Struct:
         return kind, (value.format,)
     reducer = None if kind is typing.TypeVar else DISPATCH.get(kind)
-    reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+    try:
+        reduced = reducer(value) if reducer else value.__reduce_ex__(5)
+    except (TypeError, RuntimeError, pickle.PicklingError):
+        name = _name_of_compiled_function(value, origins)
+        if not name:
+            raise
+        notes.imports.add(name.partition(":")[0])
+        return pkgutil.resolve_name, (name,)
     if type(reduced) is not str:
         return tuple(reduced)
     module = module_of(value) or vars(pickle)["whichmodule"](value, reduced)
@@ -304,6 +313,20 @@ def _name_of_marker(value: object, origins: ModuleTransferPolicy) -> str:
         return ""
     module = module_of(kind)
     return next(_names(module, value), "") if origins.way(module) is TransferMode.LIBRARY else ""
+
+
+def _name_of_compiled_function(value: object, origins: ModuleTransferPolicy) -> str:
+    """Return the name under which a library holds a function, such as one that Boost.Python has made.
+
+    Any other object may have state, which the jail's own object of that name would silently lack.
+    """
+    if not inspect.isroutine(value):
+        return ""
+    module = getattr(value, "__module__", None)
+    if type(module) is not str or origins.way(module) is not TransferMode.LIBRARY:
+        return ""
+    is_compiled = isinstance(namespace(sys.modules.get(module)).get("__loader__"), ExtensionFileLoader)
+    return next(_names(module, value), "") if is_compiled else ""
 
 
 def _holds(module: str, value: object) -> bool:
