@@ -21,6 +21,7 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
+from noria.client.dispatch import unread_errors
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.inference.models.builtin import BUILT_IN, resolve_model
@@ -167,6 +168,14 @@ def seeded_system_random(request: pytest.FixtureRequest) -> Iterator[None]:
         if not HAS_NEW_SEEDS:
             patch.setattr(random, "_urandom", random_bytes)
         yield
+
+
+@pytest.fixture(autouse=True)
+def no_unread_errors_of_other_tests() -> Iterator[None]:
+    """A later garbage collection would report a test's unread errors in the middle of another."""
+    yield
+    for unread in list(unread_errors.PENDING):
+        unread.dismiss()
 
 
 @pytest.fixture(autouse=True)

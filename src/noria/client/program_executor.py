@@ -171,7 +171,8 @@ class ProgramExecutor:
             After `shutdown`.
         """
         self._job.check_open()
-        return self._job.calls.start(self._start, data, label=label or call_label(self._name, [data]))
+        future = self._job.calls.start(self._start, data, label=label or call_label(self._name, [data]))
+        return self._job.calls.errors.watch(future)
 
     def map_inputs(
         self, inputs: Iterable[bytes], *, timeout: float | None = None, buffersize: int | None = None

@@ -91,7 +91,8 @@ class CallDispatcher(Generic[F]):
         self.check_open()
         is_kept = is_seen and self._backend.keeps_files
         arguments, files = self.calls.files.submitted(fn, args, kwargs, is_kept=is_kept)
-        return self.submit_with_files(fn, arguments, files)
+        future = self.submit_with_files(fn, arguments, files)
+        return self.calls.errors.watch(future) if is_seen else future
 
     def submit_with_files(
         self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None = None

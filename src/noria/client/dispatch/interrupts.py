@@ -8,6 +8,8 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Final, TypeVar
 
+from noria.client.notebook.futures import ShownFuture
+
 T = TypeVar("T")
 
 REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True) ends all calls"
@@ -19,7 +21,7 @@ def is_interrupt(kind: type[BaseException] | None) -> bool:
     return kind is not None and not issubclass(kind, Exception)
 
 
-def awaited_result(self: Future[T], timeout: float | None = None) -> T:
+def awaited_result(self: ShownFuture[T], timeout: float | None = None) -> T:
     """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
     if _INTERRUPTED and not self.done():
         earlier = [one for one in _INTERRUPTED if one is not self and not one.done()]
@@ -29,6 +31,8 @@ def awaited_result(self: Future[T], timeout: float | None = None) -> T:
     try:
         return Future.result(self, timeout)
     except BaseException as error:
+        if error is self._exception:
+            self._note_read()
         # In a script, the interrupt goes on to close the executor.
         if isinstance(error, KeyboardInterrupt) and hasattr(sys, "ps1") and not self.done():
             _INTERRUPTED.add(self)

@@ -11,6 +11,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Protocol, TypeVar
 
+from noria.client.dispatch.unread_errors import UnreadError, UnreadErrors
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
 from noria.client.maps.call_counter import CallCounter
@@ -59,6 +60,7 @@ class Submissions:
         self._is_own_thread = is_own_thread
         self.files = files
         self.counter = CallCounter()
+        self.errors = UnreadErrors()
         self.graph = TaskGraph(self.counter)
         self.bar: ProgressBar | None = None
         self.run: ResumeSession | None = None
@@ -136,7 +138,8 @@ class Submissions:
         on_run: Callable[[MapRun[G, T]], None] = lambda _: None,
     ) -> Iterator[T]:
         """Start a `MapRun` over numbered groups of calls, and return its results."""
-        run = MapRun(start, groups, partial(self.window, window), self.drop, is_lazy=is_lazy)
+        unread = UnreadError(self.errors, "a call of a map")
+        run = MapRun(start, groups, partial(self.window, window), self.drop, is_lazy=is_lazy, unread=unread)
         self._runs.add(run)
         on_run(run)
         self.add_feeder(run)

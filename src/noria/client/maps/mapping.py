@@ -8,10 +8,12 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError, Future
 from numbers import Real
 from typing import Any, Generic, Protocol, SupportsIndex, TypeAlias, TypeVar
 
+from noria.client.dispatch.unread_errors import UnreadError
+from noria.client.maps.chunks import ChunkFuture
 from noria.work.capture.state.callers import in_this_context
 
 T = TypeVar("T")
@@ -67,7 +69,9 @@ class MapRun(Generic[A, T]):
         drop: Callable[[list[A]], None],
         *,
         is_lazy: bool,
+        unread: UnreadError | None = None,
     ) -> None:
+        self._unread = unread
         self._submit = in_this_context(submit)
         self._items = items
         self._window = window if callable(window) else lambda: window
@@ -113,12 +117,21 @@ class MapRun(Generic[A, T]):
         except Exception as error:
             # Raise the error in place of the item's result, as if the call had failed.
             self._futures.append(error.with_traceback(None))
+            self._note(error)
             return
         self._futures.append(future)
         self._in_flight += 1
         future.add_done_callback(self._ended)
 
-    def _ended(self, _: object) -> None:
+    def _note(self, error: BaseException | None) -> None:
+        if self._unread is not None:
+            self._unread.note(error)
+
+    def _ended(self, future: object) -> None:
+        if isinstance(future, ChunkFuture) and future._result is not None:
+            self._note(future._result[1])
+        elif isinstance(future, Future):
+            self._note(future._exception)
         with self._changed:
             self._in_flight -= 1
             self._changed.notify_all()
@@ -140,6 +153,9 @@ class MapRun(Generic[A, T]):
         return self._results(end)
 
     def _results(self, end: float | None) -> Iterator[T]:
+        # A program that begins to read meets the first error, or has chosen to do without the rest.
+        if self._unread is not None:
+            self._unread.dismiss()
         try:
             while True:
                 taken = self._take(end)

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from concurrent.futures import Future
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from noria.client.dispatch.unread_errors import UnreadError
 
 T = TypeVar("T")
 
@@ -15,6 +18,19 @@ class ShownFuture(Future[T]):
     """The call with shortened arguments, such as ``train(0.1)``."""
     is_reused = False
     """Whether the result comes from the folder of ``resume``."""
+    _is_read = False
+    _unread: UnreadError | None = None
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        """Wait for the call, and return its exception; None if it has returned."""
+        error = super().exception(timeout)
+        self._note_read()
+        return error
+
+    def _note_read(self) -> None:
+        self._is_read = True
+        if self._unread is not None:
+            self._unread.dismiss()
 
     def _repr_html_(self) -> str:
         from noria.client.notebook.views import future_html

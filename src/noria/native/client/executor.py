@@ -379,7 +379,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             raise TypeError(f'a command is a list, such as ["ls", "-l"], not {argv!r:.80}')
         future = self._backend.calls.start(self._backend.start_command, argv, nonce, label, record)
         self._backend.calls.name(future, label or " ".join(map(str, argv))[:200])
-        return self._dispatcher.track(future)
+        return self._dispatcher.track(self._backend.calls.errors.watch(future))
 
     def map(
         self,

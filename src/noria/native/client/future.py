@@ -202,7 +202,7 @@ class NativeFuture(NetworkFuture[T]):
             resumed.end(release)
 
     def _has_no_result(self) -> bool:
-        return self.done() and (self.cancelled() or self.exception() is not None)
+        return self.done() and (self.cancelled() or self._exception is not None)
 
     def _retry_or_settle(self, series: AttemptSeries, result: NativeResult) -> None:
         self._is_kept = self._is_resumable
