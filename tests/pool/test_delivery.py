@@ -4,19 +4,19 @@ import warnings
 from unittest.mock import Mock
 
 from noria import SandboxWarning
-from noria.pool.counters import RestartedCounters
 from noria.pool.delivery import PoolTask, ResultDelivery
+from noria.work.capture.pickled import Pickled
 
 
 def test_a_warning_that_a_filter_turns_into_an_error_stops_a_paid_map():
-    delivery = ResultDelivery(RestartedCounters(None, is_native=False))
-    task = PoolTask(None, "running", Mock(), Mock(), groups=3, stops_at_error=True, counter="total")
+    delivery = ResultDelivery()
+    task = PoolTask(None, "running", Mock(), Mock(), groups=3, stops_at_error=True)
     stops_before_the_end = []
     with warnings.catch_warnings():
         warnings.simplefilter("error", SandboxWarning)
         delivery.add(task)
         delivery.deliver(task, 0, ([1], None))
-        delivery.deliver(task, 1, ([1], None))
+        delivery.deliver(task, 1, ([Pickled()], None))
         delivery.thread.post(lambda: stops_before_the_end.append(task.stop.call_count))
         delivery.terminate()
     _, (values, error) = task.receiver.receive.call_args.args

@@ -13,8 +13,7 @@ of the standard pool:
 A map is a `MapFeeder` (`feeding.py`), which hands the outcome of each group of calls to a `PoolResult` or a
 `PoolIterator` (`results.py`). `differences.py` warns where a process pool would have computed something else.
 
-`delivery.py` knows the unfinished tasks, and `threads.py` has the class of both threads. `counters.py` has
-one further warning, for a pool with a single worker.
+`delivery.py` knows the unfinished tasks, and `threads.py` has the class of both threads.
 
 Terms:
 

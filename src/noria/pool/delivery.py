@@ -9,7 +9,6 @@ from functools import partial
 from typing import Any
 
 from noria.client.maps.chunks import Chunk
-from noria.pool.counters import RestartedCounters
 from noria.pool.differences import RemoteResultCheck
 from noria.pool.results import PoolIterator, PoolResult
 from noria.pool.threads import SerialThread
@@ -31,8 +30,6 @@ class PoolTask:
         The number of its groups of calls, None until all have started; and how many have ended.
     stops_at_error
         Whether a failed call stops the others.
-    counter
-        What `RestartedCounters.find` has found in the function.
     """
 
     pool: object
@@ -42,7 +39,6 @@ class PoolTask:
     groups: int | None = None
     delivered: int = 0
     stops_at_error: bool = False
-    counter: str = ""
 
 
 class ResultDelivery:
@@ -52,8 +48,7 @@ class ResultDelivery:
     callbacks run one at a time.
     """
 
-    def __init__(self, counters: RestartedCounters) -> None:
-        self._counters = counters
+    def __init__(self) -> None:
         self.thread = SerialThread("noria-pool-results")
         self._objects = RemoteResultCheck()
         self._lock = threading.Lock()
@@ -104,8 +99,6 @@ class ResultDelivery:
         values, error = outcome
         try:
             self._objects.check(task.name, values)
-            if task.counter and values:
-                self._counters.count_unit(task.name, task.counter)
         except Warning as refusal:
             # A filter has turned the warning into an error, which replaces the values.
             error = refusal

@@ -29,12 +29,10 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 import noria.client.job.exit  # noqa: F401
 from noria.client.dispatch.backend import Items, ReadItems
 from noria.client.dispatch.labels import function_name
-from noria.client.dispatch.options import JAILS
 from noria.client.maps.mapping import check_arguments
 from noria.client.maps.reading import read_all
 from noria.native.client.opening import AnyExecutor
 from noria.pool import executors
-from noria.pool.counters import RestartedCounters
 from noria.pool.delivery import PoolTask, ResultDelivery
 from noria.pool.differences import ForkedVariables
 from noria.pool.feeding import MapFeeder, outcome_of
@@ -129,10 +127,7 @@ class Pool(multiprocessing.pool.Pool):
         self._variables = ForkedVariables(initializer)
         self._owner = os.getpid()
         self._task_thread = SerialThread("noria-pool-tasks")
-        # Only then does a process pool have a single worker, whose counters are predictable.
-        self._has_one_worker = processes == 1 and maxtasksperchild is None
-        self._counters = RestartedCounters(initializer, is_native=self._backend.kind in JAILS)
-        self._delivery = ResultDelivery(self._counters)
+        self._delivery = ResultDelivery()
         self._state = RUN
         _POOLS.add(self)
 
@@ -169,7 +164,7 @@ class Pool(multiprocessing.pool.Pool):
             positional = (func, *positional)
         # `is_seen` is false because the user never gets this future, so it cannot keep the call's files.
         future = self._dispatcher.submit(sent, positional, dict(kwds), is_seen=False)
-        task = PoolTask(self, function_name(func), result, future.stop, groups=1, counter=self._counter(func))
+        task = PoolTask(self, function_name(func), result, future.stop, groups=1)
         self._delivery.add(task)
         deliver = self._delivery.deliver
         future.add_done_callback(lambda done: deliver(task, 0, outcome_of(done)))
@@ -276,7 +271,7 @@ class Pool(multiprocessing.pool.Pool):
         source: ReadItems | Iterator[tuple[Any, ...]] = items.copy if isinstance(items, list) else items
         ready = self._dispatcher.prepare_map(sent, source, chunksize)
         feeder = MapFeeder(ready, self._dispatcher.calls, is_chunked=chunksize != 1)
-        task = PoolTask(self, function_name(func), receiver, feeder.stop, counter=self._counter(func))
+        task = PoolTask(self, function_name(func), receiver, feeder.stop)
         self._delivery.add(task)
         submitting = ExitStack()
         submitting.enter_context(self._backend.submitting())
@@ -287,9 +282,6 @@ class Pool(multiprocessing.pool.Pool):
 
         # The task thread may run `feed`, but the calls must get this thread's `decimal` and NumPy settings.
         return task, in_this_context(feed)
-
-    def _counter(self, func: Callable[..., Any]) -> str:
-        return self._counters.find(func) if self._has_one_worker else ""
 
     def _result(
         self,

@@ -7,6 +7,7 @@ import io
 import pickle
 import random
 import sys
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from types import FunctionType, ModuleType, NoneType
@@ -21,6 +22,8 @@ The copies that keep its calls apart then take a small share of a jail's memory.
 """
 _ATOMS: Final = frozenset({NoneType, bool, int, float, str, bytes, FunctionType})
 _kept: Final[list[Any]] = []
+chunk_failed: Final = threading.Event()
+"""Whether a call of the running automatic chunk has raised. The client then sends some calls again."""
 
 
 def call_seeded(function: Callable[..., Any], key: bytes, /, *positional: Any, **named: Any) -> Any:
@@ -46,7 +49,11 @@ def call_isolated(call_some: Any, function: Callable[..., Any], calls: list[Any]
 
     def call_alone(*call: Any) -> Any:
         nonlocal result_bytes
-        result = _Original(original.copy()(*_Original(call).copy()))
+        try:
+            result = _Original(original.copy()(*_Original(call).copy()))
+        except Exception:
+            chunk_failed.set()
+            raise
         result_bytes += result.size
         if result_bytes < CHUNK_BYTES_MAX:
             return result.copy()

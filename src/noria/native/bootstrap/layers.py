@@ -1,8 +1,9 @@
 """The image of the user's modules in this process: a stack of layers, each of which is one pickle.
 
 A *kept* layer holds variables of the user's modules. It stays while calls bring the same bytes, as a pool's
-worker keeps its modules. A *passing* layer holds the script's variables, and lasts for one call. A layer's
-pickle may refer to every object of the layers below it.
+worker keeps its modules. A *passing* layer holds the script's variables, and lasts for one call, but a
+`Pool` puts these into kept layers too. A layer's pickle
+may refer to every object of the layers below it.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Layers:
         self._layers.append(_Layer(b"", [], []))
         copies.changes.append(Changes())
 
-    def keep(self, kept: list[bytes], *, collects: bool) -> int:
+    def keep(self, kept: list[bytes], *, collects: bool, is_pool: bool) -> int:
         """Remove all layers except the first of these, and return how many of them are loaded.
 
         `collects` frees the removed classes at once, which `__subclasses__` would still show.
@@ -82,8 +83,11 @@ class Layers:
         if any(not MODULES.loaded.keys().isdisjoint(one.modules) for one in copies.changes[count + 1 :]):
             # That module will run again, and its first run may have changed the layers below.
             count = 0
+        # What a pool's calls have added lasts as long as the script's variables from which it may derive.
+        keeps_added = is_pool and not self._keeps_script_above(count)
         self._drop(count + 1)
-        self._forget_globals_of_calls()
+        if not keeps_added:
+            self._forget_globals_of_calls()
         if collects:
             gc.collect()
         return count
@@ -139,6 +143,13 @@ class Layers:
             copies.changes.pop().undo()
         if count < 2:
             copies.protected.clear()
+
+    def _keeps_script_above(self, count: int) -> bool:
+        """Whether a kept layer above the first `count` holds a variable of the script."""
+        script = namespace(sys.modules[SCRIPT])
+        above = zip(self._layers[count + 1 :], copies.changes[count + 1 :], strict=True)
+        kept = (changes for layer, changes in above if layer.data is not None)
+        return any(owner is script for changes in kept for owner, _ in changes.variables)
 
     def _forget_globals_of_calls(self) -> None:
         """Remove the variables that calls have added to a script which a kept layer holds."""

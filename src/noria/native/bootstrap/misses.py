@@ -34,7 +34,20 @@ MODULE: Final = "module"
 VARIABLE: Final = "variable"
 PROCESS_ID: Final = "process id"
 """The call read this id, which another worker may have too. The reason is the number of its own worker."""
-KINDS: Final = (HOLE, BROKEN, ATTRIBUTE, RUN_AGAIN, RAN_EARLIER, STATEMENT, MODULE, VARIABLE, PROCESS_ID)
+RESET: Final = "reset"
+"""An earlier call has changed this global of the script, and the process has dropped that change."""
+KINDS: Final = (
+    HOLE,
+    BROKEN,
+    ATTRIBUTE,
+    RUN_AGAIN,
+    RAN_EARLIER,
+    STATEMENT,
+    RESET,
+    MODULE,
+    VARIABLE,
+    PROCESS_ID,
+)
 """The gravest come first."""
 
 MISSED: Final = "noria: missed "

@@ -59,6 +59,8 @@ class Facts(NamedTuple):
     getters: dict[str, str]
     """For each of the call's settings that is named after its setter, the name of its getter."""
     is_replicated: bool
+    pool: int
+    """The number of the pool for which the process keeps the script's globals; 0 for none."""
 
 
 def split(rest: bytes) -> Sections:

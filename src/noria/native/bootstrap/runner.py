@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.native.bootstrap import misses, processes, rebuild, references, results, settings
+from noria.native.bootstrap.calls import chunk_failed
 from noria.native.bootstrap.layers import Layers
 from noria.native.bootstrap.modules import MODULES, show_lines
 from noria.native.bootstrap.references import (
@@ -35,6 +36,7 @@ from noria.native.bootstrap.references import (
     Sections,
     split,
 )
+from noria.native.bootstrap.script_changes import ScriptChanges
 from noria.native.bootstrap.segments import open_pickles
 from noria.native.bootstrap.zone import set_zone
 
@@ -59,6 +61,10 @@ class Runner:
         self._own_settings: set[str] = set()
         """The settings that the initializer has changed."""
         self._units = 0
+        self._changes = ScriptChanges()
+        self._pool = 0
+        self._is_spoilt = False
+        """Whether the pool's globals show the effects of calls that will run again."""
 
     def main(self, rest: bytes) -> tuple[bytes, bool]:
         """Return a unit's stdout, and whether its function has returned."""
@@ -66,6 +72,7 @@ class Runner:
         try:
             function, (calls, named, is_chunk) = self._open(split(rest))
             _reseed()
+            self._changes.begin(self._pool)
             values = [function(*positional, **named) for positional in calls]
             if os.getpid() != process:
                 # A fork has returned from the function too, and must not write the result's appendix.
@@ -73,6 +80,10 @@ class Runner:
             return results.returned(values if is_chunk else values[0], self._program()), True
         except BaseException as error:
             return results.raised(error, self._program()), False
+        finally:
+            has_changed = self._changes.end()
+            self._is_spoilt = has_changed and bool(self._pool) and chunk_failed.is_set()
+            chunk_failed.clear()
 
     def load_image(self, sections: Sections) -> tuple[Facts, dict[str, Any]]:
         """Give this process the user's modules and the client's settings, and return the latter too."""
@@ -88,7 +99,12 @@ class Runner:
         if sections[LINES][0] != self._lines:
             self._lines = sections[LINES][0]
             _show(marshal.loads(self._lines))
-        loaded = self._layers.keep(sections[KEPT], collects=facts.lists_subclasses)
+        # Pools can share an executor, and each starts from the script's own values.
+        if facts.pool != self._pool or self._is_spoilt:
+            self._pool = facts.pool
+            self._layers.clear()
+        loaded = self._layers.keep(sections[KEPT], collects=facts.lists_subclasses, is_pool=bool(facts.pool))
+        self._changes.note_dropped()
         if not self._layers.is_initialised or ARGV not in self._own_settings:
             sys.argv[:] = facts.argv
         settings.restore(self._own_settings if self._layers.is_initialised else ())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import sys
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
@@ -93,6 +94,16 @@ class NativeCalls:
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
         self.is_pool = False
+        self._pool_numbers = itertools.count(1)
+
+    def serve_pool(self) -> None:
+        """Make these the calls of a new `Pool`, whose workers keep the script's globals."""
+        self.is_pool = True
+        # Replicas must agree, whichever calls their workers have run before.
+        if self.options.replicas in (None, 1):
+            self._builder = copy(self._builder)
+            self._builder.forget()
+            self._builder.pool = next(self._pool_numbers)
 
     def with_options(
         self,
@@ -237,7 +248,7 @@ class NativeBackend:
 
     def serve_pool(self, units_per_process: int | None) -> None:
         """Let calls copy values as `pickle` does, and let a jail replace its process after so many units."""
-        self.native.is_pool = True
+        self.native.serve_pool()
         if units_per_process is not None:
             self.native.units_per_process = units_per_process
 

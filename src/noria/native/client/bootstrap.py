@@ -16,9 +16,11 @@ PACKAGES: Final = {
     "noria.native": "",
     "noria.native.bootstrap": (
         "appendix calls chunks copies layers lookups misses modules processes rebuild references results "
-        "runner saves segments settings systems zone"
+        "runner saves script_changes segments settings systems zone"
     ),
-    "noria.work": "foreign_errors object_guest restore_guest results_guest science_forms watch_guest",
+    "noria.work": (
+        "foreign_errors globals_guest object_guest restore_guest results_guest science_forms watch_guest"
+    ),
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"

@@ -289,6 +289,7 @@ class NativeFunction:
             self._units_per_process,
             getters,
             self._is_replicated,
+            self._builder.pool,
         )
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]

@@ -258,6 +258,8 @@ def _environment_fingerprint(native: NativeCalls) -> Fingerprint:
 def _builder_for(purpose: PicklePurpose, builder: ImageBuilder) -> ImageBuilder:
     """Return a copy of a builder whose images are only hashed."""
     other = copy.copy(builder)
+    # A call has the same fingerprint in a pool as elsewhere.
+    other.pool = 0
     other.origins = copy.copy(builder.origins)
     other.origins.purpose = purpose
     parcel = builder.initializer

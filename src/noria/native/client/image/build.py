@@ -9,13 +9,20 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from types import CodeType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from noria.client.files.code_folders import SHOWN
 from noria.client.maps.call_kinds import kind_of
 from noria.native.bootstrap.references import KEPT, LINES, PASSING, VALUE_BYTES_MAX
 from noria.native.client import imports
 from noria.native.client.image import libraries, package_files, stages
+from noria.native.client.image.history import (
+    HISTORY_LAYERS_MAX,
+    POOL_LAYERS_MAX,
+    History,
+    kept_variables,
+    layers_for,
+)
 from noria.native.client.image.layer import LayerPickler, Stage
 from noria.native.client.image.notices import ImageWarnings
 from noria.native.client.image.origins import SCRIPT, ModuleTransferPolicy, module_of
@@ -33,13 +40,9 @@ from noria.work.capture.analysis.bytecode import scan
 from noria.work.capture.origins import CannotTravel
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 
-History: TypeAlias = tuple[frozenset[ModuleVariable], ...]
-"""The variables in each kept layer of an image."""
-
 MODULES_AGAIN_MAX: Final = 6
 """If more modules of a package cannot be copied, the jail imports the whole package. Each such module would
 cost a further attempt at the image."""
-HISTORY_LAYERS_MAX: Final = 8
 RECENT_MAX: Final = 32
 FILE_FINDERS: Final = frozenset({"__spec__", "co_filename", "getfile", "getsourcefile", "getabsfile"})
 """The names with which code gets the path of any module's file."""
@@ -149,6 +152,8 @@ class ImageBuilder:
             self.initializer = Parcel((setup.initializer, setup.initargs), "the initializer", origins)
         self._replaced = _assigned_by(setup.initializer)
         self._is_seeded = is_seeded
+        self.pool = 0
+        """The number of the pool for which a jail keeps the script's globals; 0 for none."""
         self.is_resumed = False
         """Whether the executor has ``resume``. Calls then record the orders of their sets, and no image holds
         variables that only earlier images needed."""
@@ -277,14 +282,15 @@ class ImageBuilder:
         statements = statements_of(plan, found, needs.imported)
         settings = libraries.settings_of(plan, found)
         carried = self._carried(settings)
-        variables = frozenset(one for one in found.variables if one.module != SCRIPT)
+        variables = kept_variables(found, is_pool=bool(self.pool))
         history = self._layers_for(variables)
         kept: list[PickleChunk] = []
         # Some of this can stay loaded in a jail, or must be in place before the rest. So a second pass
         # divides it into layers.
-        if first or variables or statements or plan.again or plan.folders or (carried and carried.roots):
+        if first or history or statements or plan.again or plan.folders or (carried and carried.roots):
             layers: list[list[Stage]] = [[partial(stages.roots, first)]] if first else []
-            layers += [[partial(stages.variables, layer)] for layer in history]
+            script: list[Stage] = [stages.script] if self.pool else []
+            layers += [[*script, partial(stages.variables, layer)] for layer in history]
             changing = [one for one in statements if not one.makes_folder]
             layers += [stages.repeating(changing)] if changing else []
             if prologue := stages.imports_again(plan, found):
@@ -294,7 +300,7 @@ class ImageBuilder:
             stack.top.sink.chunks.clear()
             stack = _LayerStack(plan, parcels[0].what, ImageContents(), None, room)
             kept = [chunk for layer in layers for chunk in stack.add(KEPT, layer)]
-            if not first and any(one.module == SCRIPT for one in stack.reach.variables):
+            if not (first or self.pool) and any(one.module == SCRIPT for one in stack.reach.variables):
                 # A kept layer has reached variables of the script. Other functions must get these afresh, so
                 # they do not inherit the layers.
                 self._history = history = ()
@@ -360,16 +366,7 @@ class ImageBuilder:
         return Parcel(settings, "a library's setting", self.origins) if settings else None
 
     def _layers_for(self, variables: frozenset[ModuleVariable]) -> History:
-        """Divide variables into layers. Functions that share a module get the same, so it stays loaded."""
-        history = () if self.is_resumed else self._history
-        if not variables:
-            return ()
-        known = frozenset[ModuleVariable]().union(*history)
-        if variables <= known:
-            return history
-        if {one.module for one in known}.isdisjoint(one.module for one in variables):
-            return (variables,)
-        return (*history, variables - known)
+        return layers_for(variables, () if self.is_resumed else self._history, is_pool=bool(self.pool))
 
     def _remember(
         self, key: Hashable, image: ModuleImage, variables: frozenset[ModuleVariable], history: History
@@ -379,7 +376,8 @@ class ImageBuilder:
         reach = image.reach
         is_small = sum(map(len, (*image.kept, *image.passing))) < LARGE_BYTES
         if history:
-            is_cheap = is_small and len(history) < HISTORY_LAYERS_MAX and not plan.left_out
+            layers_max = POOL_LAYERS_MAX if self.pool else HISTORY_LAYERS_MAX
+            is_cheap = is_small and len(history) < layers_max and not plan.left_out
             self._history = history if is_cheap else ()
         recent = None
         # A snapshot cannot see a change in data files, in holes, or in modules that are sent whole.

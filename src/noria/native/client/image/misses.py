@@ -69,6 +69,8 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 f"a call of {function} or its initializer wrote to {name}, but has only a copy, so your "
                 "program and the other workers miss the change: return the values, and store them yourself"
             )
+        elif kind == misses.RESET:
+            builder.notices.dropped.warn(name)
         elif kind == misses.VARIABLE:
             builder.notices.warn_of_variable(name)
         elif kind == misses.PROCESS_ID:

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Collection
 from typing import Final
 
+from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
 from noria.native.client import imports
@@ -31,6 +32,7 @@ class ImageWarnings:
 
     def __init__(self, given: Collection[str] = ()) -> None:
         self._given = given
+        self.dropped = DroppedGlobals()
         self._warned: set[str] = set()
         self._workers: dict[str, str] = {}
         """The number of the first worker in which a call has read each process id."""

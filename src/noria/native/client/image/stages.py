@@ -22,11 +22,15 @@ LOCATORS: Final = IMPORTERS | {"locate", "instantiate", "get_class", "get_method
 PICKLED_NAME: Final = re.compile(rb"\x8c[\x01-\xc8]([A-Za-z_][\w.:]*)\x94")
 
 
+def script(walk: ReferenceWalker) -> None:
+    """Queue the script's module. Even an empty copy reports what a call looks for in it."""
+    if found := namespace(sys.modules.get(SCRIPT)):
+        walk.code_steps.append(OwnedStep(None, walk.home(found)))
+
+
 def roots(parcels: Sequence[Parcel], walk: ReferenceWalker) -> None:
     """Queue what these values refer to, and what the plan adds."""
-    if script := namespace(sys.modules.get(SCRIPT)):
-        # Even an empty copy reports what a call looks for in it.
-        walk.code_steps.append(OwnedStep(None, walk.home(script)))
+    script(walk)
     for parcel in parcels:
         walk.reach.notes.add(parcel.notes)
         for root in parcel.roots:
