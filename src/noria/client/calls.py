@@ -6,10 +6,12 @@ import builtins
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
+from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.idle_generators import idle_generators
@@ -31,6 +33,7 @@ from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.preludes.changed_globals import observing_globals
 from noria.work.preludes.gaps import watcher_of
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.preludes.streams import KeyWriter, may_draw
@@ -71,6 +74,8 @@ class PreparedFunction:
         The executor's random streams; None leaves each call with the random numbers of its unit.
     is_pool
         Whether the calls are a `Pool`'s.
+    dropped
+        Warns if a call changes a global.
 
     Raises
     ------
@@ -88,6 +93,7 @@ class PreparedFunction:
         streams: RandomStreams | None = None,
         *,
         is_pool: bool = False,
+        dropped: DroppedGlobals | None = None,
     ) -> None:
         capture = partial(choice.capture, is_pool=is_pool)
         self._captured = _briefly(capture, function)
@@ -102,6 +108,7 @@ class PreparedFunction:
             self._wrapped = _briefly(capture, function, caller)
         self._function = function
         self._choice = choice
+        self._on_change = None if dropped is None else dropped.warn
         self._streams = streams
         part = self._captured.part
         own = part.replace(packed_modules(), b"") if self.runtime == SCIENCE else part
@@ -159,10 +166,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return self._watched(call)
+            return self._watched(self._observed(call))
         usual = [self.key(positional, named or {}, index, call)]
         call = self._keyed(call, list(keys or usual), is_group=False)
-        return self._watched(call, watches_draws=self._repeats_draws and not keys)
+        return self._watched(self._observed(call), watches_draws=self._repeats_draws and not keys)
 
     def group(
         self,
@@ -180,10 +187,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return self._watched(call)
+            return self._watched(self._observed(call))
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
         call = self._keyed(call, list(keys or usual), is_group=True)
-        return self._watched(call, watches_draws=self._repeats_draws and not keys)
+        return self._watched(self._observed(call), watches_draws=self._repeats_draws and not keys)
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -244,6 +251,11 @@ class PreparedFunction:
 
     def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
         return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None
+
+    def _observed(self, call: Call) -> Call:
+        if not call.changeable:
+            return call
+        return observing_globals(replace(call, unsent=replace(call.unsent, on_change=self._on_change)))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

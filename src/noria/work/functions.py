@@ -42,6 +42,7 @@ from noria.work.capture.origins import (
 )
 from noria.work.capture.pickled import SentCode, code_of
 from noria.work.capture.pickling_hooks import HookedValues, returning_as_pool
+from noria.work.capture.state.changeable import changeable_modules
 from noria.work.capture.state.library_state import CHANGES_LIBRARY
 from noria.work.capture.state.sending import unsent_of
 from noria.work.capture.state.survey import GUEST, NO_OPTIONS, CaptureOptions
@@ -121,6 +122,8 @@ class Call:
     """For a stored result: what `noria.work.results.positions` found in the input that gave it."""
     files: Mapping[str, StoredValue] = field(default_factory=dict)
     """The values that the archive has no room for, by their names in the unit's folder."""
+    changeable: frozenset[str] = frozenset()
+    """The user's modules, if the call is able to change a global."""
 
     @property
     def archive(self) -> bytes:
@@ -147,6 +150,7 @@ class CapturedFunction:
         "__weakref__",
         "_afresh",
         "_capture",
+        "_changeable",
         "_code",
         "_graph",
         "_guest",
@@ -172,6 +176,7 @@ class CapturedFunction:
         self.runtime = guest.runtime
         self._graph = graph
         self._code = code_of(graph)
+        self._changeable = changeable_modules(graph)
         self._guest = guest
         self._head = layout.pack_head(part) if guest.is_science else archive.join(part, b"")
         self._capture = capture_again
@@ -257,6 +262,7 @@ class CapturedFunction:
                     setup=graph.options.setup,
                     steps_hash=_steps_hash([graph]),
                     files=graph.files.named,
+                    changeable=self._changeable_with([graph]),
                 )
         return self.for_science()._science_call([arguments], options, is_group=False, fuel=None)
 
@@ -351,7 +357,11 @@ class CapturedFunction:
             steps_hash=_steps_hash(walks),
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
             files=walks[-1].files.named,
+            changeable=self._changeable_with(walks),
         )
+
+    def _changeable_with(self, walks: list[FunctionCapture]) -> frozenset[str]:
+        return self._changeable.union(*(changeable_modules(walk) for walk in walks if walk.steps))
 
     def _sent(self, arguments: list[dict[int, object]]) -> SentCode:
         return SentCode(len(self._graph.steps), self._code, tuple(arguments))

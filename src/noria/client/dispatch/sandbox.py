@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
 from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.maps.isolation import CALL_ISOLATED
 from noria.client.random_streams import RandomStreams
@@ -30,6 +31,7 @@ class SandboxCalls:
     files: ExecutorFiles
     objects: ReturnedObjects
     is_pool: bool = False
+    dropped: DroppedGlobals = field(default_factory=DroppedGlobals)
 
     @classmethod
     def from_options(
@@ -59,7 +61,9 @@ class SandboxCalls:
 
     def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
         """Copy a function for single calls."""
-        return PreparedFunction(fn, self.choice, streams=self.streams, is_pool=self.is_pool)
+        return PreparedFunction(
+            fn, self.choice, streams=self.streams, is_pool=self.is_pool, dropped=self.dropped
+        )
 
     def prepare_map(self, fn: Callable[..., Any], chunksize: int | None) -> PreparedFunction:
         """Copy a function for a map, with the code that runs a chunk of its calls."""
@@ -68,4 +72,6 @@ class SandboxCalls:
             # `CALL_EACH` has a module of its own, with the same name as that of the pool's wrapper. With both
             # in one input, the wrapper would count as the user's code.
             caller = POOL_CALL_EACH
-        return PreparedFunction(fn, self.choice, caller, self.streams, is_pool=self.is_pool)
+        return PreparedFunction(
+            fn, self.choice, caller, self.streams, is_pool=self.is_pool, dropped=self.dropped
+        )

@@ -24,6 +24,8 @@ from noria.work.science_patches.start import INSTALLED
 
 FOLDER: Final = Path(__file__).parents[1] / "science_patches"
 GAP_GUEST: Final = Path(__file__).with_name("gap_guest.py")
+GLOBALS_GUEST: Final = FOLDER.with_name("globals_guest.py")
+OBSERVERS: Final = {path.stem: path for path in (GAP_GUEST, GLOBALS_GUEST)}
 COMPILE_FUEL: Final = 10**11
 
 
@@ -80,7 +82,7 @@ def compiled(name: str) -> bytes:
     sandbox = Sandbox(compiled_folder())
     program = sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
     texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("[!.]*.py")}
-    text = GAP_GUEST.read_text("utf-8") if name == GAP_GUEST.stem else texts.pop(name)
+    text = OBSERVERS[name].read_text("utf-8") if name in OBSERVERS else texts.pop(name)
     others = set(re.findall(r"\b[A-Z_]+\b", "\n".join(texts.values())))
     call = capture(guest_function(_compile)).call((name, text, others))
     return bytes(decode_result(program.run(call.archive, COMPILE_FUEL).output))
@@ -127,5 +129,5 @@ def _compile(name: str, text: str, others: set[str]) -> bytes:
 
 
 if __name__ == "__main__":
-    for each in (*FOLDER.glob("[a-z]*.py"), GAP_GUEST):
+    for each in (*FOLDER.glob("[a-z]*.py"), *OBSERVERS.values()):
         each.with_suffix(".z").write_bytes(compiled(each.stem))

@@ -20,6 +20,7 @@ from noria.work.capture.source import cell_name
 from noria.work.results.notices import MISSED, SandboxWarning
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
+CHANGED: Final = f"{MISSED}changed:"
 NOTICES_MAX: Final = 256
 WORDS_MAX: Final = 16
 """The most misses in one notice."""
@@ -60,13 +61,17 @@ class UnsentState:
     """The file of each notebook cell, by the name that it has in the unit."""
     copied_libraries: Collection[str] = ()
     """The packages that were sent in parts, although the scientific runtime has them whole."""
+    on_change: Callable[[str], None] | None = None
+    """Gets the name of a global that the call has changed."""
 
     def listener(self) -> Callable[[str], None]:
         """Return a function that warns of the misses in one unit's notices, if the script has them."""
         heard: set[str] = set()
 
         def warn(notice: str) -> None:
-            if notice not in heard and len(heard) < NOTICES_MAX:
+            if notice.startswith(CHANGED) and self.on_change is not None:
+                self.on_change(notice.removeprefix(CHANGED))
+            elif notice not in heard and len(heard) < NOTICES_MAX:
                 heard.add(notice)
                 for text in self._texts(notice):
                     warnings.warn(text, SandboxWarning, stacklevel=1)

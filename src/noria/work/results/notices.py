@@ -20,11 +20,12 @@ class SandboxWarning(RuntimeWarning):
 def without_notices(data: bytes, on_miss: Callable[[str], None] | None = None) -> bytes:
     """Warn of each notice before an untrusted encoded value, and return that value. See `split_notices`.
 
-    The watchers of `state_guest` write a list of their own, whose notices go to `on_miss`.
+    The watchers of `state_guest` and `globals_guest` each write a list, whose notices go to `on_miss`.
     """
     first, data = split_notices(data)
     second, data = split_notices(data)
-    for notice in (*first, *second):
+    third, data = split_notices(data)
+    for notice in (*first, *second, *third):
         if notice.startswith(GAP):
             if text := warning_of_gap(notice):
                 warnings.warn(text, SandboxWarning, stacklevel=1)
