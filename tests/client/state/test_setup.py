@@ -1,6 +1,7 @@
 """The options ``initializer``, ``initargs`` and ``env`` reach every call of a sandbox's executor."""
 
 import pickle
+import threading
 
 import joblib
 import pytest
@@ -8,6 +9,7 @@ import pytest
 import noria.joblib  # noqa: F401
 from noria import LocalExecutor, Remote, SandboxWarning
 from noria.primitives.errors import InvalidOption
+from noria.work.preludes.call_setup import call_setup
 from tests.client.network_world import executor, world
 
 pytestmark = pytest.mark.slow
@@ -117,3 +119,9 @@ def test_an_initializers_seed_warns(body, load):
     study = load(f"import random\ndef prepare(): {body}")
     with LocalExecutor(1, initializer=study.prepare) as made, pytest.warns(SandboxWarning, match="a seed"):
         made.submit(int).result()
+
+
+def test_an_initializer_that_only_shares_the_lock_of_tqdm_is_left_out():
+    tqdm = pytest.importorskip("tqdm").tqdm
+    assert call_setup(None, tqdm.set_lock, [threading.RLock()]) == call_setup(None, None, ())
+    assert call_setup(None, tqdm.write, ["text"]).initargs == ("text",)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import inspect
 import os
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import Final
 
 from noria.primitives.errors import InvalidOption
@@ -64,7 +65,18 @@ def call_setup(
     arguments = tuple(initargs)
     if arguments and initializer is None:
         raise InvalidOption("initargs", "needs an initializer: add one, or remove initargs")
+    if _shares_lock_of_bars(initializer):
+        initializer = None
+        arguments = ()
     return CallSetup(() if env is None else _variables(env), initializer, arguments)
+
+
+def _shares_lock_of_bars(initializer: object) -> bool:
+    """Whether this is ``tqdm.set_lock``. No lock can be sent, and calls share no terminal that needs one."""
+    bar = getattr(sys.modules.get("tqdm.std"), "tqdm", None)
+    return (
+        bar is not None and type(initializer) is MethodType and initializer.__func__ is bar.set_lock.__func__
+    )
 
 
 def _variables(env: Mapping[str, str], option: str = "env") -> tuple[tuple[str, str], ...]:
