@@ -18,6 +18,8 @@ RESOLVERS: Final = "resolvers"
 """The functions behind OmegaConf's ``${name:...}``, except its own."""
 HYDRA: Final = "hydra"
 """What ``HydraConfig.get()`` and ``${hydra:...}`` read."""
+DASK_ARRAYS: Final = "dask arrays"
+"""The section ``array`` of Dask's configuration. Its chunk size decides the numbers of a seeded array."""
 
 Getters = Mapping[str, str]
 """The client's setters with their getters. A dictionary that a getter returns holds keyword arguments."""
@@ -33,6 +35,8 @@ def read(name: str, getters: Getters) -> Any:
         return pkgutil.resolve_name(name.removeprefix(ATTRIBUTE))
     if name == RESOLVERS:
         return {key: one for key, one in _resolvers().items() if not key.startswith("oc.")}
+    if name == DASK_ARRAYS:
+        return importlib.import_module("dask.config").get("array")
     if name == HYDRA:
         return _hydra().cfg
     if name in getters:
@@ -57,7 +61,7 @@ def write(name: str, value: Any, getters: Getters) -> None:
         _resolvers().update(value)
     elif name == HYDRA:
         _hydra().cfg = value
-    elif name in getters:
+    elif name in getters or name == DASK_ARRAYS:
         _originals.setdefault(name, read(name, getters))
         _call_setter(name, value)
     elif name == DECIMAL:
@@ -88,6 +92,9 @@ def restore(kept: Collection[str]) -> None:
 
 
 def _call_setter(name: str, value: Any) -> None:
+    if name == DASK_ARRAYS:
+        importlib.import_module("dask.config").set(array=value)
+        return
     setter = pkgutil.resolve_name(name.replace(".", ":"))
     if type(value) is dict:
         setter(**value)
