@@ -63,7 +63,8 @@ def _state(value: Any, own: Any) -> Any:
         elif kind is bytearray:
             facts += len(one), one[:room]
             room -= len(facts[-1])
-        elif (kind.__module__, kind.__name__) == ("numpy", "ndarray"):
+        elif (kind.__module__, kind.__name__) == ("numpy", "ndarray") and type(one.base).__name__ != "mmap":
+            # The copy of shared memory, which lies in a map, has a warning of its own.
             flat = one.ravel("K") if one.flags.forc else one.flat
             facts.append(flat[: room // (one.itemsize or 1)].tobytes())
             room -= len(facts[-1])
