@@ -218,6 +218,7 @@ class Remote(Pickled):
             name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
         }
         backend = _SANDBOXES.of(tuple(sorted(packages)))._backend.with_setup(self._pickle.setup)
+        backend.sandbox.dropped.dismiss()
         # Without a folder, an attempt to write a file fails. Otherwise the file would be lost.
         future = CallDispatcher(backend).submit_with_files(USE_WATCHED, (arguments, {}), UnitFiles())
         try:

@@ -14,6 +14,10 @@ class DroppedGlobals:
     def __init__(self) -> None:
         self._once = threading.Lock()
 
+    def dismiss(self) -> None:
+        """Never warn. The use of a returned object reports its changes itself."""
+        self._once.acquire(blocking=False)
+
     def warn(self, name: str) -> None:
         """Name a variable. The result may be right, as with a cache, so no filter makes this an error."""
         if self._once.acquire(blocking=False):

@@ -60,9 +60,9 @@ class NativeRemote(Remote):
 
         machine, settings = self._jail(*arguments[1:3])
         setup = self._pickle.setup
-        use = NativeFunction(
-            partial(use_watched, use_object), ImageBuilder(ModuleTransferPolicy(), setup)
-        ).call(arguments)
+        builder = ImageBuilder(ModuleTransferPolicy(), setup)
+        builder.notices.dropped.dismiss()
+        use = NativeFunction(partial(use_watched, use_object), builder).call(arguments)
         spool = settings.folder / f"spool-{threading.get_ident()}"
         call = Call(settings.cores, settings.memory_bytes, SECONDS, b"", python=use.python, env=setup.env)
         payload = memoryview(b"".join(use.pieces))
