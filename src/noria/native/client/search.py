@@ -33,6 +33,11 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 
 LISTED_MAX: Final = 32
+NOT_NATIVE: Final = "runs no native code: its owner can start it with --native"
+SWITCHED_OFF: Final = (
+    "no miner that answers runs native code: switch it on with `noria network up --native`, for a local "
+    "network or on each machine of a group. A single miner needs `noria mine --native`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,7 @@ class NoNativeOffer:
     """Why a miner makes no usable offer. `reason` continues a sentence that begins with the miner."""
 
     reason: str
+    is_for_members: bool = False
 
 
 def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
@@ -69,6 +75,8 @@ def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
 
 def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
     """Return the error that lists why miners cannot run a call."""
+    if set(problems.values()) == {NOT_NATIVE}:
+        return NoMachine(SWITCHED_OFF)
     lines = [f"{checksum_address(miner)} {problem}" for miner, problem in problems.items()]
     who = "no miner" if replicas == 1 else f"fewer than {replicas} miners"
     listed = lines[-LISTED_MAX:] or ["the network has too few miners that are members"]
@@ -172,6 +180,16 @@ class NativeSearch:
         problems = {miner: each.reason for miner, each in answers.items() if isinstance(each, NoNativeOffer)}
         return dict(offers), problems
 
+    async def is_switched_off(self, miners: Sequence[Address]) -> bool:
+        """Return whether miners say that they run no native code, and none says that it would."""
+        reasons = set()
+        for group in groups(list(miners)[:ASKED_MAX]):
+            for answer in await asyncio.gather(*(self._ask(miner, "") for miner in group)):
+                if not isinstance(answer, NoNativeOffer) or answer.is_for_members:
+                    return False
+                reasons.add(answer.reason)
+        return NOT_NATIVE in reasons
+
     async def renew(self, miner: Address, machine: NativeOffer) -> NativeOffer:
         """Return a hired miner's stored offer, or a new one if the stored one does not allow the list.
 
@@ -198,10 +216,11 @@ class NativeSearch:
             if refusal.name == "malformed":
                 return NoNativeOffer("runs an older release, which has no native tier")
             if refusal.name == "no-native":
-                return NoNativeOffer("runs no native code: its owner can start it with --native")
+                return NoNativeOffer(NOT_NATIVE)
             verb = "serves only members" if refusal.name == NOT_MEMBER else "refuses"
             return NoNativeOffer(
-                f"{verb}: {plain_text(str(refusal).partition(':')[2], 300) or plain_text(refusal.name)}"
+                f"{verb}: {plain_text(str(refusal).partition(':')[2], 300) or plain_text(refusal.name)}",
+                is_for_members=refusal.name == NOT_MEMBER,
             )
         except (NotReachable, MalformedWorkMessage) as error:
             return NoNativeOffer(f"is unreachable: {plain_text(str(error))}")

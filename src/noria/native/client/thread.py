@@ -34,7 +34,14 @@ from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, spl
 from noria.native.client.chunk_sizes import CHUNKS_PER_WORKER
 from noria.native.client.job import QUEUE_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
-from noria.native.client.search import MinerOffer, NativeSearch, choose_miners, shortfalls, split_by_consent
+from noria.native.client.search import (
+    SWITCHED_OFF,
+    MinerOffer,
+    NativeSearch,
+    choose_miners,
+    shortfalls,
+    split_by_consent,
+)
 from noria.native.gpus.prices import gpu_prices
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
@@ -267,7 +274,9 @@ class NativeJobThread(JobThread):
         if not await is_member(access, self.wallet.address) and (
             reason := await seek_admission(access, self.wallet.key)
         ):
-            raise NoMachine(reason)
+            assert self._transport is not None
+            search = NativeSearch(access, self._transport, self.wallet.key)
+            raise NoMachine(SWITCHED_OFF if await search.is_switched_off(members) else reason)
         return members
 
     def view(self) -> JobView:

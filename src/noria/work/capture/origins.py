@@ -59,7 +59,10 @@ TRUSTED: Final = sys.stdlib_module_names | LIBRARIES
 """The packages whose objects give their names through ``__getattr__``, as `typing.List` does."""
 
 NEEDS_NATIVE: Final = re.compile(r"compiled (code|extension|modules)|^(subprocess|multiprocessing|ctypes)\b")
-NATIVE: Final = ". NativeExecutor runs compiled packages and programs, but verifies nothing"
+NATIVE: Final = (
+    ". NativeExecutor and Pool(native=True) run compiled packages and programs, but verify nothing. "
+    "`noria network up --native` switches that on"
+)
 """Added only to the message, because reasons and remedies are part of units' inputs."""
 
 
