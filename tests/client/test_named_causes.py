@@ -20,6 +20,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def plain(monkeypatch, tmp_path):
+    """A network whose jobs need a pinned runtime, as confidential ones do."""
+    monkeypatch.setattr("noria.client.job.thread.JobThread.leaves_to_units", lambda *_: False)
     with world(monkeypatch, tmp_path) as made:
         yield made
 

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from itertools import repeat
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -10,7 +11,6 @@ import pytest
 from noria import LocalExecutor
 from noria.client.calls import CALL_EACH, PreparedFunction
 from noria.client.job import thread
-from noria.client.job.programs import ProgramUnknown
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
@@ -19,7 +19,7 @@ from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.functions import CannotTravel, capture
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.results.notices import SandboxWarning
-from noria.work.runtimes import SCIENCE, RuntimeMissing, UnknownRuntime, local, pinned
+from noria.work.runtimes import SCIENCE, DownloadFailed, UnknownRuntime, local
 from noria.work.workers import ProgramSource
 from tests.client import science_tasks as tasks
 from tests.client.network_world import UNIT_FUEL_MAX, executor, world
@@ -180,27 +180,54 @@ def test_queued_calls_count_shared_data_once(plain, monkeypatch):
     assert made._job_thread._queue._waiting_bytes == 0
 
 
-@pytest.mark.long
-def test_a_job_keeps_its_first_runtime(plain):
-    with executor(runtime=None) as made:
-        with pytest.raises(ProgramUnknown, match="--science"):
-            made.map(tasks.total, [1])
-        assert made.job.state == "new"
-        assert made.submit(abs, -1).result() == 1
-        with pytest.raises(CannotTravel, match='runtime="python-science"'):
-            made.submit(len, np.ones(3))
+@pytest.fixture
+def unpinned(plain, science):
+    """A chain that pins only `python`, with two miners that have `python-science` and an older one."""
+    for miner in plain.miners[:2]:
+        miner.behaviour.runtime = ProgramSource(science.program_id, science.path)
+    return plain
 
 
-def test_a_missing_runtime_is_not_built(plain, monkeypatch, tmp_path):
-    plain.access.facts.programs[SCIENCE] = pinned(SCIENCE).program_id
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_one_job_serves_both_runtimes_and_resumes(unpinned, science, is_pinned, tmp_path):
+    if is_pinned:
+        unpinned.access.facts.programs[SCIENCE] = science.program_id
+    options = {"runtime": None, "sample": 1.0, "resume": tmp_path / "resume", "files": []}
+    for _ in range(2):
+        with executor(**options) as made:
+            futures = [made.submit(abs, -1), made.submit(tasks.total, 10), made.submit(abs, -2)]
+            assert [future.result() for future in futures] == [1, 45, 2]
+            assert list(made.map(len, ["a", np.ones(3)], chunksize=1)) == [1, 3]
+        assert [each.receipt.settled.program == science.program_id for each in futures] == [
+            False,
+            True,
+            False,
+        ]
+    assert made.stats().units == 0
+
+
+def test_a_chosen_runtime_needs_no_pin(unpinned, science):
+    with executor(runtime=SCIENCE) as made:
+        assert made.program == science.program_id
+        future = made.submit_archive(
+            "total", capture(tasks.total).call((10,)).archive, lambda each: each.status
+        )
+        assert (future.result(), future.settled.program) == (0, science.program_id)
+
+
+def test_an_estimate_counts_the_replicas_that_replace_audits(unpinned):
+    with executor(runtime=None, audit=0.1) as made:
+        assert [made.estimate(function, [1]).replicas for function in (abs, tasks.total)] == [1, 2]
+
+
+def test_the_first_need_installs_the_runtime_before_any_payment(plain, monkeypatch, tmp_path):
+    monkeypatch.setattr(local, "install", Mock(side_effect=DownloadFailed("no index")))
     with executor(runtime=None) as remote, LocalExecutor(1) as near:
         monkeypatch.setattr(local, "runtimes_folder", lambda: tmp_path / "none")
         for made in (remote, near):
-            with pytest.raises(RuntimeMissing, match="noria runtime install python-science"):
+            with pytest.raises(DownloadFailed):
                 made.submit(tasks.total, 1)
         assert remote.job.state == "new"
-    with pytest.raises(RuntimeMissing):
-        LocalExecutor(runtime=SCIENCE)
     with pytest.raises(UnknownRuntime, match="choose from"):
         LocalExecutor(runtime="science")
 

@@ -66,7 +66,7 @@ def line_archive(called: ScriptFunction, call: bytes, streams: RandomStreams, li
 
 
 def python_runtime(name: str) -> ProgramSource:
-    """Return a runtime. Only ``python`` is installed automatically."""
+    """Return a runtime, which is installed at its first use."""
     runtime = ensure_installed(name)
     return ProgramSource(runtime.program_id, runtime.path)
 

@@ -47,7 +47,7 @@ from noria.primitives.errors import InvalidOption
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.preludes.call_setup import call_setup
-from noria.work.runtimes import Runtime
+from noria.work.runtimes import SCIENCE, Runtime
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import rounded_fuel
 from noria.work.workers import Outcome
@@ -174,8 +174,8 @@ class Executor(BudgetFirst, futures.Executor):
         If no node answers; the message explains how to start one.
     WalletError, ChainAccessError
         If the wallet is unusable or the server is not a Noria node.
-    ProgramUnknown, RuntimeMissing
-        If the network or this machine lacks the runtime. The call that selects a runtime raises these too.
+    ProgramUnknown, RuntimeProblem
+        If the network lacks the runtime, or its installation fails. A call that needs it raises these too.
     """
 
     def __init__(
@@ -361,8 +361,8 @@ class Executor(BudgetFirst, futures.Executor):
 
     @property
     def program(self) -> ProgramId:
-        """Program id of the Python runtime that runs the job's units. The first call may change it."""
-        return self._job_thread.program.id
+        """Program id of the Python runtime that runs the job's plain calls. The first call may change it."""
+        return (self._backend.inputs.unit_runtime() or self._job_thread.program).id
 
     @property
     def streams(self) -> RandomStreams:
@@ -509,7 +509,8 @@ class Executor(BudgetFirst, futures.Executor):
             # Estimates set the caps on chain, which must not reveal the exact fuel of a confidential call.
             visible = fuel if self._job_thread.job_key is None else rounded_fuel(fuel, limit)
             self._job_thread.estimates.learn(kind_of(fn), visible)
-        return self._job.priced(measured, self._backend.fuel_limit)
+        names_runtime = local._backend.has_used_science and self._backend.inputs.names_runtime(SCIENCE)
+        return self._job.priced(measured, self._backend.fuel_limit, names_runtime=names_runtime)
 
     def stats(self) -> JobView:
         """Return a snapshot of the job's units, fuel, money and assignments."""

@@ -13,7 +13,7 @@ from noria.market.requester.errors import UnitRefused
 from noria.primitives.types import Wei
 from noria.work.results.decode import printable
 from noria.work.units.logs import marked
-from noria.work.workers import Outcome
+from noria.work.workers import Outcome, ProgramSource
 
 if TYPE_CHECKING:
     from noria.client.logs.call_log import CallLog
@@ -45,6 +45,8 @@ class NetworkFuture(ShownFuture[T]):
         # The executor sets these before it returns the future.
         self.canceller: Callable[[WorkUnit], None] | None = None
         self.unit: WorkUnit | None = None
+        self.unit_runtime: ProgramSource | None = None
+        """See `WorkUnit.runtime`."""
         self.live_log: CallLog | None = None
         """None in a confidential job, and once the result holds the log."""
         self.submission: int | None = None

@@ -26,7 +26,7 @@ from noria.market.requester.errors import JobError
 from noria.primitives.hashes import blake3
 from noria.primitives.json_limits import is_deep
 from noria.primitives.types import Hash32
-from noria.work import workers
+from noria.work import runtimes, workers
 from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.scripts import ScriptError, read_script
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Folder
@@ -138,7 +138,8 @@ def run_script(
     if enclaves is not None:
         return _run_in_enclaves(runtime, archive, source, fuel, conclude, enclaves)
     try:
-        installed = ensure_installed(runtime)
+        # A researcher's question must not start minutes of compilation on the owner's machine.
+        installed = runtimes.installed(runtime) if runtime == runtimes.SCIENCE else ensure_installed(runtime)
         with workers.WorkerPool(1, cache=compiled_folder()) as pool:
             program = workers.ProgramSource(installed.program_id, installed.path)
             ended = pool.submit(program, with_file_setup(archive), fuel, folder=source).result()

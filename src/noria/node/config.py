@@ -135,6 +135,8 @@ class NodeConfig:
         The folder of the models that the miner offers. Defaults to the user's installed models.
     install_models
         Whether the miner installs any model that a requester on this machine sends.
+    install_runtimes
+        Whether the miner installs a runtime that a job needs. It keeps the last value; a new miner does.
     enclave
         Whether the miner also runs confidential jobs. The enclave is simulated if the chain says so.
     pccs
@@ -275,6 +277,7 @@ class NodeConfig:
     native_connect: tuple[str, ...] = ()
     native_proxy: str | None = field(default=None, repr=False)
     read_mb_per_second: int | None = None
+    install_runtimes: bool | None = None
 
     def __post_init__(self) -> None:
         """Validate the settings and their combinations.

@@ -169,7 +169,7 @@ def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -
         if len(items) > LIST_MAX:
             raise InvalidConfiguration(f"{where}: has {len(items)} entries, at most {LIST_MAX} are allowed")
         return tuple(item.strip() for item in items if item.strip())
-    if kind is bool:
+    if kind in (bool, bool | None):
         if isinstance(value, bool):
             return value
         if text and value.lower() in _TRUE + _FALSE:

@@ -39,8 +39,7 @@ CATALOGUE: Final = {
         "Run a grid search with scikit-learn.",
         (
             "pip install scikit-learn==1.9.1",
-            "noria runtime install python-science",
-            f"{NETWORK} --science",
+            NETWORK,
             "python search.py",
         ),
     ),
@@ -48,8 +47,7 @@ CATALOGUE: Final = {
         "Train models on a CSV file, and use the best one.",
         (
             "pip install pandas scikit-learn==1.9.1",
-            "noria runtime install python-science",
-            f"{NETWORK} --science",
+            NETWORK,
             "python train.py",
         ),
     ),

@@ -7,7 +7,7 @@ import pytest
 
 from noria.work.runtimes import local
 from noria.work.workers import ProgramSource
-from tests.cli.command import assert_one_line_error, noria_here
+from tests.cli.command import noria_here
 from tests.client.network_world import world
 from tests.market.requester.fakes import Behaviour
 
@@ -73,6 +73,9 @@ def test_a_job_resumes_a_local_run(science, tmp_path, monkeypatch, capsys):
     assert [(each["result"], "miners" in each) for each in found] == [(3, False), (4_999_950_000, True)]
 
 
-def test_a_missing_runtime_gives_the_remedy(tmp_path, monkeypatch, capsys):
+def test_a_runtime_that_cannot_be_installed_gives_the_remedy(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(local, "runtimes_folder", lambda: tmp_path / "none")
-    assert_one_line_error(noria_here(capsys, "run", "s.py"), 1, "noria runtime install python-science")
+    monkeypatch.setattr("noria.work.runtimes.memory.total_memory_bytes", lambda: 10**9)
+    done = noria_here(capsys, "run", "s.py")
+    assert done.returncode == 1
+    assert "use a larger machine" in done.stderr

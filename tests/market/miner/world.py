@@ -45,6 +45,7 @@ from noria.market.miner.context import MinerContext
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
+from noria.market.miner.runtimes import RuntimeOffers
 from noria.market.miner.service import MinerService
 from noria.market.miner.storage.journal import MinerJournal, open_journal
 from noria.market.miner.storage.uploads import UploadStore
@@ -99,6 +100,7 @@ class Miner:
     batch_cores: int = 0
     cores_per_member: int | None = None
     is_halted: bool = False
+    runtimes: RuntimeOffers = field(default_factory=lambda: RuntimeOffers({}))
     commit_seconds: int | None = None
     """By default a group's interval on the real contracts, and none on a `FakeChain`."""
     service: MinerService = field(init=False)
@@ -144,6 +146,7 @@ class Miner:
             batch_cores=self.batch_cores,
             cores_per_member=self.cores_per_member,
             is_halted=lambda: self.is_halted,
+            runtimes=self.runtimes,
         )
         self.service = MinerService(context, self.transport, PROTOCOL, roots_in_window=self.roots_in_window)
         await self.service.start()
@@ -262,7 +265,8 @@ class Requester:
     def receipt(self, result: Any) -> Receipt:
         unit = self.units[result.number]
         data = b"".join(part.data for part in unit.parts if isinstance(part, BytesPart))
-        program = self.program if unit.folder is None else folder_program(self.program, BlobId(unit.folder))
+        program = unit.runtime or self.program
+        program = program if unit.folder is None else folder_program(program, BlobId(unit.folder))
         return Receipt(
             self.miner.domain.genesis_root,
             self.job,

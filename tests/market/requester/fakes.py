@@ -60,7 +60,7 @@ from noria.work.files.source import FolderSource
 from noria.work.units.batches import build_batch
 from noria.work.units.ids import ProgramId, blob_id, program_id, unit_id
 from noria.work.units.receipts import Receipt, Status, WeightRules
-from noria.work.workers import Outcome
+from noria.work.workers import Outcome, ProgramSource
 from tests.work.files.folders import raw_output
 
 PROGRAM = program_id(b"a program")
@@ -133,6 +133,10 @@ class Behaviour:
     loses: Callable[[], bool] = bool
     """Whether to lose a chunk while a unit runs."""
     weighs_folders: bool = False
+    """Whether to claim weight for units with a folder or a runtime."""
+    runtime: ProgramSource | None = None
+    """The runtime that units may name. Without one, the miner answers like an older release."""
+    preparing_answers: float = 0
 
 
 @dataclass
@@ -186,6 +190,8 @@ class FakeMiner:
             return encode_message(assignment.welcome())
         if assignment is None:
             raise RequestRefused("no-session: say hello")
+        if isinstance(request, Put) and request.kind == "runtime":
+            return encode_message(self.put_runtime(request))
         if isinstance(request, Put) and request.kind == "folder":
             return encode_message(assignment.put_folder(request))
         if isinstance(request, Put) and any(
@@ -206,6 +212,14 @@ class FakeMiner:
             return encode_message(await assignment.collect(request))
         assert isinstance(request, Read)
         return encode_message(assignment.read(request))
+
+    def put_runtime(self, put: Put) -> Stored:
+        if self.behaviour.runtime is None:
+            raise RequestRefused("malformed: blob kind must be input, folder or program, not 'runtime'")
+        if put.blob != self.behaviour.runtime.id:
+            raise RequestRefused("runtime-refused: this miner's owner has not installed it")
+        self.behaviour.preparing_answers -= 1
+        return Stored(0, self.behaviour.preparing_answers < 0)
 
     def is_gone(self) -> bool:
         return not self.is_up
@@ -320,6 +334,7 @@ class FakeAssignment:
             if unit.fuel_limit > self.miner.behaviour.fuel_limit_max:
                 refused.append(Refused(unit.number, "fuel-limit"))
                 continue
+            assert unit.runtime is None or self.miner.behaviour.preparing_answers < 0
             assert unit.folder is None or self.miner.behaviour.takes_folders
             if reason := self.folder_problem(unit):
                 refused.append(Refused(unit.number, reason))
@@ -372,7 +387,10 @@ class FakeAssignment:
             outcome = truth(entry.data, entry.unit.fuel_limit, self.files(entry.unit))
         else:
             try:
-                outcome = await behaviour.run(entry.data, entry.unit.fuel_limit, *self.sources(entry.unit))
+                named = {"runtime": behaviour.runtime} if entry.unit.runtime else {}
+                outcome = await behaviour.run(
+                    entry.data, entry.unit.fuel_limit, *self.sources(entry.unit), **named
+                )
             except asyncio.CancelledError:
                 return
             if self.units.get(entry.unit.number) is not entry:
@@ -391,7 +409,7 @@ class FakeAssignment:
     def receipt(self, entry: Entry, index: int) -> Receipt:
         outcome = entry.outcome
         assert outcome is not None
-        program, folder = self.miner.behaviour.program, entry.unit.folder
+        program, folder = entry.unit.runtime or self.miner.behaviour.program, entry.unit.folder
         program = program if folder is None else folder_program(program, self.folders[folder].id)
         return Receipt(
             genesis_root=ROOT,
@@ -408,7 +426,9 @@ class FakeAssignment:
 
     def carries_weight(self, entry: Entry) -> bool:
         behaviour = self.miner.behaviour
-        pinned = behaviour.pinned and (entry.unit.folder is None or behaviour.weighs_folders)
+        pinned = behaviour.pinned and (
+            not (entry.unit.folder or entry.unit.runtime) or behaviour.weighs_folders
+        )
         return RULES.weight.carries_weight(
             fuel_limit=entry.unit.fuel_limit, input_bytes=len(entry.data), pinned=pinned, public=True
         )
@@ -777,6 +797,7 @@ class TrackedUnit:
         long_limit: int | None = None,
         kind: Hashable = None,
         folder: FolderSource | None = None,
+        runtime: ProgramSource | None = None,
     ) -> None:
         self.future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self.completions = 0
@@ -784,7 +805,7 @@ class TrackedUnit:
         self.is_wanted = True
         parts = (make_part(shared, is_shared=True), make_part(data)) if shared else (make_part(data),)
         self.unit = WorkUnit(
-            ProgramId(Hash32(PROGRAM)),
+            ProgramId(Hash32(PROGRAM)) if runtime is None else runtime.id,
             parts,
             fuel_limit,
             on_result=self._settled,
@@ -793,6 +814,7 @@ class TrackedUnit:
             long_limit=long_limit,
             kind=kind,
             folder=folder,
+            runtime=runtime,
             on_retry=lambda settled: self.attempts.append(settled),
         )
         self.attempts: list[VerifiedResult] = []

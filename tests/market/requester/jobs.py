@@ -103,6 +103,7 @@ async def running_job(
     replicated: list[str] | None = None,
     may_grow: bool = False,
     choose: Choice = "best",
+    has_confidence: bool = False,
 ) -> AsyncIterator[RunningJob]:
     session_key = key_of(999)
     count = drawn or len(miners)
@@ -132,6 +133,7 @@ async def running_job(
         court=court,
         may_grow=may_grow,
         choose=choose,
+        has_confidence=has_confidence,
     )
     network = FakeNetwork([*miners, *(spare or [])], session_key.address)
     runner = JobRunner(

@@ -180,10 +180,11 @@ def test_an_installation_spares_the_files_of_the_other_runtime(
     assert install(SCIENCE).path != installed("python").path
 
 
-def test_the_science_runtime_is_not_built_unasked(folder: Path) -> None:
-    with pytest.raises(RuntimeMissing, match=r"run: noria runtime install python-science$"):
-        ensure_installed(SCIENCE)
-    assert not folder.exists()
+def test_the_science_runtime_says_how_long_its_first_use_takes(folder: Path, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(installing, "pinned", lambda name: replace(SMALL, name=name))
+    monkeypatch.setattr(installing, "fetch_and_build", lambda *_: ECHO)
+    assert ensure_installed(SCIENCE).path.parent == folder
+    assert "2 to 4 minutes" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("command", [install, rebuild])

@@ -53,6 +53,14 @@ class SharingOptions:
             show_default="16 on a public network",
         ),
     ] = None
+    install_runtimes: Annotated[
+        bool | None,
+        _option(
+            "--install-runtimes/--no-install-runtimes",
+            help="Install python-science when a job needs it.",
+            show_default="yes for a new miner",
+        ),
+    ] = None
 
     def settings(self, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Return the `saved` settings with these options, or raise `BadArgument` or `IdleUnknown`."""
@@ -61,6 +69,7 @@ class SharingOptions:
             "when_idle": self.when_idle,
             "cores_per_member": self.cores_per_member,
             "read_mb_per_second": self.read_mb_per_second,
+            "install_runtimes": self.install_runtimes,
         }
         memory_bytes = None if self.memory in (None, "auto") else parse_memory(str(self.memory))
         if self.memory is not None:

@@ -25,7 +25,7 @@ from noria.client.logs.publisher import LogPublisher
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.preludes.call_setup import CallSetup
-from noria.work.runtimes import Runtime, ensure_installed
+from noria.work.runtimes import SCIENCE, Runtime, ensure_installed
 from noria.work.workers import Outcome, ProgramSource, WorkerPool
 
 if TYPE_CHECKING:
@@ -166,6 +166,11 @@ class LocalBackend:
         future.watch(self._logs.open(label))
         self.pool.put(future, is_bounded=is_bounded)
         return future
+
+    @property
+    def has_used_science(self) -> bool:
+        """Whether the options or a call have selected ``python-science``."""
+        return SCIENCE in self._runtimes
 
     def _program(self, function: str, needed: str) -> ProgramSource:
         name = self.sandbox.choice.select(f"the call of {function}", needed)

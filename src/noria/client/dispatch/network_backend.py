@@ -138,7 +138,9 @@ class NetworkBackend:
         options = UnitOptions(fuel_limit=self.fuel_limit, kind=(name, shared), label=label, is_bounded=True)
         _, _, files = self.sandbox.files.call(options.kind)
         parts = self.inputs.of_archive(name, archive, shared)
-        return self._job.start(NetworkFuture(name, conclude, files), parts, options)
+        future = NetworkFuture(name, conclude, files)
+        future.unit_runtime = self.inputs.unit_runtime()
+        return self._job.start(future, parts, options)
 
     def _start_fixed(
         self, function: PreparedFunction, chunksize: int, meter: InputMeter, unit: MapUnit

@@ -91,9 +91,11 @@ async def _read_dispute(
         return Dispute(evidence=pieces[0], state=State.UNCOVERED, reason=reason)
     if conviction := await views.read_conviction(access, receipt.job, receipt.k):
         return await _read_convicted(access, stakes, pieces, conviction)
-    program = await read_program(access, min(pieces, key=lambda piece: piece.has_folder).program)
-    is_pinned = program is not None and program.pinned
-    options = [await _read_option(access, stakes, piece, is_pinned=is_pinned) for piece in pieces]
+    pinned = set()
+    for program_id in {piece.program for piece in pieces if not piece.has_folder}:
+        if (program := await read_program(access, program_id)) is not None and program.pinned:
+            pinned.add(program_id)
+    options = [await _read_option(access, stakes, each, is_pinned=each.program in pinned) for each in pieces]
     # If a jury has refuted one accusation, others from the same source are not worth a deposit.
     refuted = {each.evidence.basis for each in options if each.state is State.ACQUITTED}
     best = min(

@@ -110,7 +110,7 @@ class UnitAttempts:
         if corrector is None and before is not None and before.folder is None and folder is not None:
             on_error = partial(future.fail_over, before)
         unit = WorkUnit(
-            thread.program.id,
+            (future.unit_runtime or thread.program).id,
             parts_with_file_setup(self._parts, future.unit_files.link) if needs_setup else self._parts,
             self._limit,
             on_result=partial(self._on_result, corrector),
@@ -124,6 +124,7 @@ class UnitAttempts:
             closing=self._closing,
             label=options.label,
             folder=folder,
+            runtime=future.unit_runtime,
             offset=self._offset,
             lot=self._lot,
         )

@@ -1,4 +1,4 @@
-"""Fit an `Executor`'s calls to its job: one runtime for all, and inputs in parts that miners can share."""
+"""Fit an `Executor`'s calls to its job: a runtime for each, and inputs in parts that miners can share."""
 
 from __future__ import annotations
 
@@ -26,6 +26,7 @@ from noria.work.capture.large.cuts import cut_head, cut_part
 from noria.work.functions import STANDARD, Call
 from noria.work.preludes.patch_code import warn_if_unpatched
 from noria.work.runtimes import SCIENCE
+from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
     from noria.client.job.thread import JobThread
@@ -44,35 +45,52 @@ class JobInputs:
         self._choice = choice
         self._objects = objects
         self._lock = threading.Lock()
+        self._has_program = False
         self._shared = SharedParts()
         self._prefixes: weakref.WeakKeyDictionary[PreparedFunction, Part] = weakref.WeakKeyDictionary()
         self._script_part = lru_cache(SCRIPTS_MAX)(partial(_script_part, job_thread.job_key is not None))
         self._cut_head = lru_cache(HEADS_MAX)(cut_head)
 
     def require(self, function: str, runtime: str, libraries: frozenset[str] = frozenset()) -> None:
-        """Make sure that the job offers what a call needs. The first call selects the job's runtime.
+        """Make sure that the job offers what a call needs. The first call selects the job's program.
 
         `libraries` are the function's scientific packages, which an error names.
 
         Raises
         ------
         CannotTravel
-            If the job has started with a runtime that offers less.
-        ProgramUnknown, RuntimeMissing
-            If the network or this machine lacks the runtime.
+            If the user, or a confidential job's first call, has chosen a runtime that offers less.
+        ProgramUnknown, RuntimeProblem
+            If the network lacks a confidential job's runtime, or this machine cannot install the runtime.
         """
         what = f"the call of {function}"
         if runtime == SCIENCE and libraries:
             what += f", which uses {', '.join(sorted(libraries))}"
         with self._lock:
             name = self._choice.select(what, runtime)
-            if self._choice.name is None:
-                if name == SCIENCE:
-                    try:
-                        self._job_thread.use_runtime(name)
-                    except ProgramUnknown as error:
-                        raise ProgramUnknown(_with_cause(error, function, libraries)) from None
+            if self._choice.name is not None:
+                return
+            if self.names_runtime(name):
+                self._job_thread.add_science()
+            elif name == SCIENCE:
+                try:
+                    self._job_thread.use_runtime(name)
+                except ProgramUnknown as error:
+                    raise ProgramUnknown(_with_cause(error, function, libraries)) from None
                 self._choice.fix(name)
+            elif self._job_thread.job_key is not None:
+                self._choice.fix(name)
+            self._has_program = True
+
+    def names_runtime(self, needed: str) -> bool:
+        """Return whether the unit of a call with this need runs another program than the job's."""
+        if self._choice.name is not None:
+            return self._job_thread.unit_runtime is not None
+        return needed == SCIENCE and (self._has_program or self._job_thread.leaves_to_units(needed))
+
+    def unit_runtime(self, needed: str = STANDARD.runtime) -> ProgramSource | None:
+        """Return `WorkUnit.runtime` for a call that has passed `require`."""
+        return self._job_thread.unit_runtime if self.names_runtime(needed) else None
 
     def unit(
         self,
@@ -93,7 +111,9 @@ class JobInputs:
         )
         parts = self.of_call(function, call, is_single=is_single)
         files.note_call(call)
-        return NetworkFuture(function.name, conclude, files), parts
+        future = NetworkFuture(function.name, conclude, files)
+        future.unit_runtime = self.unit_runtime(call.runtime)
+        return future, parts
 
     def of_call(self, function: PreparedFunction, call: Call, *, is_single: bool) -> tuple[Part, ...]:
         """Return the parts of a call, or raise like `require`."""

@@ -46,7 +46,7 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
-from noria.work.runtimes import NAMES, SCIENCE, Runtime, RuntimeMissing, installed, pinned
+from noria.work.runtimes import NAMES, SCIENCE, Runtime, RuntimeMissing, ensure_installed, installed, pinned
 from noria.work.units.ids import ProgramId
 from noria.work.units.receipts import WeightRules
 from noria.work.units.sealing import JobKey
@@ -236,7 +236,8 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramI
         if wanted.name == SCIENCE:
             raise ProgramUnknown(
                 f"this work needs the runtime {SCIENCE} (0x{program.hex()[:16]}…), which this network does "
-                "not pin: use a network that was created with `--science`, or run the work locally"
+                "not pin, as a confidential job requires: use a network that was created with `--science`, "
+                "or run the work locally"
             )
         names = ", ".join(sorted(facts.programs))
         raise ProgramUnknown(
@@ -244,6 +245,13 @@ def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramI
             f"knows {names}: use the version of noria that the network runs"
         )
     return program
+
+
+def is_unpinned_science(facts: ChainFacts, runtime: Runtime | str | None) -> bool:
+    """Return whether `runtime` is this version's ``python-science``, and the chain does not pin it."""
+    science = pinned(SCIENCE).program_id
+    is_science = runtime.program_id == science if isinstance(runtime, Runtime) else runtime == SCIENCE
+    return is_science and science not in facts.programs.values()
 
 
 def job_program(
@@ -260,14 +268,13 @@ def job_program(
         If the chain does not pin the program and its module is unavailable.
     ProgramTooLarge
         If the module exceeds the chain's size limit.
-    RuntimeMissing
-        If the job needs python-science, and this machine does not have it.
+    RuntimeProblem
+        If the job needs python-science, and this machine cannot install it.
     """
     if given is None:
         program = pinned_program(facts, runtime)
         if not isinstance(runtime, Runtime):
-            # Compiling python-science takes minutes and gigabytes, so a job never starts that unasked.
-            runtime = installed(SCIENCE) if runtime == SCIENCE else obtain(program)
+            runtime = ensure_installed(SCIENCE) if runtime == SCIENCE else obtain(program)
         return JobProgram(program, True, None if runtime is None else ProgramSource(program, runtime.path))
     if not facts.programs and facts.chain_id == DEV_CHAIN_ID:
         raise ProgramUnknown(NO_MINERS)
@@ -365,6 +372,7 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         cover=cover,
         court=court,
         may_grow=settings.may_grow,
+        has_confidence=settings.has_confidence,
     )
 
 

@@ -34,6 +34,7 @@ from noria.client.job.setup import (
     court_terms,
     fund,
     hire_enclaves,
+    is_unpinned_science,
     job_config,
     job_program,
     local_execution_for,
@@ -75,9 +76,10 @@ from noria.market.requester.verification.policy import VerificationPolicy, evalu
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.work.runtimes import Runtime
+from noria.work.runtimes import SCIENCE, Runtime, ensure_installed
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import JobKey
+from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
     from noria.client.linger.lingering import LingerHandover
@@ -160,6 +162,8 @@ class JobThread:
         self._final: JobView | None = None
         self.job_key = None if settings.rule is None else JobKey.generate()
         self.custody: KeyCustody | None = None
+        self.unit_runtime: ProgramSource | None = None
+        """The runtime that scientific units name; None if it is the job's program, or none has needed it."""
         self.estimates = FuelEstimates()
         self._logs = self._new_logs(LogWriter(self._journal_row))
         self.wallet = settings.wallet or open_wallet()
@@ -185,11 +189,27 @@ class JobThread:
         return None if self._journal is None or self.row is None else (self._journal.path, self.row)
 
     def _find_program(self) -> JobProgram:
-        return job_program(self.facts, self.settings.program, self.settings.runtime, self._obtain_runtime)
+        runtime = self.settings.runtime
+        if not self.leaves_to_units(runtime):
+            return job_program(self.facts, self.settings.program, runtime, self._obtain_runtime)
+        program = job_program(self.facts, None, None, self._obtain_runtime)
+        self.add_science()
+        return program
+
+    def leaves_to_units(self, runtime: Runtime | str | None) -> bool:
+        """Return whether units must name a runtime. Sealed ones cannot: their key admits one program."""
+        return self.job_key is None and is_unpinned_science(self.facts, runtime)
 
     def use_runtime(self, name: str) -> None:
-        """Change the runtime before the first unit, or raise `ProgramUnknown` or `RuntimeMissing`."""
+        """Change the job's program before the first unit, or raise `ProgramUnknown` or `RuntimeProblem`."""
         self.program = job_program(self.facts, None, name, self._obtain_runtime)
+
+    def add_science(self) -> None:
+        """Set `unit_runtime`, or raise `RuntimeProblem`. This machine needs a copy to decide disputes."""
+        if self.unit_runtime is None:
+            given = self.settings.runtime
+            runtime = given if isinstance(given, Runtime) else ensure_installed(SCIENCE)
+            self.unit_runtime = ProgramSource(runtime.program_id, runtime.path)
 
     def _obtain_runtime(self, program: ProgramId) -> Runtime | None:
         access = self._connected.access
@@ -440,13 +460,16 @@ class JobThread:
         royalty = self._connected.royalty(self.program.id, self.settings.developer)
         return self._threads.ask(royalty, CONNECT_SECONDS)
 
-    def policy_for(self, fuel_limit: int, input_bytes: int, has_folder: bool = False) -> VerificationPolicy:
-        """Return how the job verifies a unit: two replicas replace audits that no penalty backs."""
+    def policy_for(self, fuel_limit: int, input_bytes: int, is_excluded: bool = False) -> VerificationPolicy:
+        """Return how the job verifies a unit: two replicas replace audits that no penalty backs.
+
+        `is_excluded` says that the unit has a folder or names its runtime, so that no court judges it.
+        """
         choice = self.settings.choice
         if choice.audit:
             terms = court_terms(self._connected, self.program, self.settings)
             _, court = self._threads.ask(terms, CONNECT_SECONDS)
-            if has_folder or (court is not None and court.objection(fuel_limit, input_bytes)):
+            if is_excluded or (court is not None and court.objection(fuel_limit, input_bytes)):
                 return evaluate(2, choice.sample, choice.liars)
         return choice
 

@@ -124,12 +124,14 @@ class VerifiedJob:
             raise in_users_terms(error) from None
         return seal_input(key, parts_with_file_setup(parts, files.link) if files.is_python else parts, folder)
 
-    def priced(self, local: Estimate, fuel_limit: int | None = None) -> NetworkEstimate:
+    def priced(
+        self, local: Estimate, fuel_limit: int | None = None, *, names_runtime: bool = False
+    ) -> NetworkEstimate:
         """Add this job's price, verification and workers to the measurements of a sample."""
         from noria.client.estimates.network import NetworkEstimate
 
         limit = fuel_limit or self.thread.settings.fuel_limit or round(local.fuel.most)
-        policy = self.thread.policy_for(limit, local.input_bytes, local.has_folder)
+        policy = self.thread.policy_for(limit, local.input_bytes, local.has_folder or names_runtime)
         return NetworkEstimate(
             local=local,
             price=self.thread.usual_price(),

@@ -56,6 +56,10 @@ NATIVE_PROGRAM: Final = program_id(b"noria/native/1")
 """The program of every native job. Its calls may need different packages, so each names its own."""
 NATIVE_FUEL_MAX: Final = 72 * 10**15
 """Highest fuel limit of a native unit: 2,000 core hours, which one batch can still hold."""
+RUNTIME_KIND: Final = "runtime"
+"""The kind of an empty `Put` that asks for a runtime. `Stored.complete` says whether it is ready yet."""
+RUNTIME_REFUSED: Final = "runtime-refused"
+"""The name of a refusal if the miner does not run a unit's own runtime. It still takes other units."""
 NOT_MEMBER: Final = "not-member"
 """The name of a refusal if the miner runs no native code for this account, or sends it no live logs."""
 KEY_MISSING: Final = "key-missing"

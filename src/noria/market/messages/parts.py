@@ -65,6 +65,8 @@ class Unit(Message, frozen=True, omit_defaults=True):
         Whether the miner first sends a result commitment and reveals the result only on `Collect.open`.
     folder
         The id of the unit's folder. A unit without one omits the field, because older miners reject it.
+    runtime
+        The program id of a runtime that replaces the job's program. See `RUNTIME_KIND`.
     """
 
     number: Count
@@ -72,6 +74,7 @@ class Unit(Message, frozen=True, omit_defaults=True):
     parts: Annotated[list[BytesPart | BlobPart], Meta(max_length=PARTS_MAX)]
     sealed: bool = msgspec.field(default_factory=bool)  # The factory keeps False on the wire.
     folder: Hash | None = None
+    runtime: Hash | None = None
 
 
 class Refused(Message, frozen=True):

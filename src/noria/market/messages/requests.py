@@ -55,6 +55,7 @@ class Put(Message, frozen=True, tag="put"):
     `kind` is ``input`` (`blob` is a `noria.work.units.ids.blob_id`), ``program`` (`blob` is a `program_id`),
     ``key`` (see `key_upload`) or ``folder`` (`blob` is a manifest's blob id). A folder's chunks follow its
     manifest as inputs. At a miner of `TRANSFER_VERSION`, a piece waits briefly for those before it.
+    The kind ``runtime`` uploads nothing: see `RUNTIME_KIND`.
     """
 
     job: Count

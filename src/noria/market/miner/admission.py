@@ -168,6 +168,6 @@ def inline_bytes(unit: Unit) -> int:
 
 
 def unit_digest(unit: Unit) -> bytes:
-    """Hash a unit's fuel limit, input and folder to detect a reused number. Ignores the `sealed` flag."""
+    """Hash a unit's fuel limit, input, folder and runtime to detect a reused number. Ignores `sealed`."""
     folder = () if unit.folder is None else (unit.folder,)  # Journals hold digests without a folder.
-    return blake3(msgspec.msgpack.encode((unit.fuel_limit, unit.parts, *folder)))
+    return blake3(msgspec.msgpack.encode((unit.fuel_limit, unit.parts, *folder)) + (unit.runtime or b""))

@@ -249,6 +249,7 @@ class Assignment:
         entry = OrderedUnit(
             self, number, unit.fuel_limit, tuple(unit.parts), digest, inline_bytes(unit), unit.sealed
         )
+        entry.runtime = unit.runtime
         entry.stream = OutputStream() if streamed else None
         if unit.folder is not None:
             assert folder is not None
@@ -443,6 +444,8 @@ class Assignment:
         """Return a receipt's weight: its fuel if other nodes can repeat the unit, and otherwise 0."""
         if unit.folder is not None:
             return 0  # No chain pins the unit's program id, and a certificate would publish the unit.
+        if unit.runtime is not None:
+            return 0  # Other nodes may lack the runtime, and a certificate would name the job's program.
         carries = self._weight_rules.carries_weight(
             fuel_limit=unit.fuel_limit,
             input_bytes=finished.input_bytes,

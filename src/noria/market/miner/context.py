@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from noria.bindings.access import HistoryAccess
 from noria.bindings.market.values import MarketRules
@@ -16,6 +16,7 @@ from noria.market.miner.model_offers import ModelOffers
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
+from noria.market.miner.runtimes import RuntimeOffers
 from noria.market.miner.scheduling.cluster import ClusterPool
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
@@ -66,6 +67,8 @@ class MinerContext:
         Most cores that the jobs of one account use at once; None for no limit.
     is_halted
         Says whether the node has stopped at an upgrade that it lacks, and so sees no new jobs.
+    runtimes
+        The runtimes that a unit may name in place of its job's program.
     """
 
     access: HistoryAccess
@@ -91,6 +94,7 @@ class MinerContext:
     batch_cores: int = 0
     cores_per_member: int | None = None
     is_halted: Callable[[], bool] = lambda: False
+    runtimes: RuntimeOffers = field(default_factory=lambda: RuntimeOffers({}))
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:
         """Return the store for an assignment's inputs and folders."""

@@ -18,6 +18,8 @@ from noria.market.messages import (
     CONFIDENTIAL_DETAILS,
     FOLDER_REFUSED,
     KEY_MISSING,
+    RUNTIME_KIND,
+    RUNTIME_REFUSED,
     TRANSFER_VERSION,
     VERSION,
     Allow,
@@ -110,6 +112,7 @@ class WorkRequestHandler:
         self._assignments = assignments
         self._uploads = context.uploads
         self._uploads_of = context.uploads_of
+        self._runtimes = context.runtimes
         self._journal = context.journal
         self._signer = context.signer
         self._domain = context.domain
@@ -213,6 +216,10 @@ class WorkRequestHandler:
             if keys is None:
                 raise Declined("malformed", f"job {record.job} is not confidential and has no key")
             return await keys.admit(self._enclave(), ProgramId(Hash32(record.program)), put)
+        if put.kind == RUNTIME_KIND:
+            if not self._takes_runtimes(active.assignment):
+                raise Declined(RUNTIME_REFUSED, "a confidential, native or model's job has only one program")
+            return Stored(0, await self._runtimes.request(put.blob))
         if put.kind == "program" and put.blob != record.program:
             raise Declined("malformed", f"wrong program: job {record.job} runs {record.program.hex()}")
         if put.kind == "folder":
@@ -226,6 +233,17 @@ class WorkRequestHandler:
             raise Declined(FOLDER_REFUSED, "a model's units cannot have files")
         if is_streamed:
             raise Declined(FOLDER_REFUSED, "a streamed unit cannot have files")
+
+    def _takes_runtimes(self, assignment: Assignment) -> bool:
+        is_model = self._assignments.scheduler.model(assignment) is not None
+        return assignment.keys is None and not assignment.is_native and not is_model
+
+    def _check_runtime(self, assignment: Assignment, unit: Unit) -> Refused | None:
+        if unit.runtime is None or assignment.has_seen(unit.number):
+            return None
+        if self._takes_runtimes(assignment) and self._runtimes.source(unit.runtime) is not None:
+            return None
+        return Refused(unit.number, RUNTIME_REFUSED, "the runtime is not ready for this job")
 
     def _enclave(self) -> Enclave:
         enclave = self._assignments.scheduler.enclave
@@ -355,7 +373,9 @@ class WorkRequestHandler:
                 refusal = self._assignments.refusal(order.job, order.k, assignment.record.agreement_hash)
                 for unit, call in zip(order.units, calls, strict=True):
                     folder = inputs.folders.get(unit.folder)
-                    found = self._check_new(assignment, unit, refusal)
+                    found = self._check_new(assignment, unit, refusal) or self._check_runtime(
+                        assignment, unit
+                    )
                     if isinstance(call, Refused):
                         found = found or (None if assignment.has_seen(unit.number) else call)
                         call = None

@@ -104,6 +104,7 @@ class UnitScheduler:
         workers = context.workers if cluster is None else cluster.workers
         enclave = context.enclave
         self._uploads = context.uploads
+        self._runtimes = context.runtimes
         self._pause = context.pause
         self._on_unit_done = on_unit_done
         self._self_check = self_check
@@ -395,7 +396,11 @@ class UnitScheduler:
         if self.lacks_key(unit.assignment):
             self._fail(unit, KEY_MISSING, "the enclave has restarted: send the job key again")
             return
-        if (model := self.model(unit.assignment)) is None:
+        if unit.runtime is not None:
+            if (source := self._runtimes.source(unit.runtime)) is None:
+                self._fail(unit, "machine", "the unit's runtime has been deleted")
+                return
+        elif (model := self.model(unit.assignment)) is None:
             source = self._uploads.program(ProgramId(Hash32(unit.assignment.record.program)))
         else:
             source = model.source
@@ -542,10 +547,10 @@ class UnitScheduler:
             # The error names a path on this machine, which is not for the requester.
             assignment.fail(unit, FOLDER_MISSING, f"chunk {error.chunk.hex()} is lost: upload it again")
         except InvalidProgram as error:
-            program = assignment.record.program
             message = str(error.args[-1])
-            self._uploads.refuse(program, message)
-            assignment.fail(unit, "program", message)
+            if unit.runtime is None:
+                self._uploads.refuse(assignment.record.program, message)
+            assignment.fail(unit, "program" if unit.runtime is None else "machine", message)
         except Exception as error:
             _log.warning("unit_failed", job=assignment.record.job, number=unit.number, reason=str(error))
             if unit.stream is not None and isinstance(error, StreamContradicted):

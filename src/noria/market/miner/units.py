@@ -84,6 +84,7 @@ class OrderedUnit:
     commitment: Hash32 | None = None
     stream: OutputStream | None = None
     folder: HeldFolder | None = None
+    runtime: bytes | None = None
     repeat: Callable[[FinishedUnit], None] | None = None
     """Passes the result to the self-check or to the check of agents, if one of them wants it."""
     has_input: bool = True

@@ -66,7 +66,7 @@ class JobStalled(JobError):
 
 
 class UnitRefused(JobError):
-    """Every miner refused the unit, because its input or fuel limit is too large."""
+    """Every miner refused the unit, because of its input, fuel limit, files or runtime."""
 
 
 class MinersUnreachable(JobStalled):

@@ -93,6 +93,7 @@ class JobRunner:
             choose=config.choose,
             may_grow=config.may_grow,
             patience=config.patience,
+            has_confidence=config.has_confidence,
             accuse=self.lifecycle.writer.accuse,
             warn_replicas=notices.replicas,
             warn=notices.machine,
@@ -223,6 +224,8 @@ class JobRunner:
                 # Under the lot, a false strike costs an honest miner its seats, which is worse than a delay.
                 if assignment.waits_for_client or (self.scheduler.is_lot and assignment.may_wait_for_client):
                     self.scheduler.excuse(assignment.index)
+                if self.scheduler.live and assignment.runtimes.next_question() is not None:
+                    assignment.channel.has_orders.set()
             self._excuse_transfers()
             self._hand_over()
             self.scheduler.tick()
@@ -262,6 +265,7 @@ class JobRunner:
     def on_ended(self, error: JobError) -> None:
         """Fail all units."""
         self._watchdog.report_substitution()
+        self._watchdog.report_runtimes()
         self.scheduler.fail_all(error)
 
     def view(self) -> JobView:

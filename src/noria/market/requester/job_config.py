@@ -56,6 +56,8 @@ class JobConfig:
         How each unit gets its miners.
     draw
         The rules of the client's draw; None if `plan` has its miners, or the contract draws them.
+    has_confidence
+        Whether the user has asked for a confidence, which miners without a runtime must not lower.
     """
 
     plan: JobPlan
@@ -76,6 +78,7 @@ class JobConfig:
     takes_sealed_folders: bool = False
     choose: Choice = "best"
     draw: DrawRules | None = None
+    has_confidence: bool = False
 
     @property
     def replicas(self) -> int:

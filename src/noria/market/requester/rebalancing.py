@@ -42,7 +42,7 @@ REFUSALS: Final = (CallReverted, TransactionReverted, InsufficientFunds)
 BUSY_SECONDS: Final = 10.0
 """A job that may grow draws more miners once units have waited this long for busy ones."""
 REFUSERS_MAX: Final = 4
-"""A job stops replacing miners that refuse files once it has this many more of them than it asked for."""
+"""A job stops replacing miners that refuse units once it has this many more of them than it asked for."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -165,10 +165,10 @@ class Rebalancer:
         return max(0, self._drawn - len(self._assignments)) if is_recent else 0
 
     def _replace_miners(self) -> None:
-        """Draw miners if too many have ended, are unreachable, busy or at the cover, or refuse files."""
+        """Draw miners if too many have ended, are unreachable, busy or at the cover, or refuse units."""
         now = self._clock()
         placement = self._scheduler.placement
-        refusers = sum(bool(each.folders.problem) for each in self._assignments)
+        refusers = sum(map(_is_refuser, self._assignments))
         replaces_refusers = refusers < self._plan.miners + REFUSERS_MAX
         hired = [each for each in self._assignments if not self._scheduler.seating.has_left(each.index)]
         working = sum(self._is_working(each, replaces_refusers) for each in hired)
@@ -200,7 +200,7 @@ class Rebalancer:
         return plan.miners if len(self._assignments) >= plan.miners else plan.replicas
 
     def _is_working(self, assignment: AssignmentState, replaces_refusers: bool) -> bool:
-        if not assignment.is_usable or (replaces_refusers and assignment.folders.problem):
+        if not assignment.is_usable or (replaces_refusers and _is_refuser(assignment)):
             return False
         return self._is_by_lot or not assignment.is_at_cover
 
@@ -274,6 +274,10 @@ class Rebalancer:
         self._last_round = range(first, self._drawn)
         self._refusals = 0
         self._extend_at = self._clock() + ROUND_PAUSE_SECONDS
+
+
+def _is_refuser(assignment: AssignmentState) -> bool:
+    return bool(assignment.folders.problem) or assignment.runtimes.has_lasting_problem
 
 
 def _is_pending(assignment: AssignmentState, now: float) -> bool:

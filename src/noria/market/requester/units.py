@@ -16,7 +16,7 @@ from noria.work.files.manifest import FolderId, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.units.receipts import Receipt
-from noria.work.workers import Outcome
+from noria.work.workers import Outcome, ProgramSource
 
 BLOB_FROM_BYTES: Final = 1024
 """A shared part of at least this size is uploaded once for all units."""
@@ -106,6 +106,9 @@ class WorkUnit:
     folder
         The files that the unit sees; None for the read-only sandbox. If one of them can no longer be read,
         the unit fails with `ChunkUnavailable`.
+    runtime
+        This machine's copy of `program`, if that is a runtime other than the job's program. Such a unit has
+        no weight, and miners may refuse it.
     lot
         Decides the unit's drawn seats.
 
@@ -142,6 +145,7 @@ class WorkUnit:
     label: str = ""
     retry_of: Receipt | None = None
     folder: FolderSource | None = None
+    runtime: ProgramSource | None = None
     offset: int = 0
     """The amount by which all limits are lowered to give the unit its own random numbers."""
     log: LiveLog | None = None
@@ -365,7 +369,7 @@ class UnitState:
     ----------
     unit
         The unit; None once it has ended, to free its input.
-    unit_id, fuel_limit, input_bytes, folder
+    unit_id, fuel_limit, input_bytes, folder, runtime
         Copied from the unit, to check results that arrive after its end.
     required
         Number of claims that must agree.
@@ -435,11 +439,13 @@ class UnitState:
     handovers: int = 0
     replicas_min: int = field(init=False)
     folder: FolderId | None = field(init=False)
+    runtime: ProgramId | None = field(init=False)
     lot: SeatLot = field(init=False)
 
     def __post_init__(self) -> None:
         self.replicas_min = self.required
         self.folder = None if self.unit is None else self.unit.folder_id
+        self.runtime = None if self.unit is None or self.unit.runtime is None else self.unit.program
         self.lot = SeatLot() if self.unit is None else self.unit.lot
 
     def live(self) -> list[Replica]:

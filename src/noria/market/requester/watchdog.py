@@ -19,6 +19,7 @@ from noria.market.requester.errors import (
     first_of,
 )
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.scheduling.placement import INSTALL_WAIT_SECONDS
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.scheduling.timeouts import (
     PATIENCE_SECONDS,
@@ -40,6 +41,14 @@ RECONNECT_SECONDS: Final = DIAL_SECONDS + RETRY_SECONDS[1] + ANSWER_SECONDS
 CUT_OFF: Final = (
     "this machine reaches none of the job's miners, and keeps trying: check its own connection first. "
     "`noria job explain` shows each error"
+)
+INSTALLING: Final = (
+    "the calls wait for miners that are installing their runtime, which takes about 4 minutes once. The job "
+    f"waits at most {INSTALL_WAIT_SECONDS / 60:g} minutes"
+)
+FEW_HAVE_RUNTIME: Final = (
+    "most of the chosen miners lack the calls' runtime, so the few others could more easily agree on a wrong "
+    "result. With the option confidence, this machine checks each call that a miner has passed on"
 )
 
 LOGGER: Final = logging.getLogger("noria.jobs")
@@ -85,6 +94,7 @@ class Watchdog:
         self._check_miners()
         self._check_enclaves()
         self._check_program()
+        self.report_runtimes()
         self._check_progress(signs)
 
     def report_substitution(self) -> None:
@@ -96,6 +106,20 @@ class Watchdog:
                 "the calls to check them, which can be slow: `noria job explain` shows why miners are "
                 "missing",
             )
+
+    def report_runtimes(self) -> None:
+        """Warn once if units wait for installations, and once if a minority of the miners runs them."""
+        asked = [each.runtimes for each in self._assignments if each.runtimes.is_asked]
+        lacking = sum(each.has_lasting_problem for each in asked)
+        if self._scheduler.placement.awaits_runtime:
+            if lacking:
+                self._report("installing", INSTALLING)
+            return
+        if self._scheduler.is_lot:
+            # Even a short preparation passes drawn seats on.
+            lacking = sum(bool(each.problem) for each in asked)
+        if self._scheduler.counts.done and len(asked) / 2 < lacking < len(asked):
+            self._report("runtime", FEW_HAVE_RUNTIME)
 
     def _report(self, topic: Hashable, message: str) -> None:
         if topic not in self._reported:
@@ -186,6 +210,7 @@ class Watchdog:
         is_moving = (
             not scheduler.live
             or scheduler.is_running_locally
+            or scheduler.placement.awaits_runtime
             # A benched miner has no units, whatever it reports.
             or any(each.is_at_work and each.index not in scheduler.benched for each in self._assignments)
         )

@@ -21,7 +21,7 @@ def change_settings(network: Network, settings: Mapping[str, Any]) -> list[NodeE
     NetworkError
         If a file is invalid, or has one of these settings on several lines. No file has changed then.
     """
-    kept = {name: value for name, value in settings.items() if value or type(value) is int}
+    kept = {name: value for name, value in settings.items() if not _is_empty(name, value)}
     added = [f"{name} = {json.dumps(value, ensure_ascii=False)}" for name, value in kept.items()]
     changed: dict[NodeEntry, str] = {}
     for node in network.nodes:
@@ -39,6 +39,11 @@ def change_settings(network: Network, settings: Mapping[str, Any]) -> list[NodeE
             network.config(node).chmod(0o600)  # The URL can hold a password.
         network.config(node).write_text(text, "utf-8")
     return list(changed)
+
+
+def _is_empty(name: str, value: object) -> bool:
+    # Without its line, ``install_runtimes`` would keep its last value.
+    return value is None if name == "install_runtimes" else not value and type(value) is not int
 
 
 def overridden_variables(network: Network, node: NodeEntry) -> list[str]:

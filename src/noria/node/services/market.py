@@ -28,6 +28,7 @@ from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.payment.batching import interval_seconds
 from noria.market.miner.payment.refunds import RefundDuty
+from noria.market.miner.runtimes import RuntimeOffers
 from noria.market.miner.service import MinerService
 from noria.market.miner.storage.journal import open_journal
 from noria.market.miner.storage.uploads import UploadStore
@@ -35,12 +36,14 @@ from noria.market.miner.units import ReceiptSigner
 from noria.market.protocol import work_protocol
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
+from noria.node.programs.on_request import RuntimePreparer, settle_consent
 from noria.node.services.block_income import follow_blocks
 from noria.node.storage.bls_keystore import read_password_file
 from noria.primitives.addresses import parse_address
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address, Hash32
+from noria.work import runtimes
 from noria.work.units.ids import ProgramId
 from noria.work.units.receipts import WeightRules
 from noria.work.workers import WorkerPool
@@ -108,6 +111,8 @@ async def start_market(
     except ChainAccessError as error:
         _log.warning("market_missing", reason=str(error))
         return None
+    offers = _runtime_offers(node)
+    stack.push_async_callback(offers.close)
     journal = await open_journal(folder.jobs / "journal.sqlite", rules.genesis_root, key.address)
     stack.push_async_callback(journal.close)
     uploads = await asyncio.to_thread(
@@ -174,6 +179,7 @@ async def start_market(
         cores_per_member=config.cores_per_member or None,
         gets_logs=partial(gets_logs, node),
         is_halted=node.follower.is_holding,
+        runtimes=offers,
     )
     service = MinerService(
         context,
@@ -187,6 +193,18 @@ async def start_market(
     refunds = RefundDuty(access, sender, market_rules)
     node.spawn_signer("market-duties", follow_blocks(chain, journal, key.address), refunds.run())
     return service
+
+
+def _runtime_offers(node: FullNode) -> RuntimeOffers:
+    preparer = RuntimePreparer(
+        name=runtimes.SCIENCE,
+        cache=node.cache,
+        programs=node.programs,
+        may_install=settle_consent(node.folder.jobs, node.config.install_runtimes),
+        memory_bytes=node.config.job_memory_mb << 20 or None,
+        tell_owner=node.progress,
+    )
+    return RuntimeOffers({runtimes.pinned(preparer.name).program_id: preparer.prepare})
 
 
 async def gets_logs(node: FullNode, account: Address) -> bool:

@@ -102,21 +102,20 @@ def ensure_installed(name: str = "python") -> Runtime:
 
     An installation shows its progress on standard error and blocks, possibly for minutes, so call this
     function outside any event loop. With an intact runtime it prints nothing and takes no lock.
-    It never installs `SCIENCE`, whose build is too costly to start unasked.
 
     Raises
     ------
     RuntimeProblem, CacheFailure, MachineFailure
-        If `install` fails, or `SCIENCE` is missing or damaged.
+        If `install` fails.
     """
-    if name == SCIENCE:
-        return installed(name)
     try:
         return installed(name)
     except RuntimeMissing:
         notice = f"installing the {name} runtime in {runtimes_folder()} (first use only)"
     except RuntimeDamaged:
         notice = f"reinstalling the damaged {name} runtime in {runtimes_folder()}"
+    if name == SCIENCE:
+        notice += ": this takes 2 to 4 minutes and 3 GB of memory"
     print(notice, file=sys.stderr, flush=True)
     with stderr_progress() as progress:
         return install(name, progress=progress)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+from noria.market.messages import RUNTIME_KIND, RUNTIME_REFUSED, Put, Stored
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
@@ -12,7 +13,7 @@ from noria.market.requester.assignment.connection import (
 )
 from noria.market.requester.assignment.folder_sender import FolderSender
 from noria.market.requester.assignment.orders import AssignmentOrders
-from noria.market.requester.transfer.mover import Mover
+from noria.market.requester.transfer.mover import SILENCE_SECONDS, Mover
 from noria.market.requester.transfer.uploads import PROGRAM_KIND, Uploader
 from noria.market.requester.units import Replica
 
@@ -22,6 +23,7 @@ class OrderSender:
 
     def __init__(self, orders: AssignmentOrders, connection: Connection) -> None:
         self._orders = orders
+        self._connection = connection
         self._uploader = Uploader(Mover(connection, orders.channel))
         self._folders = FolderSender(orders, self._uploader)
         self._woken = orders.channel.has_orders
@@ -43,11 +45,34 @@ class OrderSender:
             await self._uploader.send_blob(program, module, PROGRAM_KIND)
             orders.on_uploaded(program)
         orders.return_refused()
+        # Nothing may queue a replica between this check and `next_replicas`: an older miner would reject the
+        # whole order if one unit named a runtime.
+        if (runtime := orders.runtimes.next_question()) is not None:
+            await self._ask_for(runtime)
+            return
         replicas = await self._upload_blobs(orders.next_replicas())
         if (order := orders.next_order(replicas)) is not None:
             orders.on_ordered(order, await self._uploader.send_order(order, ANSWER_SECONDS))
         if (source := orders.next_upload()) is not None:
             await self._folders.send(source)
+
+    async def _ask_for(self, runtime: bytes) -> None:
+        orders = self._orders
+        question = Put(orders.terms.job, orders.claimant.index, runtime, RUNTIME_KIND, 0, 0)
+        try:
+            answer = await self._connection.ask(question, Stored, timeout_seconds=SILENCE_SECONDS)
+        except MinerRefused as refusal:
+            if refusal.name == "malformed":
+                orders.runtimes.on_refused(runtime, "it runs an older release")
+            elif refusal.name == RUNTIME_REFUSED:
+                orders.runtimes.on_refused(runtime, str(refusal).removeprefix(f"{RUNTIME_REFUSED}: "))
+            else:
+                raise
+            return
+        if answer.complete:
+            orders.runtimes.on_ready(runtime)
+        else:
+            orders.runtimes.on_preparing(runtime)
 
     async def _upload_blobs(self, replicas: list[Replica]) -> list[Replica]:
         """Upload blobs until the miner refuses one; return the replicas whose blobs have all arrived."""

@@ -12,6 +12,7 @@ from noria.market.requester.assignment.connection import KEEPS_INPUTS, MinerRefu
 from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
 from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
 from noria.market.requester.assignment.replicas import MinerReplicas
+from noria.market.requester.assignment.runtimes import MinerRuntimes
 from noria.market.requester.scheduling.links import AssignmentEvents
 from noria.market.requester.units import Replica
 from noria.work.files.manifest import Folder
@@ -52,6 +53,7 @@ class AssignmentOrders:
         self.claimant = channel.claimant
         self.terms = channel.terms
         self.folders = MinerFolders(channel.clock)
+        self.runtimes = MinerRuntimes(channel.clock)
         self._assignment = assignment
         self._replicas = replicas
         self._pace = pace
@@ -67,6 +69,7 @@ class AssignmentOrders:
         """Forget all uploads, because the miner may have restarted."""
         self.uploaded.clear()
         self.folders.on_welcome()
+        self.runtimes.on_welcome()
 
     # ------------------------------------------------------------ folders
 
@@ -115,7 +118,10 @@ class AssignmentOrders:
         self._events.fill()
 
     def return_refused(self) -> None:
-        """Give back the replicas whose folders the miner refuses. No order may be in flight."""
+        """Give back the replicas whose runtimes or folders the miner refuses. No order may be in flight."""
+        if self.runtimes.problem:
+            named = ((each, each.state.runtime) for each in self._replicas.to_order.values())
+            self._give_back([each for each, runtime in named if runtime and self.runtimes.objection(runtime)])
         if self.folders.problem:
             sources = ((each, source_of(each)) for each in self._replicas.to_order.values())
             self._give_back(
@@ -133,6 +139,8 @@ class AssignmentOrders:
 
     def order_delay(self) -> float | None:
         """Return the seconds to wait before the next order; None if there is nothing to order."""
+        if self.runtimes.next_question() is not None:
+            return 0.0
         if not self._replicas.to_order:
             return None
         if self.folders.must_wait and not self.folders.orderable(self._replicas.to_order.values()):
@@ -222,7 +230,8 @@ class AssignmentOrders:
                 parts = [part.message() for part in unit.parts]
                 commits = replica.needs_commitment
                 folder = replica.state.folder
-                units.append(messages.Unit(replica.number, unit.fuel_limit, parts, commits, folder))
+                runtime = replica.state.runtime
+                units.append(messages.Unit(replica.number, unit.fuel_limit, parts, commits, folder, runtime))
                 replica.sent_at = self._clock()
         self._replicas.ordering = {unit.number for unit in units}
         return (
@@ -266,6 +275,9 @@ class AssignmentOrders:
             elif reason == messages.FOLDER_REFUSED:
                 self.folders.on_refused(source.folder, message)
                 is_temporary = True
+        if reason == messages.RUNTIME_REFUSED and replica.state.runtime is not None:
+            self.runtimes.on_refused(replica.state.runtime, message)
+            is_temporary = True
         if is_temporary or (reason == "program" and self.retry_program()):
             self._order_at = self._clock() + REORDER_SECONDS
             self._assignment.order(replica)

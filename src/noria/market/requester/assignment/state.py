@@ -31,6 +31,7 @@ from noria.market.requester.assignment.orders import AssignmentOrders
 from noria.market.requester.assignment.pace import Pace
 from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.assignment.replicas import MinerReplicas
+from noria.market.requester.assignment.runtimes import MinerRuntimes
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
 from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel
 from noria.market.requester.scheduling.links import AssignmentEvents
@@ -79,8 +80,8 @@ class AssignmentState:
         Why the miner gets no further units; empty if it may. The assignment ends once its work is paid.
     lacks_program
         Whether the assignment ended because the miner does not have the program.
-    folders
-        The folders that the miner has, lacks or refuses.
+    folders, runtimes
+        The folders and the runtimes that the miner has, lacks or refuses.
     """
 
     def __init__(
@@ -104,6 +105,7 @@ class AssignmentState:
         self._replicas = MinerReplicas()
         self.orders = AssignmentOrders(self, channel, self._replicas, self._pace, events)
         self.folders: MinerFolders = self.orders.folders
+        self.runtimes: MinerRuntimes = self.orders.runtimes
         # The miner's latest report. `_needed` is the voucher total that releases its next result.
         self._running = self._queued = self._held = self._needed = 0
         self._note = ""
@@ -278,7 +280,7 @@ class AssignmentState:
         """Return a snapshot."""
         return replace(
             self.channel.view(),
-            note=self._note,
+            note=self._note or self.runtimes.problem,
             workers=self._pace.workers,
             window=self._pace.window,
             ordered=len(self._replicas.all),
@@ -297,6 +299,8 @@ class AssignmentState:
         """Queue a replica for the miner."""
         self._replicas.add(replica)
         state = replica.state
+        if state.runtime is not None:
+            self.runtimes.want(state.runtime)
         self.budget.unit_fuel = max(state.need, min(state.fuel_limit, self.budget.court_fuel))
         self.channel.has_orders.set()
 
@@ -550,6 +554,7 @@ class AssignmentState:
             price=self.price,
             find_proof=partial(self.channel.receipts.find_proof, result.index),
             has_folder=replica.state.folder is not None,
+            has_runtime=replica.state.runtime is not None,
         )
         if self.terms.custody is not None:
             signed = self.terms.custody.check(signed, result, output)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
+from noria.market.requester.assignment.runtimes import MinerRuntimes
 from noria.market.requester.units import Claim, Replica
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
@@ -42,6 +43,11 @@ class AssignmentLink(Protocol):
     @property
     def price(self) -> int:
         """Wei per fuel, royalty included."""
+        ...
+
+    @property
+    def runtimes(self) -> MinerRuntimes:
+        """The runtimes that the miner has, prepares or refuses."""
         ...
 
     def objection(self, folder: Folder) -> str:

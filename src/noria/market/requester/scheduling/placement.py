@@ -12,6 +12,8 @@ from noria.market.requester.units import UnitState, count_seats
 
 SHORT_SECONDS: Final = 15.0
 """How long to wait for enough miners before local runs replace the missing replicas."""
+INSTALL_WAIT_SECONDS: Final = 1200.0
+"""How long a job waits for miners that install a runtime: six times what an idle core needs."""
 
 
 class MinerEligibility:
@@ -26,7 +28,9 @@ class MinerEligibility:
     may_exceed_cover
         Whether such a unit goes to miners at the cover. `Rebalancer` sets this if no other miner will come.
     has_last_miners
-        Whether no miner will replace those that refuse files. `Rebalancer` sets this.
+        Whether no miner will replace those that refuse files or a runtime. `Rebalancer` sets this.
+    awaits_runtime
+        Whether a unit has waited for miners that prepare its runtime since the last tick began.
     """
 
     def __init__(self, table: UnitTable, *, can_run_locally: bool) -> None:
@@ -34,6 +38,8 @@ class MinerEligibility:
         self.wants_cover = False
         self.may_exceed_cover = False
         self.has_last_miners = False
+        self.awaits_runtime = False
+        self._install_deadlines: dict[bytes, float] = {}
         self._table = table
         self._can_run_locally = can_run_locally
         self._short_since: float | None = None
@@ -67,40 +73,52 @@ class MinerEligibility:
         self.wants_cover = True
         return assignments if self.may_exceed_cover else within
 
-    def lacks_takers(self, state: UnitState) -> bool:
-        """Return whether miners refuse a unit's files and too few others are ready.
+    def lacks_takers(self, state: UnitState, now: float) -> bool:
+        """Return whether miners refuse a unit's files or runtime, and too few others are ready.
 
         If no other miner will come, a local run replaces the missing ones, or the unit fails.
         """
-        if state.unit is None or state.unit.folder is None:
+        if not _may_be_refused(state):
             return False
-        folder = state.unit.folder.folder
         holders = {replica.index for replica in state.live()}
         others = [
             each
             for each in self._table.assignments.values()
             if each.index not in holders | self._table.bench.indexes and not each.is_over
         ]
-        if not (objections := {each.objection(folder) for each in others} - {""}):
+        if not (objections := {objection(each, state) for each in others} - {""}):
             return False
-        willing = [each for each in others if not each.objection(folder)]
+        willing = [each for each in others if not objection(each, state)]
         if all(each.index in state.tried for each in willing):
             state.tried = holders.copy()
         if len(holders) + sum(each.is_usable for each in willing) >= state.required:
             return False
+        if self._waits_for_installation(state, others, now):
+            self.awaits_runtime = True
+            return True
         if not self.has_last_miners or len(holders) + len(willing) >= state.required:
             return True
         if (holders or willing) and self._can_run_locally and not state.local_failed:
             state.required = len(holders) + len(willing)
             state.wants_local_run = self.is_substituting = True
-            return self.lacks_takers(state)
+            return self.lacks_takers(state, now)
+        what = "files"
+        remedy = "or to make room, or send fewer files"
+        if state.runtime is not None and any(each.runtimes.objection(state.runtime) for each in others):
+            what = "runtime"
+            remedy = "and to run `noria runtime install python-science`, or run the work locally"
         error = UnitRefused(
-            "too few miners take the call's files, and no other can be drawn. A miner was passed over "
-            f"because {first_of(objections)}. Ask its operator to update Noria or to make room, or send "
-            "fewer files"
+            f"too few miners take the call's {what}, and no other can be drawn. A miner was passed over "
+            f"because {first_of(objections)}. Ask its operator to update Noria {remedy}"
         )
         self._table.fail(state, error)
         return True
+
+    def _waits_for_installation(self, state: UnitState, others: list[AssignmentLink], now: float) -> bool:
+        if state.runtime is None or not any(each.runtimes.is_preparing(state.runtime) for each in others):
+            return False
+        # The job has one deadline, or miners could hold it in turns.
+        return now < self._install_deadlines.setdefault(state.runtime, now + INSTALL_WAIT_SECONDS)
 
     def lacks_miners(self, now: float) -> bool:
         """Return whether a shortage has lasted so long that local runs replace missing replicas."""
@@ -116,8 +134,20 @@ class MinerEligibility:
 
 
 def untried(state: UnitState, assignments: list[AssignmentLink]) -> list[AssignmentLink]:
-    """Return the assignments that have not tried a unit and do not refuse its folder."""
+    """Return the assignments that have not tried a unit and do not refuse it."""
     found = [assignment for assignment in assignments if assignment.index not in state.tried]
-    if state.unit is None or (source := state.unit.folder) is None:
+    if not _may_be_refused(state):
         return found
-    return [assignment for assignment in found if not assignment.objection(source.folder)]
+    return [assignment for assignment in found if not objection(assignment, state)]
+
+
+def objection(assignment: AssignmentLink, state: UnitState) -> str:
+    """Return why a miner does not take a unit's runtime or files; empty if it may."""
+    if state.runtime is not None and (reason := assignment.runtimes.objection(state.runtime)):
+        return reason
+    source = None if state.unit is None else state.unit.folder
+    return "" if source is None else assignment.objection(source.folder)
+
+
+def _may_be_refused(state: UnitState) -> bool:
+    return state.unit is not None and (state.folder is not None or state.runtime is not None)

@@ -20,7 +20,7 @@ from noria.market.requester.scheduling.timeouts import StragglerDetector
 from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.transfer.handover import HANDOVERS_MAX
 from noria.market.requester.units import Replica, UnitState, WorkUnit, count_seats
-from noria.market.requester.verification.cover import WITH_FILES, CourtLimits
+from noria.market.requester.verification.cover import WITH_FILES, WITH_RUNTIME, CourtLimits
 from noria.market.requester.verification.result_verifier import ResultVerifier
 
 LOOK_AHEAD: Final = 64
@@ -28,7 +28,7 @@ LOOK_AHEAD: Final = 64
 OVERDUE_SECONDS: Final = 30.0
 """Extra wait before a straggler justifies another draw, or a payment beyond the court's cover."""
 _UNPLACED: Final = object()
-"""Takes the place of the kind for units that are deferred because too few miners take their files."""
+"""Takes the place of the kind for units that are deferred because too few miners take them."""
 
 
 class ReplicaOrdering:
@@ -57,6 +57,7 @@ class ReplicaOrdering:
         stragglers: StragglerDetector,
         court: CourtLimits | None,
         patience: float,
+        has_confidence: bool,
         warn_replicas: Callable[[str], None],
         is_paused: Callable[[], bool],
         clock: Callable[[], float],
@@ -74,6 +75,7 @@ class ReplicaOrdering:
         self._stragglers = stragglers
         self._court = court
         self._patience = patience
+        self._has_confidence = has_confidence
         self._warn_replicas = warn_replicas
         self._is_paused = is_paused
         self._clock = clock
@@ -89,6 +91,7 @@ class ReplicaOrdering:
     def reconsider(self) -> None:
         """Queue the units that were set aside again, because their miners or estimates may have changed."""
         self._placement.wants_cover = False
+        self._placement.awaits_runtime = False
         replicas = (replica for state in self._table.active for replica in state.live())
         self._late = {replica.index for replica in replicas if replica.is_late and replica.claim is None}
         self._table.backlog.unseat()
@@ -145,7 +148,7 @@ class ReplicaOrdering:
         self._replicate_if_uncovered(state, unit, self._estimates.limit(unit))
         if self._placement.lacks_miners(now):
             self._placement.fall_back_to_local_run(state, usable)
-        if self._placement.lacks_takers(state):
+        if self._placement.lacks_takers(state, now):
             self._table.backlog.defer(state, _UNPLACED)
             return True
         return False
@@ -168,6 +171,8 @@ class ReplicaOrdering:
     def _court_exclusion(self, unit: WorkUnit, fuel_limit: int) -> str:
         if unit.folder is not None:
             return WITH_FILES
+        if unit.runtime is not None:
+            return WITH_RUNTIME
         return "" if self._court is None else self._court.objection(fuel_limit, unit.input_bytes)
 
     def _undisputed(self, usable: list[AssignmentLink]) -> list[AssignmentLink]:
@@ -185,7 +190,7 @@ class ReplicaOrdering:
                 self._placement.fall_back_to_local_run(state, usable)
                 self._verifier.verify(state)
             required = state.required
-            if not self._placement.lacks_takers(state) and state.required < required:
+            if not self._placement.lacks_takers(state, self._clock()) and state.required < required:
                 self._verifier.verify(state)
             if _is_over(state):
                 continue
@@ -278,7 +283,18 @@ class ReplicaOrdering:
         replica.is_drawn = is_drawn
         state.replicas.append(replica)
         state.tried.add(assignment.index)
+        self.keep_confidence(replica)
         assignment.order(replica)
+
+    def keep_confidence(self, replica: Replica) -> None:
+        """Let a local run decide a unit if a seat passes on because its holder lacks the runtime.
+
+        Colluders can always claim to have a runtime, and would inherit the seats of honest miners without it.
+        """
+        state = replica.state
+        if self._has_confidence and state.runtime is not None:
+            rivals = self._seating.rivals(state, replica.index)
+            state.wants_local_run |= any(each.runtimes.objection(state.runtime) for each in rivals)
 
     def hand_over(self, replica: Replica, indexes: Iterable[int]) -> bool:
         """Give an unsent replica's seat to the first of these miners that may take it, or return False."""

@@ -18,7 +18,7 @@ from noria.market.requester.errors import NoMachine, UnitRefused
 from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
 from noria.market.requester.scheduling.demands import PaymentDemands
 from noria.market.requester.scheduling.overtaking import LateReplicaWatch
-from noria.market.requester.scheduling.placement import MinerEligibility
+from noria.market.requester.scheduling.placement import MinerEligibility, objection
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.reservations import Reservations
 from noria.market.requester.scheduling.seating import Choice, SeatAllocator
@@ -65,6 +65,8 @@ class Scheduler:
         See `SeatAllocator`.
     patience
         See `LateReplicaWatch`.
+    has_confidence
+        See `ReplicaOrdering.keep_confidence`.
     warn, warn_void
         See `ResultVerifier`.
     warn_replicas
@@ -101,6 +103,7 @@ class Scheduler:
         choose: Choice = "best",
         may_grow: bool = False,
         patience: float = PATIENCE_SECONDS,
+        has_confidence: bool = False,
         accuse: Callable[[Evidence], None] = lambda _: None,
         warn: Callable[[str], None] = lambda _: None,
         warn_void: Callable[[str], None] = lambda _: None,
@@ -157,6 +160,7 @@ class Scheduler:
             stragglers=self._stragglers,
             court=court,
             patience=patience,
+            has_confidence=has_confidence,
             warn_replicas=warn_replicas,
             is_paused=lambda: self.is_paused(),
             clock=clock,
@@ -356,13 +360,12 @@ class Scheduler:
 
     def _has_enough_miners(self, state: UnitState) -> bool:
         """Return whether the miners that have not failed a unit can still fill its seats."""
-        source = None if state.unit is None else state.unit.folder
         holders = {replica.index for replica in state.live()}
         others = {
             index
             for index, assignment in self.assignments.items()
             if index not in state.failed_by and not self.seating.has_left(index)
-            if source is None or not assignment.objection(source.folder)
+            if not objection(assignment, state)
         }
         return len(others | holders) >= state.required
 
@@ -370,6 +373,7 @@ class Scheduler:
         """Order a replica again that could not start, without counting a failure."""
         state = replica.state
         replica.is_dropped = replica.is_excused = True
+        self.ordering.keep_confidence(replica)
         # A unit with a folder can return often, and must not go to a miner that has failed it each time.
         failed = set() if state.folder is None else state.tried - {replica.index}
         state.tried = failed | {other.index for other in state.live()}

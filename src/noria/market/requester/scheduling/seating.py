@@ -140,6 +140,13 @@ class SeatAllocator:
             if not self.has_left(index):
                 yield from untried(state, [self._table.assignments[index]])
 
+    def rivals(self, state: UnitState, index: int) -> list[AssignmentLink]:
+        """Return a miner and those whose seat it may hold: all before it in a drawn order, or else all."""
+        if not self.is_lot:
+            return list(self._table.assignments.values())
+        indexes = self._indexes(state)
+        return [self._table.assignments[each] for each in indexes[: indexes.index(index) + 1]]
+
     def _indexes(self, state: UnitState) -> list[int]:
         if (order := self._orders.get(state.lot)) is None:
             order = self._orders[state.lot] = self._draw_order(state)

@@ -66,6 +66,7 @@ def check_result(
     price: int,
     find_proof: Callable[[], InclusionProof | None],
     has_folder: bool = False,
+    has_runtime: bool = False,
 ) -> SignedReceipt:
     """Check a result against its order and return its signed receipt.
 
@@ -89,6 +90,8 @@ def check_result(
         Passed on to `SignedReceipt`.
     has_folder
         Whether the unit has a folder. No chain pins the program id of such a unit.
+    has_runtime
+        Whether the unit names its own runtime, and so has no weight either.
 
     Raises
     ------
@@ -116,7 +119,7 @@ def check_result(
         check_fuel(receipt, fuel_limit, is_native=rules.is_native)
     except FuelMismatch as error:
         raise InvalidClaim(str(error)) from None
-    is_pinned = rules.pinned and not has_folder
+    is_pinned = rules.pinned and not has_folder and not has_runtime
     if receipt.weight and not rules.weight.carries_weight(
         fuel_limit=fuel_limit, input_bytes=input_bytes, pinned=is_pinned, public=rules.public
     ):

@@ -22,6 +22,8 @@ CHECK_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 1.0
 WITH_FILES: Final = "units with files"
 """No court judges these: jurors do not have the files."""
+WITH_RUNTIME: Final = "units whose runtime is not the job's pinned one"
+"""Jurors need not have such a runtime."""
 
 
 @dataclass(frozen=True, slots=True)

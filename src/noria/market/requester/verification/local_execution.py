@@ -30,14 +30,22 @@ class LocalExecution(Protocol):
         """Return whether units can run without compiling the program first."""
         ...
 
-    async def run(self, input: bytes, fuel_limit: int, folder: FolderSource | None = None) -> Outcome:
-        """Run a unit of the job's program; raise an exception if this machine fails."""
+    async def run(
+        self,
+        input: bytes,
+        fuel_limit: int,
+        folder: FolderSource | None = None,
+        runtime: ProgramSource | None = None,
+    ) -> Outcome:
+        """Run a unit of `runtime`, or else of the job's program; raise an exception if this machine fails."""
         ...
 
 
 async def run_unit(runs: LocalExecution, unit: WorkUnit, fuel_limit: int) -> Outcome:
-    """Run a unit under a fuel limit. Only a unit with files needs a `run` that takes a folder."""
+    """Run a unit under a fuel limit. `run` gets a folder or a runtime only if the unit has one."""
     data = unit.join(unit.parts_for(fuel_limit))
+    if unit.runtime is not None:
+        return await runs.run(data, fuel_limit, unit.folder, unit.runtime)
     return await (
         runs.run(data, fuel_limit) if unit.folder is None else runs.run(data, fuel_limit, unit.folder)
     )
@@ -90,8 +98,14 @@ class PoolExecution:
         """
         return await asyncio.to_thread(lambda: Sandbox(self._cache).load_cached(self._program.id) is not None)
 
-    async def run(self, input: bytes, fuel_limit: int, folder: FolderSource | None = None) -> Outcome:
-        """Run a unit.
+    async def run(
+        self,
+        input: bytes,
+        fuel_limit: int,
+        folder: FolderSource | None = None,
+        runtime: ProgramSource | None = None,
+    ) -> Outcome:
+        """Run a unit, of `runtime` if it names its own.
 
         Raises
         ------
@@ -100,13 +114,18 @@ class PoolExecution:
         ChunkUnavailable
             If a file of the folder has changed.
         """
-        return await self._run(input, fuel_limit, self._job_key, folder)
+        return await self._run(runtime or self._program, input, fuel_limit, self._job_key, folder)
 
     async def _run(
-        self, input: bytes, fuel_limit: int, job_key: JobKey | None, folder: FolderSource | None
+        self,
+        program: ProgramSource,
+        input: bytes,
+        fuel_limit: int,
+        job_key: JobKey | None,
+        folder: FolderSource | None,
     ) -> Outcome:
         unit = self._started().submit(
-            self._program, input, fuel_limit, job_key=job_key, folder=folder, reuse=self._reuse
+            program, input, fuel_limit, job_key=job_key, folder=folder, reuse=self._reuse
         )
         try:
             return await asyncio.wrap_future(unit)
@@ -118,7 +137,7 @@ class PoolExecution:
         """Compile the program in a worker if necessary. A later `run` repeats and reports any failure."""
         with suppress(Exception):
             if not await self.is_ready():
-                await self._run(b"", 1, None, None)
+                await self._run(self._program, b"", 1, None, None)
 
     def close(self) -> None:
         """Cancel all runs and stop the workers."""

@@ -17,7 +17,7 @@ from noria.primitives.disk.spool import Extent, Spool
 from noria.primitives.types import Address
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import BlobId, ProgramId, blob_id
-from noria.work.workers import Outcome
+from noria.work.workers import Outcome, ProgramSource
 
 RUNNING_MAX: Final = 256
 RUNNING_BYTES_MAX: Final = 256 << 20
@@ -37,6 +37,7 @@ class ReturnedUnit:
     receipts: dict[int, SignedReceipt]
     folder: FolderSource | None
     label: str
+    runtime: ProgramSource | None
     parts: tuple[tuple[Extent, BlobId | None], ...] = ()
     output: Extent | None = None
     """None if the disk could not take the unit."""
@@ -76,6 +77,7 @@ class Reruns:
             receipts,
             unit.folder,
             unit.label,
+            unit.runtime,
         )
         # A full disk matters only if a miner is caught, and is reported then.
         with suppress(OSError):
@@ -137,6 +139,7 @@ class Reruns:
             calls=returned.calls,
             is_next=True,
             folder=returned.folder,
+            runtime=returned.runtime,
         )
         unit.reviser = returned.reviser
         unit.former = returned.receipts
