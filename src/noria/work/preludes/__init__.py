@@ -7,4 +7,8 @@ corrects the scientific runtime. `gaps` installs `gap_guest`, which observes wha
 call. `call_setup` validates an executor's environment and initializer.
 
 Steps cost fuel and are part of the unit's id, so each prelude is added only to the calls that may need it.
+
+Two preludes only observe. `gaps` reports what the sandbox lacks, and `changed_globals` names a global whose
+change the next unit will not have. Their findings precede the result as notices. Their steps follow those of
+the arguments, so they change neither a call's random numbers nor its identity in a resume folder.
 """
