@@ -111,6 +111,7 @@ class Miner:
                 signers.callback(current().serve(duty).cancel)
 
         return SimpleNamespace(
+            progress=say,
             config=self._config(),
             folder=SimpleNamespace(path=folder, jobs=folder / "jobs"),
             chain=chain.direct.access._chain,
