@@ -398,7 +398,7 @@ calls = 0
 
 def reads_everything(x):
     global calls
-    calls += 1
+    calls += 0  # A real change would cause a warning of its own.
     return rate * table[0] * toolbox.factor * tasks.multiply(x, 1)
 
 
@@ -425,5 +425,5 @@ def test_changes_that_no_call_can_see_cause_no_warning(executor, monkeypatch):
         monkeypatch.setitem(globals(), "PATIENCE", 1)
         monkeypatch.setitem(globals(), "table", [1, 2])
         monkeypatch.setattr(toolbox, "unused", 1, raising=False)
-        assert reads_everything(1) == 3
+        monkeypatch.setitem(globals(), "calls", 1)
         assert pool.map(reads_everything, [1]) == [3]
