@@ -76,3 +76,13 @@ def test_only_recent_and_used_parts_are_kept(monkeypatch):
     unused = weakref.ref(shared.split([PIECES[7], b""])[0])
     assert shared.split([PIECES[6], b""])[0] is used
     assert unused() is None
+
+
+@pytest.mark.parametrize("position", [0, 7, 16, 17, 20])
+def test_a_changing_buffer_makes_at_most_one_of_twenty_others_travel_again(position):
+    shared, constant = SharedParts(), [bytes([number]) * LEAF for number in range(20)]
+    sent = set()
+    for number in range(100, 104):
+        pieces = [b"", *constant[:position], bytes([number]) * LEAF, *constant[position:], b""]
+        sent |= {part.data for part in shared.split(pieces)}
+    assert sum(map(len, sent)) <= (24 if position in (0, 20) else 25) * LEAF

@@ -19,6 +19,8 @@ RECENT_MAX: Final = 256
 """Limits on the parts that are kept for later calls."""
 BUFFERS_MAX: Final = PARTS_MAX - 2
 """The function and the arguments each take one part."""
+SPARE_CUTS: Final = 1
+"""Only the second call shows which buffer changes. Cutting that off must not change the other parts."""
 SOUGHT_BYTES: Final = 256
 """The length of the prefix that locates a moved part. Searching for the whole is slower than hashing it."""
 
@@ -98,8 +100,13 @@ class SharedParts:
         """Join neighbours. Prefer to cut between repeated and new data, and then beside large buffers."""
         is_new = [len(buffer) < BUFFER_MIN or self._share(buffer)[1] for buffer in buffers]
 
-        def worth(cut: int) -> tuple[bool, int]:
-            return is_new[cut - 1] != is_new[cut], max(len(buffers[cut - 1]), len(buffers[cut]))
+        def worth(cut: int) -> tuple[int, bool, int]:
+            size = max(len(buffers[cut - 1]), len(buffers[cut]))
+            # A call's own data is often first or last. The lowest set bit spreads the other cuts evenly.
+            return size.bit_length(), cut in (1, len(buffers) - 1), cut & -cut
 
-        cuts = sorted(range(1, len(buffers)), key=worth, reverse=True)[: self._buffers_max - 1]
+        ranked = sorted(range(1, len(buffers)), key=worth, reverse=True)
+        borders = [cut for cut in ranked if is_new[cut - 1] != is_new[cut]]
+        cuts_max = self._buffers_max - 1
+        cuts = list(dict.fromkeys([*borders, *ranked[: cuts_max - SPARE_CUTS]]))[:cuts_max]
         return [b"".join(buffers[start:end]) for start, end in pairwise([0, *sorted(cuts), len(buffers)])]
