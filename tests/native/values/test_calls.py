@@ -158,3 +158,36 @@ def test_values_beyond_a_payload_need_no_option(script):  # noqa: F811
         assert run(lambda size: lab.BIG[-size:], 65 << 20)[-1] == run(lambda big: big[-1], lab.BIG) == 7
     """
     script(text, lab="BIG = bytearray(66 << 20)")
+
+
+@pytest.mark.long
+def test_long_lists_in_globals_and_objects_keep_their_identities_and_their_state(script):  # noqa: F811
+    text = """
+        from functools import partial
+        from types import SimpleNamespace
+        import lab
+        ROWS = [[number] for number in range(30_000)]
+        ROWS += ROWS[7], lab.ROWS[7], ROWS
+        ROW = ROWS[7]
+
+        def look():
+            ROW[0] += 100
+            return ROWS[-1] is ROWS and ROWS[-2] is lab.ROWS[7], ROWS[-3][0], ROWS[-2][0]
+
+        def inspect(task):
+            return task.row is task.rows[7] and task.me is task and task.rows is not ROWS, task.row[0]
+
+        run = runner()
+        task = SimpleNamespace(row=ROW, rows=ROWS)
+        task.me = task
+        for number in 7, 8:
+            ROW[0] = lab.ROWS[7][0] = number
+            assert run(look) == run(look) == (True, number + 100, number)
+            assert run(inspect, task) == run(partial(inspect, task)) == (True, number)
+
+        run = runner()
+        run(lambda: lab.ROWS.append(0))
+        assert run(lambda: lab.OTHER) == [1]
+        assert run(lambda: len(lab.ROWS)) == 30_001
+    """
+    script(text, lab="ROWS = [[number] for number in range(30_000)]; OTHER = [1]")

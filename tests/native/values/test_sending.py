@@ -184,3 +184,48 @@ def test_a_result_gets_only_plain_data_from_its_appendix_and_no_more_than_that_h
 def test_an_appendix_beyond_the_limit_is_not_taken():
     entry = Entry(NAME, 2049 << 20, (blob_id(b""),) * 2049)
     assert not appendix_of(Folder([entry], bytes_max=entry.size)).entries
+
+
+class Task:
+    def __init__(self, history, data):
+        self.history = history
+        self.data = data
+
+    def run(self):
+        return len(self.data)
+
+
+class Forgetful(Task):
+    def __getstate__(self):
+        return {"history": self.history}
+
+
+def call_with_globals(history, data):
+    return NativeFunction(eval("lambda: (history, data)", {"history": history, "data": data})).call(())
+
+
+PLACES = {
+    "object": lambda *given: NativeFunction(print).call((Task(*given),)),
+    "chunk": lambda *given: NativeFunction(print).chunk([(Task(*given),) for _ in range(40)], 40),
+    "method": lambda *given: NativeFunction(Task(*given).run).call(()),
+    "partial": lambda *given: NativeFunction(partial(print, *given)).call(()),
+    "pool": lambda *given: NativeFunction(partial(print, *given), is_pool=True).call(()),
+    "partial argument": lambda *given: NativeFunction(print).call((partial(print, *given),)),
+    "closure": lambda before, data: NativeFunction(lambda: (before, data)).call(()),
+    "global": call_with_globals,
+    "global object": lambda *given: call_with_globals(0, Task(*given)),
+}
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_a_long_list_travels_once_behind_a_value_that_changes(place):
+    data = [*WORDS, *NUMBERS]
+    calls = [PLACES[place]([[step] for step in range(count)], data) for count in range(5)]
+    # Each call repeats its small parts, such as the wrapper of a pool.
+    assert sent_bytes(calls) < 1.15 * sent_bytes(calls[:1])
+
+
+@pytest.mark.parametrize("place", ["object", "global"])
+def test_a_long_list_that_its_object_leaves_out_stays_at_home(place):
+    call = PLACES[place](WORDS, Forgetful(0, NUMBERS))
+    assert sent_bytes([call]) - sent_bytes([PLACES[place](WORDS, 0)]) < 20_000

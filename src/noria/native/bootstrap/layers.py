@@ -105,7 +105,11 @@ class Layers:
         layer = _Layer(None, [], unpickler)
         self._layers.append(layer)
         copies.changes.append(Changes())
-        layer.code = unpickler.load()
+        loaded = unpickler.load()
+        # Each tuple only puts a long value into the memo.
+        while type(loaded) is tuple:
+            loaded = unpickler.load()
+        layer.code = loaded
         layer.data = data if is_kept else None
         if copies.changes[-1].has_changed_libraries:
             # The initializer has the last word on a library.

@@ -40,7 +40,7 @@ from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
-from noria.native.client.values.arguments import pickle_arguments
+from noria.native.client.values.arguments import pickle_long_first
 from noria.native.client.values.packing import PicklePacker
 from noria.primitives.marshalling import stable_marshal
 from noria.work.capture.analysis.libraries import GETTERS
@@ -162,7 +162,7 @@ class NativeFunction:
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
         )
         sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if is_pool else fn
-        self._function = Parcel(sent, self.name, self._builder.origins)
+        self._function = pickle_long_first(sent, self.name, self._builder.origins)
         self._filters = CallersFilters(NATIVE_RUNTIME)
         _warn_of_initargs(self._builder)
         self._parcels: list[Parcel] = []
@@ -221,7 +221,8 @@ class NativeFunction:
         if "TZ" not in dict(self._builder.setup.env):
             rest += zone_section()
         packer = PicklePacker()
-        pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, rest)))
+        long = self._function.sink.earlier_sections(FUNCTION)
+        pickles = chain.from_iterable(map(packer.pieces, (image.kept, image.passing, *long, rest)))
         pieces = packed_bootstrap(), *image.head, *pickles
         numbers = {kind: _numbers(parcel, image) for kind, parcel in parcels.items()}
         generators = set[bytes]()
@@ -259,7 +260,7 @@ class NativeFunction:
         return tuple(orders_in(picklers, self._builder.origins, has_hash_seed=has_hash_seed))
 
     def _unit(self, calls: list[tuple[Any, ...]], named: dict[str, object], *, is_chunk: bool) -> NativeCall:
-        arguments = pickle_arguments(
+        arguments = pickle_long_first(
             (calls, named, is_chunk), f"an argument of {self.name}", self._builder.origins
         )
         fn, given = _without_wrappers(self._fn, calls)

@@ -24,6 +24,7 @@ from noria.native.client.image.history import (
     layers_for,
 )
 from noria.native.client.image.layer import LayerPickler, Stage
+from noria.native.client.image.long_globals import long_globals
 from noria.native.client.image.notices import ImageWarnings
 from noria.native.client.image.origins import SCRIPT, ModuleTransferPolicy, module_of
 from noria.native.client.image.package_files import DataFiles
@@ -125,9 +126,11 @@ class _LayerStack:
         self._what = what
         self._sizes: Counter[Hashable] = Counter()
 
-    def add(self, kind: int, parts: Sequence[Stage]) -> list[PickleChunk]:
+    def add(self, kind: int, parts: Sequence[Stage], first: Sequence[object] = ()) -> list[PickleChunk]:
         """Pickle a layer, and return its section."""
-        self.top = LayerPickler(parts, self._what, self._plan, self.reach, self.top, self._room, self._sizes)
+        self.top = LayerPickler(
+            parts, self._what, self._plan, self.reach, self.top, self._room, self._sizes, first
+        )
         self._room -= self.top.sink.size
         return self.top.sink.section(kind)
 
@@ -285,9 +288,18 @@ class ImageBuilder:
         variables = kept_variables(found, is_pool=bool(self.pool))
         history = self._layers_for(variables)
         kept: list[PickleChunk] = []
+        long = long_globals(plan, found, passing, history, is_resumed=self.is_resumed)
         # Some of this can stay loaded in a jail, or must be in place before the rest. So a second pass
         # divides it into layers.
-        if first or history or statements or plan.again or plan.folders or (carried and carried.roots):
+        if (
+            first
+            or long[-1]
+            or history
+            or statements
+            or plan.again
+            or plan.folders
+            or (carried and carried.roots)
+        ):
             layers: list[list[Stage]] = [[partial(stages.roots, first)]] if first else []
             script: list[Stage] = [stages.script] if self.pool else []
             layers += [[*script, partial(stages.variables, layer)] for layer in history]
@@ -299,7 +311,9 @@ class ImageBuilder:
             passing.clear()
             stack.top.sink.chunks.clear()
             stack = _LayerStack(plan, parcels[0].what, ImageContents(), None, room)
-            kept = [chunk for layer in layers for chunk in stack.add(KEPT, layer)]
+            held = dict(enumerate(long[:-1], len(first)))
+            for number, layer in enumerate(layers):
+                kept += stack.add(KEPT, layer, held.get(number, ()))
             if not (first or self.pool) and any(one.module == SCRIPT for one in stack.reach.variables):
                 # A kept layer has reached variables of the script. Other functions must get these afresh, so
                 # they do not inherit the layers.
@@ -307,7 +321,7 @@ class ImageBuilder:
             last = [*parcels, carried] if carried else parcels
             folders = stages.repeating([one for one in statements if one.makes_folder])
             passing = stack.add(
-                PASSING, [partial(stages.roots, last), *folders, ReferenceWalker.mark_the_rest]
+                PASSING, [partial(stages.roots, last), *folders, ReferenceWalker.mark_the_rest], long[-1]
             )
             if stack.reach.imports != found.imports or stack.reach.held != found.held:
                 needs = needs_of(plan, stack.reach)

@@ -79,7 +79,8 @@ class LayerPickler(pickle.Pickler):
     """Pickles one layer of an image, as a sequence of steps that rebuild the user's modules in the jail.
 
     It continues the memo of the layer `below`, so an object keeps its identity across layers. The walk goes
-    on while it pickles: each function that it meets queues further steps.
+    on while it pickles: each function that it meets queues further steps. The plain values in `first` precede
+    the steps, each in a pickle of its own.
 
     Raises
     ------
@@ -98,6 +99,7 @@ class LayerPickler(pickle.Pickler):
         below: LayerPickler | None,
         room: int,
         sizes: Counter[Hashable],
+        first: Sequence[object] = (),
     ) -> None:
         self.sink = PickleSink(room, sizes)
         if plan.folders:
@@ -121,6 +123,10 @@ class LayerPickler(pickle.Pickler):
         self._known_code = len(reach.code)
         parts = [DeferredReduction(partial(self._begin, stage)) for stage in stages]
         try:
+            for value in first:
+                start = len(self.sink.chunks)
+                self.dump((value,))
+                self.sink.store_from(start)
             # The jail evaluates the stages in order, and keeps only the last item: the list of the layer's
             # code.
             self.dump(RebuildStep(operator.getitem, (*parts, DeferredReduction(self._end)), -1))

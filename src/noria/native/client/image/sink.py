@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
 from pickle import PickleBuffer
 from typing import Final, TypeAlias, TypeVar
 
@@ -67,6 +67,14 @@ class PickleSink:
     def begin_pickle(self) -> None:
         """Give the next bytes a section of their own."""
         self._starts.append(len(self.chunks))
+
+    def store_from(self, start: int) -> None:
+        """Turn the chunks from this number on into files, which then hold nothing of their neighbours."""
+        stored: list[PickleChunk] = []
+        for kind, group in groupby(self.chunks[start:], type):
+            run = list(group)
+            stored += [store(list(map(bytes, run)))] if kind is bytes else run
+        self.chunks[start:] = stored
 
     def section(self, kind: int) -> list[PickleChunk]:
         """Return the last pickle as a section of a payload."""

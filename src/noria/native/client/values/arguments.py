@@ -1,4 +1,4 @@
-"""Pickle the arguments of a unit so that a long list, table or model has the same bytes in every call.
+"""Pickle a function or its arguments so that a long list, table or model has the same bytes in every call.
 
 A pickler cuts its frames and numbers its objects from the start, so a value's bytes depend on all that comes
 before it. Long values therefore go first, each in a pickle of its own. All pickles share one memo, through
@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pickle import PickleBuffer
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.image.sink import PickleInterrupted, PickleSink
 from noria.native.client.pickling import Parcel
 from noria.native.client.values.packing import FILES_MAX, PIECE_BYTES, is_framed
+from noria.native.client.values.plain import CONTAINERS, long_plain_values
 from noria.work.capture.buffers import WRAPPER_VALUES_MAX
 from noria.work.capture.origins import CannotTravel
 from noria.work.guest.encoder import SCALARS
@@ -26,15 +28,15 @@ VISITS_MAX: Final = 64
 """Each visit may pickle one frame. The first call of a chunk has all that calls share, and needs fewer."""
 
 
-def pickle_arguments(arguments: object, what: str, origins: ModuleTransferPolicy) -> Parcel:
+def pickle_long_first(value: object, what: str, origins: ModuleTransferPolicy) -> Parcel:
     """Act like `Parcel`, and put the long values first."""
     try:
-        return Parcel(arguments, what, origins, sink=_ShortSink(keeps=True))
+        return Parcel(value, what, origins, sink=_ShortSink(keeps=True))
     except PickleInterrupted:
         # Out of its order, the end of a long chain may be nested too deeply.
         with suppress(CannotTravel):
-            return Parcel(arguments, what, origins, first=_LongValueSearch(what, origins).within(arguments))
-    return Parcel(arguments, what, origins)
+            return Parcel(value, what, origins, first=_LongValueSearch(what, origins).within(value))
+    return Parcel(value, what, origins)
 
 
 class _ShortSink(PickleSink):
@@ -58,7 +60,7 @@ class _ShortSink(PickleSink):
 
 
 class _LongValueSearch:
-    """Searches only built-in containers, because an object's pickle may leave out its attributes."""
+    """Searches built-in containers and partial functions. Of other objects, only plain data goes first."""
 
     def __init__(self, what: str, origins: ModuleTransferPolicy) -> None:
         self._what = what
@@ -72,11 +74,13 @@ class _LongValueSearch:
         self._visited[id(value)] = value
         found = [one for item in _searched_items(value) for one in self.within(item)]
         if found:
-            return found if len(value) <= WRAPPER_VALUES_MAX else [*found, value]
+            is_short = type(value) is partial or len(value) <= WRAPPER_VALUES_MAX
+            return found if is_short else [*found, value]
         try:
             Parcel(value, self._what, self._origins, sink=_ShortSink(keeps=False))
         except PickleInterrupted:
-            return [value]
+            inner = [] if type(value) in CONTAINERS else long_plain_values([value], self._origins, set())
+            return [*inner, value]
         return []
 
 
@@ -86,4 +90,6 @@ def _searched_items(value: Any) -> Sequence[object]:
         return list(value if len(value) <= WRAPPER_VALUES_MAX else value[:1])
     if type(value) is dict and len(value) <= WRAPPER_VALUES_MAX:
         return list(value.values())
+    if type(value) is partial:
+        return value.func, value.args, value.keywords
     return ()
