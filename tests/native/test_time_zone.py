@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from noria import NativeExecutor
 from noria.native.client.functions import NativeFunction
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
@@ -51,3 +52,16 @@ def test_the_option_env_has_the_last_word(move_to, env):
     builder = ImageBuilder(ModuleTransferPolicy(()), call_setup(env, None, ()))
     payload = b"".join(NativeFunction(abs, builder).call([1]).pieces)
     assert (b"XYZ-3" in payload) == (not env)
+
+
+@pytest.mark.long
+def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path):
+    def resumed():
+        with NativeExecutor.local(1, resume=tmp_path / "run") as executor:
+            return executor.submit(hours).result()
+
+    move_to("UTC0")
+    assert resumed() == resumed() == [23, 4]
+    move_to("XYZ-3")
+    with pytest.warns(RuntimeWarning, match=r"time zone UTC, and new ones get XYZ \(UTC\+3\)"):
+        assert resumed() == [23, 4]

@@ -46,6 +46,8 @@ class SymbolTable(msgspec.Struct, frozen=True):
     sets: tuple[SetOrder, ...] = ()
     optional: dict[str, bool] = {}
     """The optional dependencies of a native unit's packages, and whether miners install each."""
+    zone: str = ""
+    """The time zone that a native unit got from the client. It is empty for UTC."""
 
     def is_reordered(self, present: SymbolTable) -> bool:
         """Return whether a set of the `present` call may have had another order in this unit."""

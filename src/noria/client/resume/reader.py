@@ -27,6 +27,7 @@ class StoredResultDecoder:
         self._fn = fn
         self._bare: dict[str, tuple[Any, Code]] = {}
         self._encode: Encode | None = None
+        self._zones: set[str] = set()
 
     def freeze(self) -> Encode:
         """Copy the function now, because the script may rebind its classes before a result is read."""
@@ -63,6 +64,9 @@ class StoredResultDecoder:
         # This machine's jail has all packages, whatever the script imports.
         if symbols.optional and result.replicas and not is_kept:
             self._warn_of_packages(symbols, self.tier.symbols(sent))
+        if not is_kept and symbols.zone not in self._zones:
+            self._zones.add(symbols.zone)
+            self._warn_of_zone(symbols.zone, self.tier.symbols(sent).zone)
         # The order of duplicates is reliable only if this encoding has the same code as the stored unit had.
         is_alike = is_whole or present.keys() == self._present((), symbols.runtime)[1].keys()
         code = symbols.resolved(present, trusts_order=is_alike and not is_kept)
@@ -87,6 +91,16 @@ class StoredResultDecoder:
                     'pass changed="rerun", or use a new folder',
                     RuntimeWarning,
                 )
+
+    def _warn_of_zone(self, stored: str, present: str) -> None:
+        """Only warn, because few calls read the zone, and a laptop may change its own."""
+        if stored != present:
+            warn_of_job(
+                f"stored results of {self.name} were computed in the time zone {stored or 'UTC'}, and new "
+                f"ones get {present or 'UTC'}: if the calls use local times, run the script with TZ set to "
+                "the former, or use a new folder",
+                RuntimeWarning,
+            )
 
     def _present(self, values: Sequence[object], runtime: str) -> tuple[Any, Code]:
         objects = [value for value in values if type(value) not in SCALARS]

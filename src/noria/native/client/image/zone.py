@@ -1,7 +1,7 @@
 """Describe this process's time zone for `noria.native.bootstrap.zone`.
 
-It travels in the payload, because miners of release 0.3.0 refuse a header with variables. It is no part of
-an image, so it changes no fingerprint.
+It travels in the payload, because miners of release 0.3.0 refuse a header with variables. Images do not
+hold it, so fingerprints stay the same.
 """
 
 from __future__ import annotations
@@ -23,9 +23,16 @@ RULES_BYTES_MAX: Final = 1 << 16
 """The largest files of the database have about 4 KiB."""
 
 
+def zone_label() -> str:
+    """Return the local time zone's names and its offset in winter; nothing for UTC."""
+    if time.tzname == ("UTC", "UTC") and not time.timezone:
+        return ""
+    return f"{'/'.join(dict.fromkeys(time.tzname))} (UTC{-time.timezone / 3600:+g})"
+
+
 def zone_section() -> list[bytes]:
     """Return the section with the local time zone; nothing for UTC, which a jail has anyway."""
-    if time.tzname == ("UTC", "UTC") and not time.timezone:
+    if not zone_label():
         return []
     return section(ZONE, _described(os.environ.get("TZ", SYSTEM_ZONE).removeprefix(":")))
 

@@ -17,6 +17,7 @@ from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.client.image.origins import PicklePurpose
+from noria.native.client.image.zone import zone_label
 from noria.native.client.reports import without_reports
 from noria.native.client.result import NativeResult
 from noria.native.client.values.returned import saved_appendix
@@ -88,7 +89,9 @@ class NativeTier:
             return SymbolTable({})
         needs = sent.requirements
         optional = {name: needs.installs(name) for name in sorted(needs.optional)}
-        return SymbolTable({}, sets=sent.sets, optional=optional)
+        # A zone in `env` is in the fingerprint.
+        zone = "" if "TZ" in dict(self._native._builder.setup.env) else zone_label()
+        return SymbolTable({}, sets=sent.sets, optional=optional, zone=zone)
 
     def decode(
         self, _name: str, sent: NativeCall | None, symbols: SymbolTable, code: Code, result: VerifiedResult
