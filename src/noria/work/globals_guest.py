@@ -8,7 +8,7 @@ from collections import deque
 from functools import partial
 from itertools import count, islice
 from operator import is_
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 # These limits for each variable keep the comparison near a millisecond. Beyond them, only lengths count.
@@ -17,12 +17,13 @@ ITEMS_MAX = 20_000
 BUFFER_BYTES_MAX = 262_144
 ATOMS = {int, float, str, bytes, bool, type(None)}
 CONTAINERS: Any = (dict, list, set, tuple, deque)
+ITERATORS = (type(iter([])), type(iter(())), type(iter(range(0))))
 
 
 def observe(module: Any, own: Any) -> Any:
     """Return a function that names the module's variables which have changed since now.
 
-    It looks into containers, arrays, and the classes and instances of the modules named in `own`.
+    It looks into containers, arrays, and the functions, classes and instances of the modules in `own`.
     """
     # The module's class may report a use of `vars` as the call's own.
     variables = vars(ModuleType)["__dict__"].__get__(module)
@@ -47,6 +48,9 @@ def _state(value: Any, own: Any) -> Any:
         kind = type(one)
         if kind in ATOMS:
             continue
+        if kind is FunctionType:
+            parts += _held_by(one) if one.__module__ in own else ()
+            continue
         for base in CONTAINERS:
             if issubclass(kind, base):
                 facts.append(base.__len__(one))
@@ -60,6 +64,10 @@ def _state(value: Any, own: Any) -> Any:
             parts += object.__getattribute__(one, "__dict__").values()
         elif kind is count:
             facts.append(repr(one))
+        elif kind in ITERATORS:
+            facts.append(one.__length_hint__())
+        elif kind.__name__ in ("DataFrame", "Series") and kind.__module__.partition(".")[0] == "pandas":
+            facts.append(one.shape)
         elif kind is bytearray:
             facts += len(one), one[:room]
             room -= len(facts[-1])
@@ -69,6 +77,12 @@ def _state(value: Any, own: Any) -> Any:
             facts.append(flat[: room // (one.itemsize or 1)].tobytes())
             room -= len(facts[-1])
     return parts, facts
+
+
+def _held_by(function: Any) -> Any:
+    """Return a function's attributes, defaults and closed-over values. A cell may be empty."""
+    held = [*vars(function).values(), function.__defaults__, function.__kwdefaults__]
+    return held + _listed(cell.cell_contents for cell in function.__closure__ or ())
 
 
 def _differs(before: Any, now: Any) -> bool:

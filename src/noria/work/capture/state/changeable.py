@@ -33,6 +33,9 @@ def _is_mutable(value: Any, walk: FunctionCapture) -> bool:
     kind = type(value)
     if issubclass(kind, ModuleType):
         return value.__name__ in walk.module_steps
+    if kind is FunctionType and value.__module__ in walk.module_steps:
+        defaults = *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()
+        return bool(value.__closure__ or vars(value)) or not FIXED.issuperset(map(type, defaults))
     if issubclass(kind, type):
         members = (one for name, one in vars(value).items() if not name.endswith("_"))
         return value.__module__ in walk.module_steps and any(
