@@ -20,14 +20,18 @@ from benchmarks.compute.capture import export_source
 from benchmarks.report import Table, publish
 from benchmarks.targets import Row, target_table, verdict
 
-RELEASE: Final = "144357cd"
-RATIO_MAX: Final = 1.1
+RELEASE: Final = "0d8796d8"
+RATIO_MAX: Final = 1.05
 SENT_BYTES_MAX: Final = 100_000
 WARM_SHARE_MAX: Final = 0.1
 ROUNDS: Final = 7
 TIMEOUT_SECONDS: Final = 600
 TIERS: Final = ("sandbox", "native")
-FUNCTIONS: Final = {"alone": "a small function", "with_module": "the same with an own module"}
+FUNCTIONS: Final = {
+    "alone": "a small function",
+    "with_module": "the same with an own module",
+    "observed": "one with a mutable global and an error handler",
+}
 
 SETTINGS: Final = """
 RATE = 3
@@ -61,12 +65,19 @@ import cloudpickle
 import settings
 
 OFFSET = 1
+NAMES = {1: "one"}
 
 def alone(x):
     return x * x + OFFSET
 
 def with_module(x):
     return settings.scale(x) + OFFSET
+
+def observed(x):
+    try:
+        return NAMES[x]
+    except KeyError:
+        return None
 
 def measure(function):
     submitting, pickling = [], []
@@ -82,7 +93,7 @@ def measure(function):
     return {name: statistics.median(submitting), f"pickled {name}": statistics.median(pickling)}
 
 cloudpickle.register_pickle_by_value(settings)
-print(json.dumps(measure(alone) | measure(with_module)))
+print(json.dumps(measure(alone) | measure(with_module) | measure(observed)))
 """
 SENT: Final = """
 from unittest.mock import patch

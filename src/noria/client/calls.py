@@ -33,8 +33,8 @@ from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.preludes.changed_globals import observing_globals
 from noria.work.preludes.gaps import watcher_of
+from noria.work.preludes.observers import observed
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.preludes.streams import KeyWriter, may_draw
 from noria.work.results.positions import positions_finisher
@@ -166,10 +166,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return self._watched(self._observed(call))
+            return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
         call = self._keyed(call, list(keys or usual), is_group=False)
-        return self._watched(self._observed(call), watches_draws=self._repeats_draws and not keys)
+        return self._observed(call, watches_draws=self._repeats_draws and not keys)
 
     def group(
         self,
@@ -187,10 +187,10 @@ class PreparedFunction:
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
-            return self._watched(self._observed(call))
+            return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
         call = self._keyed(call, list(keys or usual), is_group=True)
-        return self._watched(self._observed(call), watches_draws=self._repeats_draws and not keys)
+        return self._observed(call, watches_draws=self._repeats_draws and not keys)
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -245,17 +245,14 @@ class PreparedFunction:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
         return self._writers[head].call(call, keys, is_group=is_group)
 
-    def _watched(self, call: Call, *, watches_draws: bool = False) -> Call:
-        watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
-        return watcher.call(call, watches_draws=watches_draws)
-
     def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
         return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None
 
-    def _observed(self, call: Call) -> Call:
-        if not call.changeable:
-            return call
-        return observing_globals(replace(call, unsent=replace(call.unsent, on_change=self._on_change)))
+    def _observed(self, call: Call, *, watches_draws: bool = False) -> Call:
+        if call.changeable:
+            call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
+        watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
+        return observed(call, watcher.subjects(call, watches_draws=watches_draws))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

@@ -6,11 +6,14 @@ from itertools import count
 from types import ModuleType
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from noria import LocalExecutor, Pool, SandboxWarning
+from noria.work.capture import archive
 from noria.work.functions import capture
 from noria.work.globals_guest import observe
+from noria.work.guest import container
 from noria.work.preludes.patch_code import GLOBALS_GUEST, compiled
 from tests.client.runtime import python_runtime
 
@@ -39,6 +42,24 @@ def tally(x):
     return x
 
 
+def counter():
+    number = 0
+
+    def following():
+        nonlocal number
+        number += 1
+        return number
+
+    return following
+
+
+NEXT_NUMBER = counter()
+
+
+def numbered(x):
+    return NEXT_NUMBER() and x
+
+
 @pytest.mark.parametrize(
     ("value", "change"),
     [
@@ -48,6 +69,11 @@ def tally(x):
         (list(range(30_000)), "x.pop()"),
         (Tally(), "x.calls = 1"),
         (count(), "next(x)"),
+        (iter([1, 2]), "next(x)"),
+        (counter(), "x()"),
+        (counter(), "x.calls = 1"),
+        (lambda seen=[]: seen.append(1), "x()"),
+        (pd.DataFrame({"a": [1]}), "x.loc[1] = 2"),
         (bytearray(3), "x[1] = 1"),
         (np.zeros((3, 3)), "x[2, 2] = 1"),
     ],
@@ -67,7 +93,9 @@ def test_a_call_that_can_change_nothing_is_not_observed():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("function", "name"), [(lazy, "MODEL"), (remember, "SEEN"), (tally, "Tally")])
+@pytest.mark.parametrize(
+    ("function", "name"), [(lazy, "MODEL"), (remember, "SEEN"), (tally, "Tally"), (numbered, "NEXT_NUMBER")]
+)
 def test_a_dropped_change_warns_once(function, name):
     with Pool(1, local=True, runtime=python_runtime()) as pool:
         with pytest.warns(SandboxWarning, match=f"global {name},.*initializer=") as seen:
@@ -95,3 +123,12 @@ def test_a_later_call_of_a_scientific_group_is_observed(science):
 def test_the_compiled_observer_is_current():
     python_runtime()
     assert GLOBALS_GUEST.with_suffix(".z").read_bytes() == compiled(GLOBALS_GUEST.stem)
+
+
+@pytest.mark.parametrize("count", [0, 1, 126, 128])
+@pytest.mark.parametrize("size", [0, 127, 128, 20_000])
+def test_appended_steps_give_the_bytes_of_a_new_encoding(count, size):
+    steps = tuple((container.IMPORT, "module", f"name_{number}") for number in range(count + 2))
+    part = archive.pack_arguments(steps[:count], bytes(size))
+    extended = archive.append_steps(part, 7, lambda first: [*map(archive.pack_step, steps[first - 7 :])])
+    assert extended == archive.pack_arguments(steps, bytes(size))

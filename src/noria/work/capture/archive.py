@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from noria.primitives.errors import Error
 from noria.work.capture.buffers import Buffers
@@ -19,6 +21,7 @@ from noria.work.guest.container import (
     MalformedArchive,
     Step,
 )
+from noria.work.guest.encoder import encode
 from noria.work.science_guest import layout
 
 __all__ = [
@@ -28,13 +31,19 @@ __all__ = [
     "Archive",
     "ArchiveTooLarge",
     "MalformedArchive",
+    "append_steps",
     "check_size",
     "join",
     "pack_arguments",
     "pack_function",
+    "pack_step",
     "pack_tail",
     "parse",
 ]
+
+_VERSION: Final = encode(None).removesuffix(b"N")
+_BEFORE_COUNT: Final = container.pack_part(ARGUMENTS_TAG, (), b"").removesuffix(b"\0b\0")
+"""How each arguments part begins. The number of its steps follows, then the steps, and then the call."""
 
 
 class ArchiveTooLarge(Error, ValueError):
@@ -86,6 +95,35 @@ def pack_arguments(steps: tuple[Step, ...], call: bytes) -> bytes:
         If there are more than `MAX_STEPS` steps, or the part does not fit in an archive.
     """
     return _checked(ARGUMENTS_TAG, steps, call, MAX_ARCHIVE_BYTES - 12, "split the work into smaller units")
+
+
+def pack_step(step: Step) -> bytes:
+    """Encode a step for `append_steps`."""
+    return encode(step).removeprefix(_VERSION)
+
+
+def append_steps(arguments: bytes, first: int, steps_from: Callable[[int], Sequence[bytes]]) -> bytes:
+    """Add encoded steps to an arguments part whose own are numbered from `first`.
+
+    `steps_from` gets the next number. Encoding the whole part again would double the time of a ``submit``.
+    """
+    count = 0
+    start = end = len(_BEFORE_COUNT) + 1
+    if arguments[len(_BEFORE_COUNT)]:
+        steps, call = container.parse_part(arguments, ARGUMENTS_TAG, first)
+        count = len(steps)
+        start = len(_BEFORE_COUNT + _varint(count))
+        end = len(arguments) - len(call) - len(b"b" + _varint(len(call)))
+    added = steps_from(first + count)
+    if count + len(added) > MAX_STEPS:
+        raise ArchiveTooLarge(f"{count} functions and classes in the arguments; split the work")
+    view = memoryview(arguments)
+    return b"".join((_BEFORE_COUNT, _varint(count + len(added)), view[start:end], *added, view[end:]))
+
+
+def _varint(number: int) -> bytes:
+    """Encode a length as the codec does: in base 128, low digits first."""
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _varint(number >> 7)
 
 
 def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy: str) -> bytes:

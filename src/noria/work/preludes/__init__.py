@@ -3,12 +3,10 @@
 A runtime is pinned by its hash, so it cannot gain features. A unit's input therefore carries them as further
 steps of its archive. `streams` gives a call its own random numbers, `objects` lets it return pickles,
 `file_setup` completes its file system, `results_text` extends the encoder of results, and `patch_code`
-corrects the scientific runtime. `gaps` installs `gap_guest`, which observes what the sandbox's gaps do to a
-call. `call_setup` validates an executor's environment and initializer.
+corrects the scientific runtime. `call_setup` validates an executor's environment and initializer.
 
 Steps cost fuel and are part of the unit's id, so each prelude is added only to the calls that may need it.
 
 Two preludes only observe. `gaps` reports what the sandbox lacks, and `changed_globals` names a global whose
-change the next unit will not have. Their findings precede the result as notices. Their steps follow those of
-the arguments, so they change neither a call's random numbers nor its identity in a resume folder.
+change the next unit will not have. Their findings precede the result as notices. `observers` adds both.
 """

@@ -1,7 +1,6 @@
 """Add `gap_guest` to the input of a Python unit, to observe what the sandbox's gaps do to the call.
 
-The steps follow those of a call's arguments and of its random stream, so they change neither its numbers nor
-its identity in a resume folder. Code that can neither catch an error nor read a clock is not observed.
+Code that can neither catch an error nor read a clock is not observed.
 """
 
 from __future__ import annotations
@@ -9,11 +8,9 @@ from __future__ import annotations
 import pickle
 import re
 from collections.abc import Iterable
-from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
-from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
@@ -33,32 +30,21 @@ SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}
 
 
 class GapWatcher:
-    """Adds the observer to the calls that belong to one function part."""
+    """Chooses what to observe in the calls that belong to one function part."""
 
     def __init__(self, function: bytes, *, has_packages: bool) -> None:
         steps = container.parse_part(function, FUNCTION_TAG)[0]
         self._first = len(steps)
         self._helpers = _helper_modules(steps, 0)
         # Packages are compressed, so their code cannot be searched.
-        self._subjects = set(SIGNS) if has_packages else _subjects(steps, self._helpers)
+        self._subjects = frozenset(SIGNS if has_packages else _subjects(steps, self._helpers))
 
-    def call(self, call: Call, *, watches_draws: bool) -> Call:
-        """Return a call or a group with the steps, if it needs them and has room for them."""
+    def subjects(self, call: Call, *, watches_draws: bool) -> frozenset[str]:
+        """Return what must be observed in a call or a group."""
         subjects = self._subjects | {"draws"} if watches_draws else self._subjects
         if any(call.code.arguments):
             subjects = subjects | self._subjects_of_arguments(call)
-        if not subjects:
-            return call
-        if call.runtime == STANDARD.runtime:
-            last = self._part(call.pieces[-1], subjects)
-        else:
-            tail = layout._parse_tail(call.pieces[-1][:-4])
-            parts = self._part(tail.calls[0], subjects), *tail.calls[1:]
-            last = layout.pack_tail(tail._replace(calls=parts))
-        pieces = (*call.pieces[:-1], last)
-        if sum(map(len, pieces)) > container.MAX_ARCHIVE_BYTES:
-            return call
-        return replace(call, pieces=pieces)
+        return subjects
 
     def _subjects_of_arguments(self, call: Call) -> set[str]:
         last = call.pieces[-1]
@@ -68,11 +54,6 @@ class GapWatcher:
             steps = container.parse_part(part, ARGUMENTS_TAG, self._first)[0]
             subjects |= _subjects(steps, self._helpers | _helper_modules(steps, self._first))
         return subjects
-
-    def _part(self, arguments: bytes, subjects: set[str]) -> bytes:
-        steps, values = container.parse_part(arguments, ARGUMENTS_TAG, self._first)
-        added = _installation(self._first + len(steps), " ".join(sorted(subjects)))
-        return archive.pack_arguments((*steps, *added), values)
 
 
 @lru_cache(maxsize=4)
@@ -99,8 +80,7 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
     return {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
 
 
-@lru_cache(maxsize=64)
-def _installation(first: int, subjects: str) -> tuple[Step, ...]:
+def installation(first: int, subjects: str) -> tuple[Step, ...]:
     """Return the steps that run `gap_guest`, numbered from `first`."""
     values = GAP_GUEST.with_suffix(".z").read_bytes(), (FOLDER / "notices.z").read_bytes(), subjects.encode()
     # This pickle runs `exec(marshal.loads(zlib.decompress(code)), {"NOTICES": ..., "SUBJECTS": ...})`, for

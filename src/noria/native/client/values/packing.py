@@ -45,6 +45,15 @@ class PicklePacker:
 
     def pieces(self, sections: Sequence[PickleChunk]) -> list[bytes]:
         """Return the pieces for some results of `PickleSink.section`. None is empty."""
+        size = sum(map(len, sections))
+        if (
+            size < PIECE_BYTES
+            and self._inline_bytes <= INLINE_BYTES
+            and StoredValue not in map(type, sections)
+        ):
+            # Most calls are small, and the search below would add a tenth to their `submit`.
+            self._inline_bytes += size
+            return [b"".join(map(bytes, sections))] if size else []
         packed: list[bytes] = []
         for kind, chunks in sections_in(sections):
             body = self._segments(self._regrouped(chunks))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -22,7 +21,7 @@ class ValueFiles:
 
     named: dict[str, StoredValue] = field(default_factory=dict)
     size: int = 0
-    copies: Counter[StoredValue] = field(default_factory=Counter)
+    copies: dict[StoredValue, int] = field(default_factory=dict)
 
     def __len__(self) -> int:
         return len(self.named)
@@ -31,7 +30,7 @@ class ValueFiles:
         """Store a value, and return the name of its file in the unit's folder."""
         value = store([data])
         # Each step removes its file, so equal values need different names. Their chunks travel only once.
-        name = f"{PREFIX}{value.name}-{self.copies[value]}"
+        name = f"{PREFIX}{value.name}-{self.copies.setdefault(value, 0)}"
         self.named[name] = value
         self.size += len(value)
         self.copies[value] += 1
