@@ -55,6 +55,7 @@ def test_the_option_env_has_the_last_word(move_to, env):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
 def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path):
     def resumed():
         with NativeExecutor.local(1, resume=tmp_path / "run") as executor:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from noria.primitives.errors import Error
@@ -41,6 +42,10 @@ __all__ = [
     "parse",
 ]
 
+CACHED_BYTES_MAX: Final = 64 << 10
+"""Each ``submit`` captures its function anew, mostly with equal steps. Large ones would hold much memory."""
+
+_cached_part: Final = lru_cache(maxsize=16)(container.pack_part)
 _VERSION: Final = encode(None).removesuffix(b"N")
 _BEFORE_COUNT: Final = container.pack_part(ARGUMENTS_TAG, (), b"").removesuffix(b"\0b\0")
 """How each arguments part begins. The number of its steps follows, then the steps, and then the call."""
@@ -133,7 +138,8 @@ def _checked(tag: str, steps: tuple[Step, ...], last: bytes, limit: int, remedy:
         )
     size = len(last) + sum(len(field) for step in steps for field in step if type(field) in (str, bytes))
     if size < limit:
-        part = container.pack_part(tag, steps, last)
+        is_repeated = tag == FUNCTION_TAG and size < CACHED_BYTES_MAX
+        part = (_cached_part if is_repeated else container.pack_part)(tag, steps, last)
         size = len(part)
         if size <= limit:
             return part
