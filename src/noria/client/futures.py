@@ -132,7 +132,8 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         self.input = plain
         self.folder = self._files.source
         if self.folder is not None and self._files.is_python:
-            self._plain, self.input = plain, with_file_setup(plain, self._files.link)
+            self._plain = plain
+            self.input = with_file_setup(plain, self._files.link)
             self.add_done_callback(lambda done: setattr(done, "_plain", None))
 
     def settle(self, outcome: Outcome) -> None:

@@ -164,7 +164,7 @@ class Caught:
 
 @dataclass(frozen=True, slots=True)
 class Supplied:
-    """A host that is no member has fetched chunks from this one. A whole copy has `total_bytes`."""
+    """A host outside the members has fetched chunks from this one. A whole copy has `total_bytes`."""
 
     host: Address
     size_bytes: int

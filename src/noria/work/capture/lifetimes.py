@@ -36,5 +36,5 @@ def same(value: T) -> T:
 
 
 def lifetimes_of(kind: type[Any]) -> dict[str, StateLifetime]:
-    """Return the lifetime of each field that is no parameter. Raise `KeyError` if one declares none."""
+    """Return the lifetime of each field except the parameters. Raise `KeyError` if one lacks it."""
     return {each.name: each.metadata[StateLifetime] for each in fields(kind) if not each.init}

@@ -12,7 +12,8 @@ def install(name: str) -> None:  # noqa: D103
     os.makedirs(parent, exist_ok=True)
     os.symlink(os.path.relpath("/", parent), name)
     holder = os.stat(parent).st_ino
-    scan, list_names = os.scandir, os.listdir
+    scan = os.scandir
+    list_names = os.listdir
 
     # No listing shows the link, because a recursive search would find each file again behind it.
     class Entries(filter):  # type: ignore[type-arg]

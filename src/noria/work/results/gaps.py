@@ -42,7 +42,7 @@ def _is_missing_here(name: str) -> bool:
 
 @cache
 def _tell_of_repeats() -> None:
-    # This is no warning, because the results are right, and a filter must not turn them into errors.
+    # This is only printed: the results are right, and a filter must not turn them into errors.
     LOGGER.warning(
         "The pool's calls draw random numbers, and a second run of this program repeats them. For new "
         "samples, give Pool another seed= in each run, such as seed=time.time_ns()."

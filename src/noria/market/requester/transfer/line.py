@@ -119,7 +119,7 @@ class LineDirection:
 
     def _leads(self, transfer: TransferProgress) -> bool:
         busy = {each.flow for each in self.transfers}
-        # Work begins only with the last leader's copy, so nobody takes the place of a quicker leader.
+        # Work begins only with the last leader's copy, so no miner takes the place of a quicker leader.
         lacking = self._leaders - transfer.other_copies
         places = lacking if lacking > 0 else self._leaders
         return transfer.flow in [each for each in self._queue if each in busy][:places]

@@ -26,7 +26,7 @@ COMPARED_BYTES: Final = 256 << 10
 class ValueNotStored(OperationError):
     """The disk has refused the copy of a large value.
 
-    It is no `CannotTravel`, after which a walk may leave the value out or import its module afresh.
+    It is not a `CannotTravel`, after which a walk may leave the value out or import its module afresh.
     """
 
 
