@@ -61,7 +61,7 @@ CATCHES = [
 ]
 
 
-@pytest.mark.long
+@pytest.mark.soak
 @pytest.mark.parametrize(("variant", "invariant", "steps"), CATCHES, ids=[each[1] for each in CATCHES])
 def test_an_invariant_catches_its_variant(variant, invariant, steps):
     outcome = SCENARIO.run(1, steps, variant)

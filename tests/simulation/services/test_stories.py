@@ -153,6 +153,7 @@ def test_noria_passes_the_story_that_catches(variant):
     assert not outcome.invariant, str(outcome)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_an_invariant_catches(variant):
     invariant, steps = CAUGHT[variant]
