@@ -10,7 +10,7 @@ from noria.native.client.chunk_sizes import NETWORK_SECONDS, CallCosts, ChunkSiz
 PAUSE_SECONDS = 0.02
 
 
-def simulate(seconds, workers, costs=None):
+def simulate(seconds, workers, costs=None, start_seconds=0):
     """Run calls of these lengths as a map would. Return the chunks' sizes and the time of the last result."""
     costs = costs or CallCosts()
     sizes = ChunkSizes(costs, len(seconds), lambda: workers, NETWORK_SECONDS)
@@ -25,7 +25,7 @@ def simulate(seconds, workers, costs=None):
             chunk = waiting.pop(0)
             heapq.heappush(running, (now + sum(chunk) + PAUSE_SECONDS, chunk))
         now, chunk = heapq.heappop(running)
-        costs.note(len(chunk), sum(chunk), 0)
+        costs.note(len(chunk), start_seconds + sum(chunk), 0)
     return chunks, now
 
 
@@ -37,6 +37,10 @@ def test_pauses_take_a_small_part_of_a_map_of_short_calls(workers):
 
 def test_long_calls_have_their_own_units():
     assert set(simulate([0.2] * 100, 2)[0]) == {1}
+
+
+def test_short_calls_share_units_even_if_each_unit_starts_slowly():
+    assert len(simulate([1e-6] * 10_000, 2, start_seconds=0.2)[0]) < 200
 
 
 def test_a_repeated_short_map_takes_one_round_trip():

@@ -22,6 +22,13 @@ NETWORK_SECONDS: Final = 0.3
 """The time of a full chunk. It is long beside a pause, and yet a failure makes little run again."""
 SHORTEST_SHARE: Final = 1 / 3
 """The last chunks shrink only to this share of a full one. Shorter ones would lose more time in pauses."""
+UNITS_PER_WORKER: Final = 32
+STRETCHED_SECONDS: Final = 0.5
+"""A list that would need more units for each worker gets chunks of up to this time, half of `CHUNK_NS`.
+
+A unit's time includes its start. If that is slow, as on a busy machine, even the shortest call seems to fill
+a chunk, and would never share one. With so many units, the workers still end together.
+"""
 SECONDS_MIN: Final = 0.001
 """Jails measure whole milliseconds."""
 UNITS_REMEMBERED: Final = 8
@@ -79,14 +86,16 @@ class ChunkSizes:
 
     def take(self, most: int = CHUNK_MAX) -> int:
         """Return the number of calls in the next chunk, whose inputs allow at `most` so many."""
-        size = min(self.costs.calls_in(self._seconds), most, CHUNK_MAX)
+        size = self.costs.calls_in(self._seconds)
         if self._count:
             workers = self._workers()
+            wanted = self._count // (UNITS_PER_WORKER * workers)
+            size = max(size, min(wanted, self.costs.calls_in(STRETCHED_SECONDS)))
             longest = math.ceil(self._count / (self._chunks_per_worker * workers))
             # With half of a worker's share of the rest, the others can catch up if the chunk is slow.
             share = self._left // (2 * workers)
             shortest = self.costs.calls_in(SHORTEST_SHARE * self._seconds)
             size = min(size, longest, max(share, shortest))
-        size = 1 if self.is_single else max(1, size)
+        size = 1 if self.is_single else max(1, min(size, most, CHUNK_MAX))
         self._left -= size
         return size
