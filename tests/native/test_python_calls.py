@@ -196,6 +196,15 @@ def test_exceptions_keep_their_type_and_traceback(run):
         run(lambda: (n for n in range(3)))
 
 
+def test_a_large_exception_keeps_its_type_and_content(run):
+    def refuse(size):
+        raise Refused("x" * size)
+
+    with pytest.raises(Refused) as caught:
+        run(refuse, 5 << 20)
+    assert (len(caught.value.code), len(caught.value.args[0])) == (5 << 20, len("code ") + (5 << 20))
+
+
 def test_an_argument_that_cannot_be_pickled_is_refused():
     with pytest.raises(CannotTravel, match=r"an argument of len.*lock"):
         NativeFunction(len).call((threading.Lock(),))

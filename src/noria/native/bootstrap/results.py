@@ -25,6 +25,8 @@ from noria.work.science_patches import parts
 RECORDS: Final = ("OptimizeResult", "Bunch", "LbfgsInvHessProduct")
 """The libraries' result classes that keep their type."""
 ADVICE: Final = "If your machine has this package, name it in packages=[...], and miners will install it."
+EXCEPTION_BYTES_MAX: Final = 30 << 20
+"""Bounds an exception's arguments, and its attributes. Both fit with its traceback in the codec's 64 MiB."""
 
 _write_standard: Final = Encoder.other
 _appendix: Final = Appendix()
@@ -96,7 +98,7 @@ def install() -> None:
         translate=_name_error_number,
         has_our_number=lambda *_: True,
     )
-    vars(harness)["encode"] = _encode
+    vars(harness).update(encode=_encode, MAX_EXCEPTION_BYTES=EXCEPTION_BYTES_MAX)
 
 
 def _name_error_number(fields: dict[str, Any], number: object, _: bool) -> None:
