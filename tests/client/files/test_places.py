@@ -57,6 +57,16 @@ def test_files_arrive_in_their_places_and_the_replaced_ones_stay(tier):
     assert not Path("log").exists()
 
 
+@pytest.mark.long
+def test_a_native_call_writes_to_the_names_that_the_sandbox_reserves():
+    require_jail()
+    Path("tmp/inner").mkdir(parents=True)
+    names = ["tmp/inner/a", Path("tmp/b"), "dev/c.txt", "usr/d"]
+    with Pool(1, native=True, local=True, writes=["tmp", "dev/c.txt", "usr/"]) as pool:
+        pool.map(write, names)
+    assert texts("tmp") | texts("dev") | texts("usr") == dict.fromkeys(map(str, names), "new")
+
+
 def test_a_call_changes_a_sent_file_and_only_that_returns(tier):
     with tier(files=["data"], writes=["data"], output="rest") as made:
         for name in ("data/a.txt", Path("data/b é.txt").absolute(), "log"):

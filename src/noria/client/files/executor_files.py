@@ -107,7 +107,9 @@ class ExecutorFiles:
         self._names = [_relative(name, self._base) for name in files or ()]
         self.room = DiskRoom()
         self.output = None if output is None else OutputFolder(output, self.room)
-        self.places = None if writes is None else WrittenPlaces(writes, self._base, self.room)
+        self.places = (
+            None if writes is None else WrittenPlaces(writes, self._base, self.room, is_native=keeps_tmp)
+        )
         if self.places is not None:
             self._path_names.is_written = self.places.covers
             for name in self.places.assumed[:LISTED_MAX]:

@@ -33,6 +33,7 @@ from noria.client.files.snapshot import RESERVED, steps_of
 from noria.client.files.spellings import DiskSpellings, real_path, relative_name
 from noria.primitives.errors import InvalidOption
 from noria.work.files.manifest import Entry, Folder
+from noria.work.files.paths import RESERVED_NAMES
 from noria.work.files.source import FolderSource
 from noria.work.functions import MalformedResult
 
@@ -44,6 +45,8 @@ REPLACED: Final = ".noria-replaced"
 """Keeps the last replaced version of each file. It is hidden, so no call gets it or can write to it."""
 WRITABLE: Final = f"{RENAMED}/writable"
 """Has an empty folder for each place whose sent files a jail must copy, so that the call can change them."""
+CREATED: Final = f"{RENAMED}/created"
+"""Has the folders that a jail must create, because no manifest may begin a path with their names."""
 SUBFOLDERS_MAX: Final = 4096
 """The most subfolders that a call gets. They take a quarter of a manifest's entries."""
 ADVISED_MAX: Final = 8
@@ -66,7 +69,9 @@ class WrittenPlaces:
         If a place cannot be named.
     """
 
-    def __init__(self, writes: Iterable[str | os.PathLike[str]], base: Path, room: DiskRoom) -> None:
+    def __init__(
+        self, writes: Iterable[str | os.PathLike[str]], base: Path, room: DiskRoom, *, is_native: bool
+    ) -> None:
         if isinstance(writes, str | bytes | os.PathLike) or not isinstance(writes, Iterable):
             raise TypeError(f'writes must be a list of paths, such as ["plots"], not {writes!r:.80}')
         self.base = base
@@ -77,7 +82,7 @@ class WrittenPlaces:
         """The call that has written each file, by the disk's spelling."""
         guarded = guarded_folders()
         texts = [os.fsdecode(place) for place in writes]
-        given = {_checked(text, base, guarded): text for text in texts}
+        given = {_checked(text, base, guarded, is_native=is_native): text for text in texts}
         self.names = given.keys()
         marked = {name for name, text in given.items() if text.endswith("/")}
         bare = (name for name in given if name not in marked and not Path(name).suffix)
@@ -257,6 +262,8 @@ def paths_of(folder: Folder) -> frozenset[str]:
 
 @lru_cache(4)
 def _with_folders(folder: Folder, names: frozenset[str]) -> Folder:
+    reserved = {name for name in names if name.partition("/")[0] in RESERVED_NAMES}
+    names = (names - reserved) | {f"{CREATED}/{name}" for name in reserved}
     # A manifest lists only the leaves of its tree.
     new = names - paths_of(folder)
     inner = {step for name in new for step in steps_of(name)[:-1]}
@@ -269,7 +276,7 @@ def _quoted(name: str) -> str:
     return json.dumps(name, ensure_ascii=not name.isprintable())
 
 
-def _checked(text: str, base: Path, guarded: Mapping[Path, str]) -> str:
+def _checked(text: str, base: Path, guarded: Mapping[Path, str], *, is_native: bool) -> str:
     """Return a place relative to the current folder, or raise `InvalidOption`."""
     if not text.isprintable() or "*" in text:
         raise InvalidOption("writes", f"takes plain names, not {text!r:.80}: name the folder, or each file")
@@ -285,8 +292,8 @@ def _checked(text: str, base: Path, guarded: Mapping[Path, str]) -> str:
         )
     elif saved_names([name]).get(name) != name:
         problem = "is hidden or could be run as code: choose another name"
-    elif name.partition("/")[0] in RESERVED:
-        problem = "begins with a name that the sandbox uses: choose another name"
+    elif name.partition("/")[0] in RESERVED and not is_native:
+        problem = "begins with a name that the sandbox uses: choose another name, or use a native executor"
     elif not _is_writable(base / name):
         problem = "does not lie in a writable folder: choose another place"
     else:

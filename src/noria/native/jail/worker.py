@@ -44,6 +44,7 @@ LOG_SECONDS = 0.05
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
+CREATED = f"{FILES}/.noria/created"
 WRITABLE = f"{FILES}/.noria/writable"
 """Has an empty folder for each file or folder of which the call gets a copy that it may change."""
 ESCAPE = "noria-escaped-"
@@ -129,6 +130,14 @@ def link_files(checkpoint: str, folder: str = "") -> None:
         elif path != ".noria":
             os.makedirs(path, exist_ok=True)
             link_files(checkpoint, path + "/")
+
+
+def create_folders() -> None:
+    """Give the working folder the folders below `CREATED`."""
+    for mark, _, _ in os.walk(CREATED):
+        # The requester may also have sent a file of that name.
+        with suppress(OSError):
+            os.mkdir(WORK + mark.removeprefix(CREATED))
 
 
 def copy_writable() -> None:
@@ -412,6 +421,7 @@ class Worker:
         while True:
             order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
             link_files(order["checkpoint"])
+            create_folders()
             copy_writable()
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
