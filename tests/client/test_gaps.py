@@ -114,6 +114,8 @@ def image(kind):
 def test_a_missing_codec_warns_and_a_damaged_image_does_not(science):
     with LocalExecutor(1, runtime=science) as executor:
         assert list(executor.map(is_intact, [image("PNG"), b"damaged"], chunksize=2)) == [True, False]
+        with pytest.raises(OSError, match=r"lacks this codec.*native=True"):
+            executor.submit(lambda data: Image.open(io.BytesIO(data)).tobytes(), image("JPEG")).result()
         for kind in ("JPEG", "WEBP"):
             with pytest.warns(SandboxWarning, match=f"(?i)lacks Pillow's .*{kind}"):
                 assert list(executor.map(is_intact, [image("PNG"), image(kind)], chunksize=2)) == [
