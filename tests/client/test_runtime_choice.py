@@ -79,7 +79,9 @@ def test_an_estimate_reports_types_and_finds_no_overflow(here):
     comparison = here.estimate(tasks.ranks, [1, 2**30], compare=True).comparison
     assert comparison.differences == ()
     with pytest.warns(SandboxWarning, match="both positions and int32"):
-        mixed = here.estimate(lambda size: np.ones(size, np.int32).argsort(), [5], compare=True).comparison
+        mixed = here.estimate(
+            lambda size: np.arange(size, dtype=np.int32).argsort(), [5], compare=True
+        ).comparison
     assert str(mixed).splitlines()[1] == (
         "  argument 5: result.dtype is 'int64' here, 'int32' in the sandbox (different type)"
     )

@@ -89,7 +89,7 @@ def test_arrays_and_tables_arrive_whole(local, narrow, science):
         np.testing.assert_array_equal(got, sent, strict=True)
         assert (type(got), got.flags.fnc) == (type(sent), sent.flags.fnc)
     table = pd.DataFrame({"number": np.arange(20_000.0), "text": pd.array(["abcd"] * 20_000, "string")})
-    back, positions = local.submit(lambda got, _: (got, np.ones(3).argsort()), table, BALLAST).result()
+    back, positions = local.submit(lambda got, _: (got, np.arange(3.0).argsort()), table, BALLAST).result()
     pd.testing.assert_frame_equal(back, table)
     assert positions.dtype == np.int64
     rows = [np.ones(500, np.int32) for _ in range(99)]

@@ -1,6 +1,6 @@
-"""Add `gap_guest` to the input of a Python unit, to observe what the sandbox's gaps do to the call.
+"""Add `gap_guest` and `tie_guest` to a unit's input, to observe what the sandbox's gaps do to the call.
 
-Code that can neither catch an error nor read a clock is not observed.
+Code that cannot catch an error, read a clock or sort is not observed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
-from noria.work.preludes.patch_code import FOLDER, GAP_GUEST
+from noria.work.preludes.patch_code import FOLDER, GAP_GUEST, TIE_GUEST
 from noria.work.science_guest import layout
 
 SIGNS: Final = {
@@ -24,6 +24,7 @@ SIGNS: Final = {
         r"\b(time(?!\.)|time_ns|monotonic(_ns)?|perf_counter|process_time(_ns)?"
         r"|clock_gettime(_ns)?|default_timer|now|utcnow)\b"
     ),
+    "ties": re.compile(r"argsort|sort_values|sort_index"),
 }
 """The words without which code cannot do what is observed. A false alarm only costs some fuel."""
 SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}
@@ -36,14 +37,18 @@ class GapWatcher:
         steps = container.parse_part(function, FUNCTION_TAG)[0]
         self._first = len(steps)
         self._helpers = _helper_modules(steps, 0)
-        # Packages are compressed, so their code cannot be searched.
-        self._subjects = frozenset(SIGNS if has_packages else _subjects(steps, self._helpers))
+        self._subjects = frozenset(_subjects(steps, self._helpers))
+        if has_packages:
+            # Packages are compressed, so their code cannot be searched. Only the user's own ties count.
+            self._subjects |= {"errors", "clocks"}
 
     def subjects(self, call: Call, *, watches_draws: bool) -> frozenset[str]:
         """Return what must be observed in a call or a group."""
         subjects = self._subjects | {"draws"} if watches_draws else self._subjects
         if any(call.code.arguments):
             subjects = subjects | self._subjects_of_arguments(call)
+        if "ties" in subjects and call.runtime == STANDARD.runtime:
+            return subjects - {"ties"}
         return subjects
 
     def _subjects_of_arguments(self, call: Call) -> set[str]:
@@ -81,6 +86,14 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
 
 
 def installation(first: int, subjects: str) -> tuple[Step, ...]:
+    """Return the steps that observe these subjects, numbered from `first`."""
+    names = subjects.split()
+    gaps = " ".join(name for name in names if name != "ties")
+    steps = _gap_installation(first, gaps) if gaps else ()
+    return (*steps, *_tie_installation(first + len(steps))) if "ties" in names else steps
+
+
+def _gap_installation(first: int, subjects: str) -> tuple[Step, ...]:
     """Return the steps that run `gap_guest`, numbered from `first`."""
     values = GAP_GUEST.with_suffix(".z").read_bytes(), (FOLDER / "notices.z").read_bytes(), subjects.encode()
     # This pickle runs `exec(marshal.loads(zlib.decompress(code)), {"NOTICES": ..., "SUBJECTS": ...})`, for
@@ -88,6 +101,16 @@ def installation(first: int, subjects: str) -> tuple[Step, ...]:
     template = (
         b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtR}VNOTICES\n%bsVSUBJECTS\n%bstR."
     )
+    return _loading(first, template, values)
+
+
+def _tie_installation(first: int) -> tuple[Step, ...]:
+    """Return the steps that run `tie_guest` likewise. It stands apart, so that only sorting calls load it."""
+    template = b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtR}tR."
+    return _loading(first, template, [TIE_GUEST.with_suffix(".z").read_bytes()])
+
+
+def _loading(first: int, template: bytes, values: Iterable[bytes]) -> tuple[Step, ...]:
     program = template % tuple(pickle.BINBYTES + len(data).to_bytes(4, "little") + data for data in values)
     call = encode_with_refs((StepRef(first), (program,), {}))
     return (container.IMPORT, "pickle", "loads"), (container.CALL, call)

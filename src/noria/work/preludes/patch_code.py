@@ -24,8 +24,9 @@ from noria.work.science_patches.start import INSTALLED
 
 FOLDER: Final = Path(__file__).parents[1] / "science_patches"
 GAP_GUEST: Final = Path(__file__).with_name("gap_guest.py")
+TIE_GUEST: Final = GAP_GUEST.with_name("tie_guest.py")
 GLOBALS_GUEST: Final = FOLDER.with_name("globals_guest.py")
-OBSERVERS: Final = {path.stem: path for path in (GAP_GUEST, GLOBALS_GUEST)}
+OBSERVERS: Final = {path.stem: path for path in (GAP_GUEST, TIE_GUEST, GLOBALS_GUEST)}
 COMPILE_FUEL: Final = 10**11
 
 

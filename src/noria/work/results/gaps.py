@@ -1,4 +1,4 @@
-"""Tell the user what `noria.work.preludes.gap_guest` has observed in a call."""
+"""Tell the user what the preludes `gap_guest` and `tie_guest` have observed in a call."""
 
 from __future__ import annotations
 
@@ -27,6 +27,11 @@ def warning_of_gap(notice: str) -> str:
                 "a call keeps reading the clock, which counts fuel in the sandbox. Durations are much longer "
                 "than real ones, so a time budget buys far fewer steps: count the steps instead, or "
                 f"{NATIVE} [used by {place}]"
+            )
+        case ["ties", _, place, *_]:
+            return (
+                "a call sorts equal numbers, which the sandbox may leave in another order than this machine: "
+                f'pass kind="stable" to get the same order everywhere [used by {place}]'
             )
         case ["draw", *_]:
             _tell_of_repeats()
