@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -100,6 +101,18 @@ class Renaming:
                 f"in a call: {RELATIVE}",
                 FileNotSent,
             )
+
+    def alias_in(self, pieces: Iterable[bytes]) -> str:
+        """Return a name in a file's content that only the call has for a path, or an empty text."""
+        # A pattern would be many times slower than these plain searches.
+        aliases = [os.fsencode(name) for name in (*sorted(self._starts), *self.placeholders)]
+        overlap = max(map(len, aliases))
+        window = b""
+        for piece in pieces:
+            window = window[-overlap:] + piece
+            if found := next((alias for alias in aliases if alias in window), None):
+                return os.fsdecode(found)
+        return ""
 
     def _pattern(self) -> re.Pattern[str]:
         starts = "|".join(map(re.escape, sorted(self._starts, key=len, reverse=True)))

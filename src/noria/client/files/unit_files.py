@@ -12,7 +12,7 @@ from noria.client.files.advice import advise
 from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.missing import spelling_noted
-from noria.client.files.output import Content
+from noria.client.files.output import Content, streamed
 from noria.client.files.places import Deliver, WrittenPlaces
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
 from noria.client.job.warnings import warn_of_job
@@ -33,6 +33,10 @@ Review: TypeAlias = Callable[[Collection[str], Sequence[str]], str]
 """Gets the names of a call's new files and the patterns that it has reported. Returns a warning, if any."""
 
 SCRATCH: Final = FolderSource(EMPTY_FOLDER, {})
+WRITTEN_ALIAS: Final = (
+    "the written file {!r} has {!r} in place of your own name for that path: pass a relative path below the "
+    "current folder, or return the rows and write them in the script"
+)
 
 
 @dataclass(slots=True)
@@ -179,9 +183,20 @@ class UnitFiles:
         # The review holds the call's arguments, which the future must not keep alive.
         self.review = None
         if files and self.deliver is not None:
+            warning = warning or self._warning_of_alias(files)
             self.deliver(files, unit)
         if warning:
             warn_of_job(warning, FileNotSent)
+
+    def _warning_of_alias(self, files: Mapping[str, Content]) -> str:
+        """Look for an alias in written files. To replace it would damage a format that stores lengths."""
+        if not self.renaming.names or WRITTEN_ALIAS in self.told:
+            return ""
+        for name, content in files.items():
+            if alias := self.renaming.alias_in(streamed(content).pieces()):
+                self.told.add(WRITTEN_ALIAS)
+                return WRITTEN_ALIAS.format(name, alias)
+        return ""
 
     def for_rerun(self) -> UnitFiles:
         """Return the files of this attempt's rerun after an audit, which gets no second attempt."""
