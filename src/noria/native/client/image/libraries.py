@@ -67,7 +67,7 @@ def settings_of(plan: ImagePlan, reach: ImageContents) -> dict[str, Any]:
     optional += [settings.ATTRIBUTE + name for name in sorted(reach.patches)]
     if not reach.libraries.isdisjoint(("omegaconf", "hydra")):
         optional += [name for name, module in CONFIGURATIONS.items() if module in sys.modules]
-    if "dask" in reach.libraries and _has_changed_dask_arrays():
+    if "dask" in reach.libraries and libraries.has_changed_dask_arrays():
         optional.append(settings.DASK_ARRAYS)
     for name in filter(None, dict.fromkeys(optional)):
         with suppress(Exception):
@@ -76,14 +76,6 @@ def settings_of(plan: ImagePlan, reach: ImageContents) -> dict[str, Any]:
             if not (isinstance(value, str | bytes) and SECRET.search(name.rpartition(":")[2])):
                 found[name] = value
     return found
-
-
-def _has_changed_dask_arrays() -> bool:
-    config = sys.modules.get("dask.config")
-    if config is None:
-        return False
-    defaults = config.merge(*(one.get("array", {}) for one in config.defaults))
-    return bool(config.get("array", {}) != defaults)
 
 
 def _changed(setting: LibrarySetting, carried: Collection[str]) -> list[str]:

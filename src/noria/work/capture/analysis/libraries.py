@@ -128,6 +128,15 @@ def _differences(values: Any, defaults: Any, name: str) -> Iterator[tuple[str, A
         yield from _differences(values[key], default, f"{name}.{key}")
 
 
+def has_changed_dask_arrays() -> bool:
+    """Return whether the section ``array`` of Dask's configuration differs from its defaults."""
+    config = sys.modules.get("dask.config")
+    if config is None:
+        return False
+    defaults = config.merge(*(one.get("array", {}) for one in config.defaults))
+    return bool(config.get("array", {}) != defaults)
+
+
 def sklearn_defaults() -> dict[str, Any]:
     """Return the configuration with which each thread of scikit-learn starts."""
     return dict(sys.modules["sklearn._config"]._global_config)

@@ -20,7 +20,7 @@ from noria.work.capture.state.computed_names import (
 from noria.work.capture.state.initializers import warn_of_seeds
 from noria.work.capture.state.library_state import send_library_state
 from noria.work.capture.state.own_packages import loaded_modules, locate_modules, refuse_secrets
-from noria.work.capture.state.settings import send_arguments, send_loggers
+from noria.work.capture.state.settings import send_arguments, send_dask_arrays, send_loggers
 from noria.work.capture.state.survey import GUEST, CaptureSummary, is_new
 from noria.work.results.misses import UnsentState
 from noria.work.results.tables import own_tables
@@ -61,6 +61,8 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
             send_library_state(summary, libraries)
     if summary.behaviours:
         send_arguments(summary)
+    if "dask" in libraries:
+        send_dask_arrays(summary)
     if "logging" in libraries and graph.steps:
         send_loggers(summary)
     if graph.options.setup.initializer is not None and not graph.first:

@@ -10,7 +10,13 @@ from types import MethodType
 from typing import Any, Final
 
 from noria.work import state_guest
-from noria.work.capture.analysis.libraries import FIELD_SIZE, PRINT_OPTIONS, pandas_options, sklearn_defaults
+from noria.work.capture.analysis.libraries import (
+    FIELD_SIZE,
+    PRINT_OPTIONS,
+    has_changed_dask_arrays,
+    pandas_options,
+    sklearn_defaults,
+)
 from noria.work.capture.analysis.state import CodeBehaviour
 from noria.work.capture.origins import attribute_of
 from noria.work.capture.state.survey import GUEST, CaptureSummary, SentFunction, is_new
@@ -73,6 +79,13 @@ def send_loggers(summary: CaptureSummary) -> None:
         )
         set_loggers = GUEST(state_guest.set_loggers)
         graph.add_call("the loggers", "", set_loggers, states, root.manager.disable, has_handler)
+
+
+def send_dask_arrays(summary: CaptureSummary) -> None:
+    """Send Dask's array settings to a call that imports it. The chunk size decides a seeded array."""
+    if "dask" in summary.graph.guest.packages and is_new(summary.graph, "dask") and has_changed_dask_arrays():
+        config = sys.modules["dask.config"]
+        _call(summary, config.set, array=config.get("array"))
 
 
 def _call(summary: CaptureSummary, function: Any, *positional: object, **named: object) -> None:
