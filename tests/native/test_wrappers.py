@@ -164,3 +164,28 @@ def test_a_wrapper_does_not_name_the_folders_of_its_file(script):
             assert os.getcwd().encode() not in payload(function)
     """
     script(text, kernels=kernels)
+
+
+@needs_numba
+@pytest.mark.long
+def test_a_global_that_has_changed_since_the_compilation_warns(script):
+    text = """
+        import numba, numpy as np
+        warnings.simplefilter("error", noria.SandboxWarning)
+        SCALE, WEIGHTS, IS_ON = 1, np.array([1, np.nan]), True
+        @numba.njit
+        def scaled(x): return SCALE * x * WEIGHTS[0] if IS_ON else 0
+        @numba.njit
+        def outer(x): return scaled(x)
+        @numba.vectorize
+        def each(x): return SCALE * x
+        assert outer(1) == each(1) == 1
+        WEIGHTS = WEIGHTS.copy()
+        payload(lambda: (outer(1), each(1)))
+        SCALE = 5
+        for function in (scaled, lambda: outer(1), lambda: each(1)):
+            with pytest.warns(noria.SandboxWarning, match="SCALE has changed since Numba"): payload(function)
+        SCALE, IS_ON = 1, False
+        with pytest.warns(noria.SandboxWarning, match="IS_ON has changed"): payload(scaled)
+    """
+    script(text)

@@ -41,6 +41,7 @@ from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.image.sole_worker import SoleWorker
 from noria.native.client.limits import NativeCallOptions
 from noria.native.client.local import LocalJob, calls_at_once
 from noria.native.client.pickling import too_large
@@ -94,6 +95,7 @@ class NativeCalls:
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
         self.is_pool = False
+        self.sole_worker: SoleWorker | None = None
         self._pool_numbers = itertools.count(1)
 
     def serve_pool(self) -> None:
@@ -116,6 +118,8 @@ class NativeCalls:
         setup = self.setup.with_variables(env, secrets)
         check_env(setup.env)
         other.options = options
+        # Other options may need another jail.
+        other.sole_worker = None
         other.limits = msgspec.structs.replace(options.header(), env=setup.env)
         if setup.env != self.setup.env:
             other._builder = ImageBuilder(self._builder.origins, setup, is_seeded=self.streams.is_seeded)
@@ -168,6 +172,7 @@ class NativeCalls:
             units_per_process=self.units_per_process,
             is_pool=self.is_pool,
             is_replicated=self.options.replicas not in (None, 1),
+            sole_worker=self.sole_worker,
         )
 
     def prepare_map(
@@ -211,6 +216,8 @@ class NativeBackend:
         """Seals the pickles in a resume folder. This machine's jail keeps no results, and so needs none."""
         self._lifetime = lifetime
         self.workers = workers
+        if isinstance(job, LocalJob) and job.workers == 1:
+            native.sole_worker = SoleWorker()
         self.prints_logs = False
         self.detached: DetachedThread | None = None
         """The job if it is detached. A map then hands over all its units at once, so the user can leave."""

@@ -35,6 +35,7 @@ from noria.native.client.image.misses import check_lookups, check_misses
 from noria.native.client.image.origins import ModuleTransferPolicy, is_global
 from noria.native.client.image.shared_memory import SharedCopy
 from noria.native.client.image.sink import section
+from noria.native.client.image.sole_worker import SoleWorker, passing_values
 from noria.native.client.image.zone import zone_section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
@@ -128,6 +129,8 @@ class NativeFunction:
         Whether the calls are a `Pool`'s, whose results return as `pickle` would copy them.
     is_replicated
         Whether several miners run each call, and their results must agree.
+    sole_worker
+        The worker that runs all calls, if there is only one.
 
     Raises
     ------
@@ -147,6 +150,7 @@ class NativeFunction:
         units_per_process: int = 0,
         is_pool: bool = False,
         is_replicated: bool = False,
+        sole_worker: SoleWorker | None = None,
     ) -> None:
         if not callable(fn):
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
@@ -158,6 +162,7 @@ class NativeFunction:
         self._streams = streams
         self._units_per_process = units_per_process
         self._is_replicated = is_replicated
+        self._sole_worker = sole_worker
         self._builder = (
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
         )
@@ -244,6 +249,16 @@ class NativeFunction:
         may_vary = self._may_vary(image.top, *parcels.values())
         return _ImagePayload(image, pieces, tuple(packer.values), numbers, generators, decode, sets, may_vary)
 
+    def _restarted_generators(self, shared: _ImagePayload) -> set[bytes]:
+        """Return the states of the function's generators from which its next call may start."""
+        if self._sole_worker is None or self._units_per_process or self._builder.is_resumed:
+            return shared.generators
+        pool = self._builder.pool
+        if self._sole_worker.continues(shared.image, pool, shared.generators):
+            passing = passing_values(shared.image, is_pool=bool(pool))
+            return generator_states([*passing, *_bound_values(self._fn)])
+        return shared.generators
+
     def _may_vary(self, *picklers: pickle.Pickler) -> bool:
         if not self._builder.is_resumed:
             return False
@@ -275,8 +290,10 @@ class NativeFunction:
         image = shared.image
         if self._streams is not None:
             for call in calls[:2]:
-                states = shared.generators | generator_states((*call, *named.values()))
+                states = self._restarted_generators(shared) | generator_states((*call, *named.values()))
                 self._streams.check_generators(self.name, states)
+        for message in (*image.reach.notes.stale, *self._function.notes.stale, *arguments.notes.stale):
+            self._builder.notices.warn(message)
         is_seeded = self._streams is not None and self._streams.is_seeded
         seeded = "torch" if is_seeded and image.needs.requirements.installs("torch") else ""
         numbers = shared.numbers | {ARGUMENTS: _numbers(arguments, image)}

@@ -78,6 +78,8 @@ class PickleDependencies:
         Whether it has an object from the modules of `wrappers.HOMES`.
     holes
         The variables of which it lacks a part that has no pickle.
+    stale
+        The warnings of variables that have changed since Numba compiled its functions.
     """
 
     imports: set[str] = field(default_factory=set)
@@ -87,6 +89,7 @@ class PickleDependencies:
     shared: list[SharedCopy] = field(default_factory=list)
     has_wrappers: bool = False
     holes: set[str] = field(default_factory=set)
+    stale: set[str] = field(default_factory=set)
 
     @property
     def depends_on_purpose(self) -> bool:
@@ -102,6 +105,7 @@ class PickleDependencies:
         self.shared += other.shared
         self.has_wrappers |= other.has_wrappers
         self.holes |= other.holes
+        self.stale |= other.stale
 
 
 def reduce_object(value: Any, notes: PickleDependencies, origins: ModuleTransferPolicy) -> Reduced | None:
@@ -164,7 +168,7 @@ def reduce_wrapper(value: Any, notes: PickleDependencies, origins: ModuleTransfe
     notes.has_wrappers = True
     if origins.purpose is PicklePurpose.FINGERPRINT:
         return wrappers.describe(value)
-    return wrappers.reduce_jitted(value, notes.imports, origins.withheld)
+    return wrappers.reduce_jitted(value, notes.imports, notes.stale, origins.withheld)
 
 
 def _reduce_shared(value: Any, notes: PickleDependencies, origins: ModuleTransferPolicy) -> Reduced | None:

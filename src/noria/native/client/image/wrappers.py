@@ -21,6 +21,7 @@ from typing import Any, Final
 from noria.client.files.code_folders import CodeFolders
 from noria.native.bootstrap import rebuild
 from noria.native.client.bootstrap import in_file
+from noria.native.client.image.frozen_globals import stale_constants
 from noria.native.client.image.origins import module_of
 from noria.primitives.marshalling import stable_marshal
 
@@ -29,6 +30,7 @@ Reduced = tuple[Any, ...]
 PICKLABLE: Final = "numba.core.serialize.ReduceMixin"
 """The base of what ``njit``, ``vectorize``, ``guvectorize`` and ``intrinsic`` return."""
 DISPATCHER: Final = "numba.core.dispatcher.Dispatcher"
+UFUNC_DISPATCHER: Final = "numba.np.ufunc.ufuncbuilder.UFuncDispatcher"
 UFUNCS: Final = ("numba.np.ufunc.dufunc.DUFunc", "numba.np.ufunc.gufunc.GUFunc")
 CFUNC: Final = "numba.core.ccallback.CFunc"
 JITCLASS: Final = "numba.experimental.jitclass.base.JitClassType"
@@ -68,15 +70,15 @@ def describe(value: Any) -> Reduced | None:
     return str, (type(value).__name__,), parts
 
 
-def reduce_jitted(value: Any, imports: set[str], folders: CodeFolders) -> Reduced | None:
+def reduce_jitted(value: Any, imports: set[str], stale: set[str], folders: CodeFolders) -> Reduced | None:
     """Return how a jail rebuilds a jitted function, ufunc, ``cfunc`` or ``jitclass``; None for other values.
 
-    The modules that their code uses are added to `imports`.
+    The modules that their code uses are added to `imports`, and the warnings of changed constants to `stale`.
     """
     if _bases(value).isdisjoint((DISPATCHER, *UFUNCS, CFUNC, JITCLASS)):
         return None
     file = io.BytesIO()
-    _pickler_class()(file, imports, folders).dump(value)
+    _pickler_class()(file, imports, stale, folders).dump(value)
     return pickle.loads, (file.getvalue(),)
 
 
@@ -114,15 +116,20 @@ def _pickler_class() -> Any:
     class JittedPickler(numba.core.serialize.NumbaPickler):  # type: ignore[name-defined, misc]
         """Numba's pickler, which also takes ``cfunc`` and ``jitclass``, and hides the user's folders."""
 
-        def __init__(self, file: io.BytesIO, imports: set[str], folders: CodeFolders) -> None:
+        def __init__(
+            self, file: io.BytesIO, imports: set[str], stale: set[str], folders: CodeFolders
+        ) -> None:
             super().__init__(file, 5)
             self._imports = imports
+            self._stale = stale
             self._hide = folders.hide
             self._unbound: dict[int, list[_LazyReduction]] = {}
             """By the id of each ``jitclass`` that is not made yet: the steps that bind it to its globals."""
 
         def reducer_override(self, value: Any) -> Any:
             bases = _bases(value)
+            if DISPATCHER in bases or UFUNC_DISPATCHER in bases:
+                self._stale.update(stale_constants(value))
             if CFUNC in bases:
                 decorator = _call(rebuild.call, numba.cfunc, (value._sig,), _options_of_cfunc(value))
                 return operator.call, (decorator, value._pyfunc)
