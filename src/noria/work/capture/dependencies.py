@@ -30,6 +30,7 @@ from noria.work.capture.recipes import StepRef
 from noria.work.capture.source import FunctionSource
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.survey import SentFunction, attempt
+from noria.work.capture.state.worker_process import bind_multiprocessing
 from noria.work.guest import container
 from noria.work.guest.encoder import WRITERS, is_data
 from noria.work.guest.preload import PRELOADED
@@ -103,8 +104,11 @@ def bind_dependencies(
         and (isinstance(names.get(name), ModuleType) or callable(names.get(name)))
     ]
     for name in (*extract.uses.names, *called):
-        bind(graph, names, home, name, needed_by)
         value = names.get(name)
+        is_multiprocessing = value is not None and value is sys.modules.get("multiprocessing")
+        if is_own and is_multiprocessing and bind_multiprocessing(graph, extract, home, name, needed_by):
+            continue
+        bind(graph, names, home, name, needed_by)
         if isinstance(value, ModuleType):
             _follow_attributes(graph, value, name, extract, needed_by)
     for statement in extract.uses.imports:

@@ -57,6 +57,7 @@ from noria.work.capture.origins import (
     is_compiled,
     is_sent_as_source,
     origin_of,
+    refuse_homeless_function,
 )
 from noria.work.capture.pickled import Pickled, visit_pickled
 from noria.work.capture.pickling_hooks import NAME_HOOKED, has_own_hooks
@@ -69,6 +70,7 @@ from noria.work.capture.state.callers import callers_attributes
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunction
+from noria.work.capture.state.worker_process import is_current_process, visit_current_process
 from noria.work.capture.toolz import visit_cytoolz
 from noria.work.guest import container
 from noria.work.guest.container import Step
@@ -426,6 +428,8 @@ class FunctionCapture:
         if isinstance(value, ModuleType):
             return self.module(value, needed_by)
         if isinstance(value, FunctionType):
+            if not self.lenient and is_current_process(value):
+                return visit_current_process(self, value, needed_by)
             return visit_function(self, value, needed_by)
         if (number := visit_cytoolz(self, value, needed_by)) is not None:
             return number
@@ -455,6 +459,9 @@ class FunctionCapture:
             if origin_of(module, self.guest) is not Origin.RUNTIME:
                 what = f"{package}.{attribute_of(value, '__name__', type(value).__name__)}"
                 raise compiled_refusal(what, package, Origin.EXTENSION, needed_by, self.guest)
+            # A placeholder keeps its reason, which is part of units' inputs.
+            if not self.lenient:
+                refuse_homeless_function(value, needed_by, self.guest)
         kind = type(value)
         if not kind.__flags__ & HEAP_TYPE and origin_of(kind.__module__, self.guest) is not Origin.RUNTIME:
             return None

@@ -103,7 +103,10 @@ class CannotTravel(UnencodableValue):
         if self.package and self.package not in self.reason:
             needed += f" [in the package {self.package}]"
         hint = NATIVE if NEEDS_NATIVE.search(self.reason) else ""
-        return f"{self.what} cannot be sent{place}: {self.reason}; {self.remedy}{needed}{hint}"
+        remedy = self.remedy
+        if self.package and self.reason.endswith(Origin.MISSING.value):
+            remedy = f'pass packages=["{self.package}"], which works unless the call runs that part of it'
+        return f"{self.what} cannot be sent{place}: {self.reason}; {remedy}{needed}{hint}"
 
 
 class ImportNotSent(UserWarning):
@@ -195,6 +198,17 @@ def compiled_refusal(
     # Placeholders carry the reason, so it is part of the `python` runtime's inputs and cannot change.
     reason = f"{package} is {origin.value}" + (f": {not_included(package)}" if guest.is_science else "")
     return CannotTravel(what, reason, "use plain Python instead", needed_by)
+
+
+def refuse_homeless_function(value: object, needed_by: str, guest: GuestModules) -> None:
+    """Refuse a package's compiled function that does not name its module, as those of OpenCV do not."""
+    if type(value) is not types.BuiltinFunctionType or value.__module__ or value.__self__ is not None:
+        return
+    for name, module in sorted(sys.modules.copy().items()):
+        is_holder = type(module) is ModuleType and vars(module).get(value.__name__) is value
+        if is_holder and origin_of(name, guest) not in (Origin.PROJECT, Origin.RUNTIME):
+            package = name.partition(".")[0]
+            raise compiled_refusal(f"{name}.{value.__name__}", package, Origin.EXTENSION, needed_by, guest)
 
 
 def blame(package: str, action: Callable[[], object]) -> None:

@@ -72,6 +72,13 @@ class StepRef:
         self.number = number
 
 
+class FreshLock:
+    """A value that arrives in a worker of either tier as a new reentrant lock."""
+
+    def __reduce__(self) -> tuple[object, tuple[()]]:
+        return threading.RLock, ()
+
+
 def encode_with_refs(value: object, path: str = "value") -> bytes:
     """Encode plain data that may contain `StepRef` objects. `path` names it in errors."""
     return encode(value, path=path, reference=lambda item: item.number if isinstance(item, StepRef) else None)
@@ -188,6 +195,7 @@ def _alias(value: Any) -> Recipe:
 
 
 _RECIPES: dict[type, Callable[[Any], Recipe | None]] = {
+    FreshLock: lambda _: Recipe(threading.RLock),
     functools.partial: lambda value: Recipe(
         functools.partial, (value.func, *value.args), dict(value.keywords), dict(vars(value))
     ),

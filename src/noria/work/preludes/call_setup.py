@@ -11,6 +11,7 @@ from types import FunctionType, MethodType
 from typing import Final
 
 from noria.primitives.errors import InvalidOption
+from noria.work.capture.recipes import FreshLock
 
 ENV_BYTES_MAX: Final = 32 << 10
 ENV_COUNT_MAX: Final = 256
@@ -68,7 +69,20 @@ def call_setup(
     if _shares_lock_of_bars(initializer):
         initializer = None
         arguments = ()
-    return CallSetup(() if env is None else _variables(env), initializer, arguments)
+    return CallSetup(() if env is None else _variables(env), initializer, _with_own_locks(arguments))
+
+
+def _with_own_locks(arguments: tuple[object, ...]) -> tuple[object, ...]:
+    """Replace the lock of tqdm's bars. Any other lock may guard something that calls do share."""
+    bar = getattr(sys.modules.get("tqdm.std"), "tqdm", None)
+    if bar is None:
+        return arguments
+    # Each kind of bar, such as that of `tqdm.auto`, may have a lock of its own.
+    kinds = [bar]
+    for kind in kinds:
+        kinds.extend(kind.__subclasses__())
+    locks = {id(kind._lock) for kind in kinds if getattr(kind, "_lock", None) is not None}
+    return tuple(FreshLock() if id(one) in locks else one for one in arguments)
 
 
 def _shares_lock_of_bars(initializer: object) -> bool:
