@@ -7,10 +7,14 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor
+from noria.batch.native.record import opened_record
+from noria.native.calls import Call
 from noria.native.client.functions import NativeFunction
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.hints import JailHints, hints_in
 from noria.work.preludes.call_setup import call_setup
+from tests.native.jails import require_jail
 from tests.native.warm_jail import run, send  # noqa: F401
 
 BERLIN = "/usr/share/zoneinfo/Europe/Berlin"
@@ -66,3 +70,34 @@ def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path):
     move_to("XYZ-3")
     with pytest.warns(RuntimeWarning, match=r"time zone UTC, and new ones get XYZ \(UTC\+3\)"):
         assert resumed() == [23, 4]
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+@pytest.mark.skipif(not Path(BERLIN).exists(), reason="the system has no time zones")
+def test_a_command_gets_the_zone_or_a_warning(move_to, tmp_path, monkeypatch):
+    require_jail()
+    command = ["date", "-d", "@1690000000", "+%H"]
+    with NativeExecutor.local(1) as made:
+        for zone, hour in (("Europe/Berlin", 6), ("XYZ-3", 7), (shutil.copy(BERLIN, tmp_path), 6)):
+            move_to(zone)
+            future = made.submit_command(command)
+            assert (int(future.result()), future.log) == (hour, "")
+        monkeypatch.setattr("noria.native.machine.hints_in", lambda _: JailHints())
+        assert int(made.submit_command(["env", "TZ=XYZ-3", *command]).result()) == 7
+        with pytest.warns(RuntimeWarning, match="ran in UTC"):
+            assert int(made.submit_command(command).result()) == 4
+
+
+@pytest.mark.parametrize(("first", "kept"), [("UTC0", ()), ("ABC-1", ("", "ABC-1"))])
+def test_a_resumed_command_keeps_the_zone_of_its_first_run(move_to, tmp_path, first, kept):
+    for zone in (first, "XYZ-3"):
+        move_to(zone)
+        with opened_record(tmp_path, ["date"], b"") as record:
+            assert record.zone == kept
+
+
+@pytest.mark.parametrize("texts", [("/a" * 513,), ("/a\0b",), ("", "../a", "A-1"), ("", "", "A" * 129)])
+def test_malformed_hints_set_no_variable(texts):
+    call = Call(1, 64 << 20, 1, b"", ("true",))
+    assert hints_in(memoryview(JailHints(*texts).packed())).applied_to(call) == call

@@ -10,6 +10,7 @@ from typing import Final
 
 from noria.batch.lookups import ScriptLookups
 from noria.batch.reporting import QUIET, BatchReporter
+from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder, saved_names
@@ -62,6 +63,8 @@ class UnitFolder:
     ----------
     source
         The folder of every unit, or None.
+    inputs
+        That folder without those of ``--writes``, which change from run to run. A resumed run compares this.
     places
         The places of ``--writes``, or None.
     lookups
@@ -88,6 +91,9 @@ class UnitFolder:
     ) -> None:
         self._reporter = reporter
         self.source: FolderSource | None = None
+        self.inputs: FolderSource | None = None
+        self._current: CurrentFolder | None = None
+        self._is_native = bool(native_bytes)
         self.lookups: ScriptLookups | None = None
         self.places: WrittenPlaces | None = None
         self._script = script
@@ -113,11 +119,14 @@ class UnitFolder:
                     done, f"{done / 1e6:,.0f} MB", "", total
                 )
                 self.source = files.call(None)[2].inputs
-            if files.places is not None:
-                _refuse_mixing(files.places, script, output, receipts)
-                self._add_places(files.places, is_native=bool(native_bytes))
             if script is not None:
                 self._place(script)
+            self.inputs = self.source
+            self.places = files.places
+            self._current = files.current
+            if files.places is not None:
+                _refuse_mixing(files.places, script, output, receipts)
+                self.give_folders(files.places.folders())
         if output_dir is not None:
             with writing(output_dir):
                 output_dir.mkdir(parents=True, exist_ok=True)
@@ -126,18 +135,20 @@ class UnitFolder:
         """Return the function that the units call, in the script's place among the files."""
         assert self._script is not None
         called = script.function(name, self._home)
-        self.lookups = ScriptLookups(script, self._script, self.source, self._reporter)
+        self.lookups = ScriptLookups(script, self._script, self.source, self._current, self._reporter)
         return called
 
     def program(self, program: ProgramId) -> ProgramId:
-        """Return what stands for the program in a unit's id."""
-        return program if self.source is None else folder_program(program, self.source.folder.id)
+        """Return what stands for the program in the id of a line's record."""
+        return program if self.inputs is None else folder_program(program, self.inputs.folder.id)
 
-    def unit(self) -> UnitFiles:
+    def unit(self, archive: bytes = b"") -> UnitFiles:
         """Return a local unit's files. No unit learns from another, so every run burns the same fuel."""
         if self._script is None:
             return UnitFiles(self.source, is_python=False)
-        return UnitFiles(self.source, on_scratch=lambda: None)
+        files = UnitFiles(self.source, on_scratch=lambda: None, inputs=self.source, current=self._current)
+        files.note_input([archive])
+        return files
 
     def save(self, files: Mapping[str, bytes], unit: bytes, below: str = "") -> None:
         """Write a unit's files to their places, or else to ``--output-dir`` or the folder `below` in it.
@@ -174,14 +185,12 @@ class UnitFolder:
             return True
         return self.places is not None and not self.places.keep(placed)
 
-    def _add_places(self, places: WrittenPlaces, *, is_native: bool) -> None:
-        source = self.source or SCRATCH
-        # The subfolders that calls create would change the units, so that the command could not resume.
-        folders = places.folders(subfolders_max=0)
-        if is_native:
-            folders |= places.writable_marks(source)
-        self.source = with_folders(source, folders)
-        self.places = places
+    def give_folders(self, folders: frozenset[str]) -> None:
+        """Give the units their inputs, and these folders of ``--writes``."""
+        inputs = self.inputs or SCRATCH
+        if self._is_native and self.places is not None:
+            folders |= self.places.writable_marks(inputs)
+        self.source = with_folders(inputs, folders)
 
     def _name(self, name: str, below: str = "") -> str:
         name = f"{below}/{name}" if below else name

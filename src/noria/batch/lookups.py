@@ -5,9 +5,11 @@ from __future__ import annotations
 import ast
 import os
 from collections.abc import Iterable
+from copy import copy
 from pathlib import Path
 
 from noria.batch.reporting import BatchReporter
+from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.errors import FileNotSent
 from noria.client.files.lookups import CALLS_MAX, patterns_of, surprises
 from noria.client.files.missing import RESPELL, MissingFileSearch
@@ -30,12 +32,18 @@ class ScriptLookups:
     """
 
     def __init__(
-        self, script: Script, path: Path, source: FolderSource | None, reporter: BatchReporter
+        self,
+        script: Script,
+        path: Path,
+        source: FolderSource | None,
+        current: CurrentFolder | None,
+        reporter: BatchReporter,
     ) -> None:
         self._reporter = reporter
         self._path = path
         self._source = source
         self._calls = 0
+        self._current = current
         self._names: set[str] = set()
         self._warned: set[type[Warning]] = set()
         self._sought = FileAccesses()
@@ -61,10 +69,15 @@ class ScriptLookups:
             self._calls += 1
             self._warn(survey(None, values).strings)
 
+    def _as_linked(self, patterns: Iterable[str]) -> list[str]:
+        return self._current.as_linked(patterns, self._source) if self._current else list(patterns)
+
     def _warn(self, texts: list[str]) -> None:
-        found = surprises(self._names, texts, self._sought, self._source)
+        linked = copy(self._sought)
+        linked.written = set(self._as_linked(linked.written))
+        found = surprises(self._names, texts, linked, self._source)
         search = MissingFileSearch(self._source)
-        if missing := search.here(patterns_of(self._sought, texts)):
+        if missing := search.here(self._as_linked(patterns_of(self._sought, texts))):
             cause = search.cause(missing)
             remedy = f"{cause}; {RESPELL}" if cause else "name it with --files"
             found[FileNotSent] = f"looks for files, and will not find {missing!r}: {remedy}"

@@ -73,7 +73,7 @@ def python_runtime(name: str) -> ProgramSource:
 
 def unit_of(runtime: ProgramSource, archive: bytes, fuel: int, folder: UnitFolder) -> CallFuture[CallResult]:
     """Create the unit for one call. A failed call resolves to a `CallResult` instead of raising."""
-    return CallFuture(runtime, archive, fuel, decode_outcome, 0, folder.unit())
+    return CallFuture(runtime, archive, fuel, decode_outcome, 0, folder.unit(archive))
 
 
 def decode_outcome(outcome: Outcome) -> CallResult:

@@ -15,7 +15,7 @@ Terms:
 The flow of a call:
 
 - `client/` pickles it, hires miners, orders it and pays for it. It runs in the user's process.
-- `calls.py` and `outputs.py` define its input and output. `shapes.py` says which machines fit it.
+- `calls.py`, `hints.py` and `outputs.py` define its input and output. `shapes.py` says which machines fit it.
 - `miner/` accepts the order, and keeps the result until the client has saved it. It runs on the miner's event
   loop.
 - `machine.py` gives the call a jail (`jail/`), packages (`packages.py`) and GPUs (`gpus/`). Each jail has its

@@ -7,10 +7,10 @@
            = the reason, in UTF-8                                          with any other status
            = the reason ‖ 0 ‖ manifest of the checkpoint                   if that call has left one
 
-Lengths are little-endian. A command has no payload. That of a Python call is ``bootstrap length u32 ‖
-bootstrap ‖ rest``: the bootstrap is a zip file with the module ``noria_kit``, whose ``main(rest)`` returns
-the stdout and whether the call has succeeded. The client thus brings its own codec, and a miner needs to know
-none.
+Lengths are little-endian. A payload may end with `noria.native.hints`, and a command's has nothing else.
+That of a Python call is ``bootstrap length u32 ‖ bootstrap ‖ rest``: the bootstrap is a zip file with the
+module ``noria_kit``, whose ``main(rest)`` returns the stdout and whether the call has succeeded. The client
+thus brings its own codec, and a miner needs to know none.
 """
 
 from __future__ import annotations

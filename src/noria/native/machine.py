@@ -24,6 +24,7 @@ from noria.native.connections.policy import ConnectionPolicy
 from noria.native.gpus.builds import check_builds
 from noria.native.gpus.claims import claim_gpus
 from noria.native.gpus.devices import Gpu
+from noria.native.hints import hints_in
 from noria.native.jail import worker
 from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
@@ -32,6 +33,7 @@ from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folde
 from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.native.jail.view import View
 from noria.native.jail.watch import Storage, Watch, out_of_memory
+from noria.native.notes import ZONED, miss_line
 from noria.native.outputs import split_result, with_checkpoint
 from noria.native.own_packages import package_folders
 from noria.native.programs import add_programs
@@ -172,6 +174,7 @@ class _QueuedCall:
     gpus: list[Gpu]
     allowed_bytes: int
     requester: str
+    notes: bytes
 
 
 @dataclass(eq=False, slots=True)
@@ -302,6 +305,9 @@ class Machine:
             remedy = "ask its owner to add that to --native-connect"
             run.settle(MachineFailure(f"this machine allows no connection to {missing[0]}: {remedy}"))
             return run
+        hints = hints_in(payload)
+        call = hints.applied_to(call)
+        notes = miss_line(ZONED, [""]) if hints.rule else b""
         length = 4 + int.from_bytes(payload[:4], "little")
         bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
         runner = call.python, call.packages, call.env, call.checkpoint, call.connect, bootstrap
@@ -320,7 +326,7 @@ class Machine:
                 thread.start()
             lane.run = run
             lane.orders.put(
-                _QueuedCall(run, call, rest, folder, spool, on_log, devices, allowed_bytes, requester)
+                _QueuedCall(run, call, rest, folder, spool, on_log, devices, allowed_bytes, requester, notes)
             )
             # An idle jail keeps its memory, so it must fit beside the running ones.
             for idle in [lane for lane in self._lanes if lane.run is None]:
@@ -491,6 +497,7 @@ class Machine:
             exchange.check_time()
 
         jail.tick = tick
+        exchange.notes += order.notes
         kills = _memory_kills()
         relaying = lane.relay.serve(exchange, order.run.stopping, order.requester) if lane.relay else None
         try:

@@ -19,6 +19,8 @@ REFUSED: Final = "refused"
 """A kind of miss: the relay refused this name. The row's reason is a sentence with the remedy."""
 UNDELIVERED: Final = "undelivered"
 """A kind of miss: the relay reset a connection to this destination before the call's bytes had left."""
+ZONED: Final = "zoned"
+"""The kind of the row which confirms that a command has got the time zone of its hints."""
 SIGNALLED: Final = "noria: the call got its signal before the time limit"
 
 

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from noria import ProgramExecutor
 from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import stage_of
 from noria.batch.map import LineMap
@@ -338,3 +339,16 @@ def test_options_that_exclude_files(noria):
     sealed = noria(*words, "--confidential", "rule.toml", "--files", "large")
     assert_one_line_error(sealed, 2, "a confidential call gets at most 60 MiB")
     assert_one_line_error(noria("run", "smollm2", "--prompt", "Hi", *DATA), 2, "a model has no files")
+
+
+@pytest.mark.long
+def test_a_program_executor_replaces_a_named_file(noria, monkeypatch, tmp_path):
+    put({"data": "sent", "one.out": "old"})
+    program = place(tmp_path, copier())
+    with (
+        world(monkeypatch, tmp_path, program=program),
+        ProgramExecutor(program.path, files=["data"], writes=["one.out"], progress=False) as made,
+    ):
+        assert made.submit_input(b"new").result() == b"sent"
+        assert isinstance(made.submit_input(b"other").exception(), FileExistsError)
+    assert (Path("one.out").read_text(), saved(".noria-replaced")) == ("new", {"one.out": "old"})

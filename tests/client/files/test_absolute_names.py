@@ -5,6 +5,7 @@
 import glob
 import os
 import sys
+from importlib import metadata
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,7 +13,10 @@ import pytest
 
 from noria import FileNotSent, NativeExecutor
 from noria.client.files.absolute_names import CurrentFolder
+from noria.native.hints import JailHints
 from noria.native.jail.view import View
+from noria.native.machine import Machine
+from tests.cli.command import noria
 from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.filterwarnings("error::noria.FileNotSent", "error::noria.FileNotWritten")
@@ -55,24 +59,34 @@ def test_a_folder_outside_the_scratch_space_is_linked_too(tier, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore::noria.FileNotSent")
 def test_a_name_that_the_input_lacks_stays_private_and_the_advice_works(tier, project):
-    Path("data/list").write_text(f"{project}/data/a.txt")
+    Path("data/list").write_text(f"{project}/data/a.txt"[::-1])
     with tier(files=["data"]) as made:
-        [note] = made.submit(lambda: read(read("data/list"))).exception().__notes__
+        [note] = made.submit(lambda: read(read("data/list")[::-1])).exception().__notes__
     assert "'data/a.txt' was sent" in note
     assert "files=" not in note
     with tier(files=["data"], env={"PROJECT": os.getcwd()}) as made:
-        assert made.submit(lambda: read(read("data/list"))).result() == "one"
+        assert made.submit(lambda: read(read("data/list")[::-1])).result() == "one"
 
 
 @pytest.mark.long
 def test_compiled_code_follows_the_link_and_a_jail_without_it_causes_a_warning(project, monkeypatch):
     require_jail()
     name = f"{project}/data/a.txt"
+    variables = []
+    start = Machine.start
+
+    def record(machine, owner, call, *rest, **named):
+        variables.append(call.env)
+        return start(machine, owner, call, *rest, **named)
+
+    monkeypatch.setattr(Machine, "start", record)
     with NativeExecutor.local(1, files=["data"]) as made:
         assert made.submit_command(["cat", name]).result() == b"one"
-        monkeypatch.setattr(View, "_is_free", lambda *_: False)
+        # A released miner overlooks the hints.
+        monkeypatch.setattr("noria.native.machine.hints_in", lambda _: JailHints())
         with pytest.warns(FileNotSent, match="which was sent"):
             assert not made.submit(lambda: os.path.exists(name)).result()
+    assert variables == [(), ()], "a miner of release 0.3.0 refuses a header with variables"
 
 
 def test_a_client_gets_no_link_in_or_above_a_mount():
@@ -83,3 +97,31 @@ def test_a_client_gets_no_link_in_or_above_a_mount():
     for name in (*taken, "a", "//usr", "/a/../usr", "/a/.", "/a/", "/a\n", "/a" * 33, "/" + "é" * 128):
         assert view.options(Path("jail"), None, [], 1, 1, link=name) == usual, name
     assert "/a/.b" in view.options(Path("jail"), None, [], 1, 1, link="/a/.b")
+
+
+def test_a_name_that_only_a_sent_file_holds_opens(tier, project):
+    Path("data/list").write_text(f"{project}/data/a.txt")
+    with tier(files=["data"]) as made:
+        assert made.submit(lambda: read(read("data/list"))).result() == "one"
+
+
+@pytest.mark.long
+def test_a_script_of_the_command_line_gets_the_link(project):
+    name = repr(f"{project}/data/a.txt")
+    Path("s.py").write_text(f"import os\ndef main(): return os.path.exists({name}) and open({name}).read()")
+    ended = noria("run", "s.py", "--files", "data")
+    assert "one" in ended.stdout
+    assert "will not find" not in ended.stderr
+
+
+@pytest.mark.long
+def test_a_folder_that_a_pth_file_adds_is_no_missed_file(tmp_path, monkeypatch):
+    require_jail()
+    first = tmp_path / "site-packages"
+    second = tmp_path / "more-packages"
+    for folder in (first, second):
+        folder.mkdir()
+        monkeypatch.syspath_prepend(folder)
+    (first / "more.pth").write_text(f"import site; site.addsitedir({str(second)!r})")
+    with NativeExecutor.local(1) as made:
+        assert made.submit(metadata.version, "msgspec").result() == metadata.version("msgspec")

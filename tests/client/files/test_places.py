@@ -9,6 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from noria import FileNotWritten, MalformedResult, Pool
+from noria.batch.native.lines import Line
+from noria.batch.native.record import Ending, opened_record
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import Streamed
 from noria.native.calls import Call
@@ -204,3 +206,45 @@ def test_each_run_keeps_the_version_before_it_even_without_hard_links(monkeypatc
     deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": b"third"})
     assert texts(".noria-replaced") == {".noria-replaced/data/a.txt": "second"}
     assert Path("data/a.txt").stat().st_mode & 0o777 == 0o600
+
+
+def test_a_missing_place_of_an_unexpected_kind_is_announced_and_explained(tier, capsys):
+    with tier(writes=["plots.v2", "Makefile", "plots.v3/"]) as made:
+        said = capsys.readouterr().err.splitlines()
+        notes = [made.submit(write, name).exception().__notes__[-1] for name in ("plots.v2/a", "Makefile")]
+        assert said == [f"noria: {note}" for note in notes]
+        assert '"plots.v3/", "plots.v4/"]' in made.submit(write, "plots.v4/a").exception().__notes__[-1]
+        made.submit(write, "plots.v3/a").result()
+    assert texts("plots.v3") == {"plots.v3/a": "new"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_command_gets_subfolders_and_resumes_after_new_ones(is_native):
+    write("draw.py", "def main(name):\n    open(name, 'w').close()\n")
+    words = ["draw.py", "--output", "out.jsonl"]
+    if is_native:
+        require_jail()
+        words = ["--native", "--output-dir", "out", "--", "touch", "{}"]
+    for lines in ("data/empty/a\n", "data/empty/a\ndata/later/b\n"):
+        write("lines.txt", lines)
+        ended = noria("job", "run", "--local", "--map", "lines.txt", "--writes", "data", *words)
+        assert all(Path(name).is_file() for name in lines.split()), ended.stderr
+        Path("data/later").mkdir(exist_ok=True)
+    assert "1 done before" in ended.stderr
+
+
+def test_the_folders_that_lines_create_do_not_change_the_units_of_a_resumed_command():
+    with opened_record(Path("out"), ["true"], b"") as record:
+        record.steady_folders(frozenset({"plots"}))
+        record.write(Mock(Line, key="a"), Ending(0, None, "", files=("plots/made/a",)))
+        present = frozenset({"plots", "plots/made", "plots/mine"})
+        assert record.steady_folders(present) == {"plots", "plots/mine"}
+
+
+def test_a_killed_runs_partial_file_is_removed_but_not_a_running_ones():
+    write("data/.noria-killed.partial")
+    write("data/.noria-running.partial")
+    os.utime("data/.noria-killed.partial", (0, 0))
+    deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": b"second"})
+    assert [path.name for path in Path("data").glob(".*")] == [".noria-running.partial"]

@@ -2,7 +2,8 @@
 
 ``.noria-run/run`` holds a `_SavedRun`, and ``.noria-run/lines/KEY`` the latest `Ending` of each line, both in
 MessagePack. ``.noria-run/attempts/KEY`` holds a line's `AttemptRecord`, if it has retries, a checkpoint
-or destinations. A call cannot overwrite them, because its hidden files are never saved.
+or destinations. ``.noria-run/folders`` lists the folders of ``--writes`` that the calls got.
+A call cannot overwrite them, because its hidden files are never saved.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ from typing import Final, TypeVar
 import msgspec
 
 from noria.batch.native.lines import Line
+from noria.client.files.snapshot import steps_of
+from noria.native.client.image.zone import command_zone
 from noria.native.client.retries.record import AttemptRecord
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
@@ -47,6 +50,8 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     command: tuple[str, ...]
     files: bytes
     connect: tuple[str, ...] = ()
+    zone: tuple[str, ...] = ()
+    """The time zone of the first run, which all lines share. Releases up to 0.5.0 used UTC."""
 
 
 class RunRecord:
@@ -55,6 +60,20 @@ class RunRecord:
     def __init__(self, lines: Path, run: _SavedRun) -> None:
         self._lines = lines
         self._run = run
+        self.zone = run.zone
+
+    def steady_folders(self, present: frozenset[str]) -> frozenset[str]:
+        """Return the folders of ``--writes`` without those that finished lines have created.
+
+        These would change the other lines' units, so that no miner would find the results that it has kept.
+        """
+        path = self._lines.with_name("folders")
+        given = _read(path, list[str])
+        if given is not None:
+            files = (name for ending in _endings(self._lines) for name in ending.files)
+            present -= {step for name in files for step in steps_of(name)}.difference(given)
+        _write(path, sorted(present))
+        return present
 
     def nonce(self, line: Line, attempt: int) -> bytes:
         """Return a call's nonce. It is the same after a crash, so a miner returns the result that it kept."""
@@ -98,11 +117,11 @@ def opened_record(
         )
     with lock:
         earlier = _read(folder / "run", _SavedRun)
-        run = _SavedRun(earlier.id if earlier else os.urandom(16), tuple(command), files_id, connect)
+        zone = earlier.zone if earlier else command_zone()
+        run = _SavedRun(earlier.id if earlier else os.urandom(16), tuple(command), files_id, connect, zone)
         if run != earlier:
             # A command that has only failed may be corrected.
-            endings = (_read(path, Ending) for path in lines.iterdir() if "." not in path.name)
-            if any(ending and ending.error is None for ending in endings):
+            if any(ending.error is None for ending in _endings(lines)):
                 raise BadArgument(
                     f"{output_dir} has results {_difference(earlier, run)}: undo the change to resume, or "
                     f"begin anew with another --output-dir, or delete {output_dir}"
@@ -113,6 +132,10 @@ def opened_record(
             with writing(partial):
                 partial.unlink()
         yield RunRecord(lines, run)
+
+
+def _endings(lines: Path) -> Iterator[Ending]:
+    return filter(None, (_read(path, Ending) for path in lines.iterdir() if "." not in path.name))
 
 
 def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
@@ -134,6 +157,6 @@ def _read(path: Path, kind: type[T]) -> T | None:
         raise OperationError(f"{path} is damaged: delete it, and pay again for what it recorded") from error
 
 
-def _write(path: Path, value: Ending | _SavedRun) -> None:
+def _write(path: Path, value: Ending | _SavedRun | list[str]) -> None:
     with writing(path):
         write_atomically(path, msgspec.msgpack.encode(value), sync="folder")

@@ -105,13 +105,16 @@ def run_lines(
             reporter=job.reporter,
         )
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
-        files_id = b"" if folder.source is None else folder.source.folder.id
+        files_id = b"" if folder.inputs is None else folder.inputs.folder.id
         record = stack.enter_context(opened_record(place, command.template, files_id, connect))
+        if folder.places is not None:
+            folder.give_folders(record.steady_folders(folder.places.folders()))
         calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter)
         try:
             calls.deliver_ready()
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
+                    executor._use_zone(record.zone)
                     if folder.places is not None:
                         executor._use_places(folder.places)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)

@@ -137,6 +137,7 @@ class NetworkBackend:
         self.calls.refuse_resume("submit_archive")
         options = UnitOptions(fuel_limit=self.fuel_limit, kind=(name, shared), label=label, is_bounded=True)
         _, _, files = self.sandbox.files.call(options.kind)
+        files.note_input([archive])
         parts = self.inputs.of_archive(name, archive, shared)
         future = NetworkFuture(name, conclude, files)
         future.unit_runtime = self.inputs.unit_runtime()

@@ -13,14 +13,16 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.hashing import names_folder
 from noria.client.files.places import paths_of
 from noria.work.files.source import FolderSource
 
 GAP: Final = b".{0,6}"
 """What lies between two parts of a path: a slash, or the opcodes of a `Path` that is pickled in parts."""
 UNLINKED: Final = (
-    "the call cannot use the absolute name of your current folder, because that name is not in its code or "
-    "its small values, or leads through a link, or is taken where the call runs, or the miner is too old; "
+    "the call cannot use the absolute name of your current folder, because that name is not in its code, its "
+    "small values or the first MiB of a file, or leads through a link, or is taken where the call runs, or "
+    "the miner is too old; "
     'use the relative name, or show the name to the calls, as with env={"PROJECT": os.getcwd()}'
 )
 
@@ -41,10 +43,12 @@ class CurrentFolder:
         self._longest = max(parts, key=len)
         self._pattern = re.compile(GAP.join(map(re.escape, parts)), re.DOTALL)
 
-    def is_named_in(self, pieces: Iterable[bytes]) -> bool:
-        """Return whether the pieces of an input hold the folder's name."""
+    def is_named_in(self, pieces: Iterable[bytes], source: FolderSource | None) -> bool:
+        """Return whether the pieces of an input, or the beginnings of its files, hold the folder's name."""
         if not self.path.name or not str(self.path).isprintable():
             return False
+        if source is not None and names_folder(source.folder, self.path):
+            return True
         return any(self._longest in piece and self._pattern.search(piece) for piece in pieces)
 
     def fits_sandbox(self, source: FolderSource) -> bool:
@@ -53,6 +57,14 @@ class CurrentFolder:
         return (
             self.path != Path("/tmp") and top not in ("", "usr", "dev") and top not in paths_of(source.folder)
         )
+
+    def as_linked(
+        self, patterns: Iterable[str], source: FolderSource | None, *, is_native: bool = False
+    ) -> list[str]:
+        """Make the paths in the folder relative if the call has files, and so a link to them."""
+        if source and source.folder.entries and (is_native or self.fits_sandbox(source)):
+            return list(map(self.shorten, patterns))
+        return list(patterns)
 
     def shorten(self, pattern: str) -> str:
         """Return a path or a glob pattern without the folder's name."""

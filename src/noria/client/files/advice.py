@@ -36,7 +36,13 @@ def advise(
     is_here = os.path.lexists(base / given)
     is_missing = error.errno == errno.ENOENT
     is_covered = places is not None and places.covers(name)
-    if is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
+    assumed = places.assumed if places else {}
+    if error.errno == errno.EISDIR:
+        if name in assumed and name in sent and not is_here:
+            _correct(error, assumed[name])
+    elif is_missing and folder in assumed and folder not in sent:
+        _correct(error, assumed[folder])
+    elif is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
         _correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
@@ -56,7 +62,9 @@ def advise(
 def _path_in(error: OSError, base: Path) -> str:
     """Return the path that a call could not find or write, or nothing."""
     name = ""
-    if error.errno in (errno.ENOENT, errno.EROFS) and isinstance(error.filename, str | PurePosixPath):
+    if error.errno in (errno.ENOENT, errno.EROFS, errno.EISDIR) and isinstance(
+        error.filename, str | PurePosixPath
+    ):
         name = str(error.filename)
     elif error.errno is None:
         # pandas checks a file's folder itself, and names it only in its message.

@@ -112,8 +112,8 @@ class ExecutorFiles:
         )
         if self.places is not None:
             self._path_names.is_written = self.places.covers
-            for name in self.places.assumed[:LISTED_MAX]:
-                _say(f"{name!r} does not exist, so the calls get it as a folder; if it is a file, create it")
+            for assumption in list(self.places.assumed.values())[:LISTED_MAX]:
+                _say(assumption)
         self.on_reading: OnReading = lambda _done, _total: None
         self.window_max = sys.maxsize
         self._scratch: set[Hashable] = set()

@@ -8,11 +8,12 @@ import stat
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from noria.client.files.errors import FileChanged, refusal
-from noria.work.files.manifest import CHUNK_BYTES
+from noria.work.files.manifest import CHUNK_BYTES, Folder
 from noria.work.units.ids import BlobId, blob_id
 
 KNOWN_MAX: Final = 1 << 16
@@ -43,12 +44,21 @@ class Version(NamedTuple):
 
 
 _KNOWN: Final[dict[Version, tuple[BlobId, ...]]] = {}
+_NAMING: Final[dict[bytes, set[BlobId]]] = {}
+"""By the name of a current folder: the first chunks of files in which that name occurs."""
 _LOCK: Final = threading.Lock()
 
 
 def known_chunks(version: Version) -> tuple[BlobId, ...] | None:
     """Return a file's chunk ids if this process has hashed that version."""
     return _KNOWN.get(version)
+
+
+def names_folder(files: Folder, current: Path) -> bool:
+    """Return whether the first chunk of a file holds the name of the folder in which it was hashed."""
+    with _LOCK:
+        naming = _NAMING.get(bytes(current))
+        return naming is not None and not files.chunks.keys().isdisjoint(naming)
 
 
 def forget_chunk(chunk: BlobId) -> None:
@@ -104,9 +114,10 @@ def _hash_chunks(
     done = 0
     for offset in range(0, version.size, CHUNK_BYTES):
         data = os.read(descriptor, min(CHUNK_BYTES, version.size - offset))
+        chunks.append(blob_id(data))
         if not offset:
             refuse_keys(path, data)
-        chunks.append(blob_id(data))
+            _note_current_folder(chunks[0], data)
         done += len(data)
         on_read(len(data))
     if Version.of(os.fstat(descriptor)) != version:
@@ -114,6 +125,19 @@ def _hash_chunks(
     if done != version.size or os.read(descriptor, 1):
         raise refusal(path, "the system makes its content anew for each reader", "pass its content")
     return tuple(chunks)
+
+
+def _note_current_folder(chunk: BlobId, data: bytes) -> None:
+    # The current folder may have been deleted.
+    with suppress(OSError):
+        if (name := os.getcwdb()) in data:  # noqa: PTH109 - a `Path` would slow each small file
+            with _LOCK:
+                naming = _NAMING.setdefault(name, set())
+                if len(naming) >= KNOWN_MAX:
+                    # The files that are still in use are hashed again, and so noted again.
+                    naming.clear()
+                    _KNOWN.clear()
+                naming.add(chunk)
 
 
 def refuse_keys(path: str, start: bytes) -> None:

@@ -172,10 +172,7 @@ class Lookups:
         return problems
 
     def _as_linked(self, patterns: Iterable[str], source: FolderSource | None) -> list[str]:
-        """Make the paths in the current folder relative if the call has files, and so a link to them."""
-        if source and source.folder.entries and (self._is_native or self._current.fits_sandbox(source)):
-            return list(map(self._current.shorten, patterns))
-        return list(patterns)
+        return self._current.as_linked(patterns, source, is_native=self._is_native)
 
     def _sought(self, call: _CheckedCall, kind: Hashable, found: ReachableCode) -> FileAccesses:
         if kind in self._large:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import fnmatch
 import json
 import os
 import shutil
 import stat
 import threading
+import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import lru_cache, partial
@@ -51,6 +53,10 @@ SUBFOLDERS_MAX: Final = 4096
 """The most subfolders that a call gets. They take a quarter of a manifest's entries."""
 ADVISED_MAX: Final = 8
 """Number of places that fit in the line of a message."""
+ABANDONED_SECONDS: Final = 3600
+"""A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
+AS_FOLDER: Final = "{!r} does not exist, so the calls get it as a folder; if it is a file, create it"
+AS_FILE: Final = "{!r} does not exist, so the calls must create it; if it is a folder, end its name with /"
 
 
 class WrittenPlaces:
@@ -60,8 +66,11 @@ class WrittenPlaces:
     ----------
     names
         The places, relative to `base`.
+    spelled
+        The same, with the final slashes that the user has written.
     assumed
-        The places that count as folders only because they are missing and have no suffix.
+        What the user must know of each missing place that may be a file or a folder. A folder must exist
+        before the call starts, so nothing that the call does can settle this.
 
     Raises
     ------
@@ -85,9 +94,13 @@ class WrittenPlaces:
         given = {_checked(text, base, guarded, is_native=is_native): text for text in texts}
         self.names = given.keys()
         marked = {name for name, text in given.items() if text.endswith("/")}
-        bare = (name for name in given if name not in marked and not Path(name).suffix)
-        self.assumed = [name for name in bare if not (base / name).exists()]
-        self._new_folders = marked.union(self.assumed)
+        unknown = [name for name in given if name not in marked and not (base / name).exists()]
+        self._new_folders = marked.union(name for name in unknown if not Path(name).suffix)
+        self.assumed = {
+            name: (AS_FOLDER if name in self._new_folders else AS_FILE).format(name) for name in unknown
+        }
+        self.spelled = [f"{name}/" if name in marked else name for name in given]
+        self._swept: set[tuple[str, ...]] = set()
 
     def covers(self, name: str) -> bool:
         """Return whether a normal, relative path is one of the places or lies in one."""
@@ -102,12 +115,12 @@ class WrittenPlaces:
         inside = {name: file for name, file in files.items() if self.covers(name)}
         return inside, {name: file for name, file in files.items() if name not in inside}
 
-    def folders(self, subfolders_max: int = SUBFOLDERS_MAX) -> frozenset[str]:
+    def folders(self) -> frozenset[str]:
         """Return the folders that a call needs: the places, their subfolders, and those of named files."""
         existing = [name for name in self.names if (self.base / name).is_dir()]
         new = (name for name in self._new_folders if not (self.base / name).exists())
         parents = (name.rpartition("/")[0] for name in self.names if "/" in name)
-        return frozenset([*existing, *new, *parents, *islice(self._subfolders(existing), subfolders_max)])
+        return frozenset([*existing, *new, *parents, *islice(self._subfolders(existing), SUBFOLDERS_MAX)])
 
     def writable_marks(self, source: FolderSource) -> set[str]:
         """Return the folders below `WRITABLE` for a native call with these files."""
@@ -198,6 +211,9 @@ class WrittenPlaces:
     def _replace(self, name: str, data: Streamed) -> None:
         *parents, last = name.split("/")
         with _opened(self.base, parents) as folder:
+            if tuple(parents) not in self._swept:
+                self._swept.add(tuple(parents))
+                _remove_abandoned(folder)
             if has_content(folder, last, data):
                 return
             with staged(folder, data) as finished:
@@ -237,13 +253,14 @@ def saved_paths(
 
 def places_for(files: Iterable[str]) -> list[str]:
     """Return the top-level names that ``writes`` needs for these files, as far as it takes them."""
-    tops = {name.partition("/")[0] for name in files}.difference(RESERVED)
-    return sorted(name for name, saved in saved_names(tops).items() if name == saved)
+    slashes = dict(name.partition("/")[:2] for name in files)
+    tops = (name for name, saved in saved_names(slashes.keys() - RESERVED).items() if name == saved)
+    return sorted(name + slashes[name] if Path(name).suffix else name for name in tops)
 
 
 def writes_option(needed: Collection[str], places: WrittenPlaces | None) -> str:
     """Spell the option ``writes`` with its present places and further ones."""
-    present = list(places.names) if places else []
+    present = places.spelled if places else []
     lists = [[*map(_quoted, names)] for names in (present, needed)]
     shown = (names if len(names) <= ADVISED_MAX else [*names[:ADVISED_MAX], "..."] for names in lists)
     return f"writes=[{', '.join(name for names in shown for name in names)}]"
@@ -270,6 +287,14 @@ def _with_folders(folder: Folder, names: frozenset[str]) -> Folder:
     entries = [entry for entry in folder.entries if not (entry.path[-1] == "/" and entry.path[:-1] in inner)]
     entries += [Entry(f"{name}/", 0, ()) for name in new - inner]
     return Folder(entries, bytes_max=folder.size)
+
+
+def _remove_abandoned(folder: int) -> None:
+    """Remove the beginnings of files that killed runs have left in an open folder."""
+    for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):
+        with suppress(OSError):
+            if time.time() - os.lstat(name, dir_fd=folder).st_mtime > ABANDONED_SECONDS:
+                os.unlink(name, dir_fd=folder)
 
 
 def _quoted(name: str) -> str:

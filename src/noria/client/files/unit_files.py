@@ -105,7 +105,7 @@ class UnitFiles:
         """Return the current folder's name if a call with this input may reach its files through it."""
         has_files = self.places is not None or bool(self.inputs and self.inputs.folder.entries)
         current = self.current
-        return str(current.path) if has_files and current and current.is_named_in(pieces) else ""
+        return str(current.path) if has_files and current and current.is_named_in(pieces, self.inputs) else ""
 
     @contextmanager
     def decoding(self, source: FolderSource | None) -> Iterator[None]:
@@ -118,11 +118,15 @@ class UnitFiles:
                 advise(error, self.current.path, source, self.places, self.renaming)
             raise
 
-    def note_call(self, call: Call) -> None:
-        """Learn what a unit for the sandbox sends, and add its large values to the folder."""
-        link = self.link_for(call.pieces)
+    def note_input(self, pieces: Iterable[bytes]) -> None:
+        """Give a unit for the sandbox its `link`, if it needs one."""
+        link = self.link_for(pieces)
         if link and self.current and self.source and self.current.fits_sandbox(self.source):
             self.link = link
+
+    def note_call(self, call: Call) -> None:
+        """Learn what a unit for the sandbox sends, and add its large values to the folder."""
+        self.note_input(call.pieces)
         if call.files:
             self.source = with_values(self.source or SCRATCH, call.files)
             self.values_bytes = sum(map(len, call.files.values()))

@@ -20,7 +20,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from noria.native.bootstrap import modules
-from noria.native.bootstrap.references import LINK_VARIABLE, moved
+from noria.native.bootstrap.references import moved
 from noria.native.bootstrap.saves import CHECKPOINT, reporting
 
 SOUGHT: Final = "noria: looked for "
@@ -35,8 +35,6 @@ _JAILS_OWN: Final = re.compile(
 )
 _WITHHELD: Final = "/.noria/withheld-folder"
 """The start of the file names of the user's code."""
-_LINK: Final = os.environ.get(LINK_VARIABLE, "")
-_IS_LINKED: Final = os.path.realpath(_LINK) == WORK
 _PASSING: Final = ("os", "genericpath", "posixpath", "pathlib", "glob", __name__)
 """Modules that look on behalf of their caller."""
 _UNRELATED: Final = ("importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache")
@@ -51,6 +49,8 @@ class _Record:
         self.process = os.getpid()
         self.own: dict[str, None] = {}
         self.libraries: dict[str, None] = {}
+        self.link = ""
+        self.is_linked = False
 
 
 _records: Final[list[_Record]] = []
@@ -69,6 +69,14 @@ def reported() -> Iterator[None]:
         # A library often examines a file before it writes it.
         unwritten = [one for one in record.libraries if not _exists(os.path.join(WORK, one))]  # noqa: PTH118
         _report([*record.own, *unwritten])
+
+
+def note_link(hints: list[bytes]) -> None:
+    """Learn which name shall lead to the working folder, and whether it does so in this jail."""
+    for record in _records if hints else ():
+        name = hints[0].split(b"\0")[1].decode()
+        record.is_linked = os.path.realpath(name) == WORK
+        record.link = f"{name}/"
 
 
 class _Watched:
@@ -175,8 +183,9 @@ def _as_in_script(path: str) -> str:
     if path.startswith((moved("/"), _WITHHELD)):
         # The client knows which files it has there, and which it has sent.
         return path
-    if _LINK and path.startswith(f"{_LINK}/") and not path.startswith(f"{sys.base_prefix}/"):
-        return path.removeprefix(f"{_LINK}/") if _IS_LINKED else path
+    record = _records[0]
+    if record.link and path.startswith(record.link) and not path.startswith(f"{sys.base_prefix}/"):
+        return path.removeprefix(record.link) if record.is_linked else path
     if _JAILS_OWN.match(path) or path.startswith(f"{sys.base_prefix}/"):
         return ""
     if path.startswith(f"{HOME}/"):

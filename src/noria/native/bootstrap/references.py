@@ -12,11 +12,11 @@ from noria.work.object_guest import is_lossy
 
 FOLDER: Final = "/.home/.noria-modules"
 """Holds the bootstrap's own files, and below ``files`` the folders of packages that bring their data."""
-LINK_VARIABLE: Final = "NORIA_CURRENT_FOLDER"
-"""Holds an absolute name that shall lead to the working folder. Jails of release 0.5.0 ignore it."""
 SECTION: Final = struct.Struct("<BI")
 """The kind and the length of a section of the payload."""
 SOURCES, PACKAGE, LINES, KEPT, PASSING, FACTS, SETTINGS, INITIALIZER, FUNCTION, ARGUMENTS, ZONE = range(11)
+HINTS: Final = 255
+"""The kind of the last section, which the miner reads too. See `noria.native.hints`."""
 FILE_BYTES: Final = 1 << 20
 """A value of this size travels as a file.
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from noria.native.bootstrap import misses, processes, rebuild, references, results, settings
+from noria.native.bootstrap import lookups, misses, processes, rebuild, references, results, settings
 from noria.native.bootstrap.calls import chunk_failed
 from noria.native.bootstrap.layers import Layers
 from noria.native.bootstrap.modules import MODULES, show_lines
@@ -24,6 +24,7 @@ from noria.native.bootstrap.references import (
     FACTS,
     FOLDER,
     FUNCTION,
+    HINTS,
     INITIALIZER,
     KEPT,
     LINES,
@@ -123,6 +124,7 @@ class Runner:
 
     def _open(self, sections: Sections) -> tuple[Any, Any]:
         """Load the image, run the initializer if necessary, and return the function and its calls."""
+        lookups.note_link(sections[HINTS])
         if sections[ZONE] != self._zone:
             self._zone = sections[ZONE]
             set_zone(self._zone)

@@ -34,7 +34,6 @@ from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
-from noria.native.bootstrap.references import LINK_VARIABLE
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, Call, check_env
 from noria.native.client.chunk_sizes import LOCAL_SECONDS, NETWORK_SECONDS, CallCosts, ChunkSizes
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
@@ -42,6 +41,7 @@ from noria.native.client.future import NativeFuture
 from noria.native.client.image.build import ImageBuilder
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.image.sole_worker import SoleWorker
+from noria.native.client.image.zone import command_zone
 from noria.native.client.limits import NativeCallOptions
 from noria.native.client.local import LocalJob, calls_at_once
 from noria.native.client.pickling import too_large
@@ -50,10 +50,11 @@ from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.thread import NativeJobThread
 from noria.native.client.values.stored import forget_recent, is_large_buffer, with_values
+from noria.native.hints import JailHints
 from noria.primitives.errors import InvalidOption
 from noria.work.capture.large.stored import StoredValue
 from noria.work.functions import Arguments
-from noria.work.preludes.call_setup import ENV_BYTES_MAX, ENV_COUNT_MAX, CallSetup
+from noria.work.preludes.call_setup import CallSetup
 
 if TYPE_CHECKING:
     from noria.client.resume.tier import ResumeTier
@@ -219,6 +220,8 @@ class NativeBackend:
         if isinstance(job, LocalJob) and job.workers == 1:
             native.sole_worker = SoleWorker()
         self.prints_logs = False
+        self.zone: tuple[str, ...] | None = None
+        """The time zone of commands, if it is not that of this process. See `command_zone`."""
         self.detached: DetachedThread | None = None
         """The job if it is detached. A map then hands over all its units at once, so the user can leave."""
         self._requirements: dict[Hashable, Requirements] = {}
@@ -354,11 +357,17 @@ class NativeBackend:
                 return reused
         resumed = self._resumed(files, None)
         record = resumed.attempts if resumed else record or AttemptRecord(seed=nonce)
-        call = self._with_link(self._header(record, command=command), files, map(os.fsencode, command))
+        call = self._header(record, command=command)
+        zone = self._zone_of(call)
+        # Replicas must agree, even if one of their miners overlooks hints.
+        hinted = zone if self.native.options.replicas in (None, 1) else ()
+        hints = JailHints(self._link(call, files, map(os.fsencode, command)), *hinted).packed()
+        parts = (Part(hints, None),) if hints else ()
         output = self.native.files.output
         future = NativeFuture(command[0], lambda stdout, _log, **_: bytes(stdout), call, files, output)
         future.resumed = resumed
-        return self._queue(future, record, call, (), files, command[0], label or " ".join(command)[:200])
+        future.expects_zone = bool(zone)
+        return self._queue(future, record, call, parts, files, command[0], label or " ".join(command)[:200])
 
     def clear(self) -> None:
         """Free the data that was kept for later calls."""
@@ -381,17 +390,19 @@ class NativeBackend:
     def _header(self, record: AttemptRecord, **what: Any) -> Call:
         return msgspec.structs.replace(self.native.limits, is_resumable=record.is_resumable, **what)
 
-    def _with_link(self, call: Call, files: UnitFiles, pieces: Iterable[bytes]) -> Call:
-        """Ask the jail for a link under the current folder's name, if the calls hold that name."""
+    def _zone_of(self, call: Call) -> tuple[str, ...]:
+        """Return the time zone that a command needs; nothing if it sets its own."""
+        if "TZ" in dict(call.env) or (call.command[0] == "env" and "".join(call.command[1:2])[:3] == "TZ="):
+            return ()
+        return command_zone() if self.zone is None else self.zone
+
+    def _link(self, call: Call, files: UnitFiles, pieces: Iterable[bytes]) -> str:
+        """Return the current folder's name if the calls hold it, so that their jails need a link."""
         current = self.native.files.current
         if not current.is_linked and not files.link_for(chain(pieces, (one.encode() for _, one in call.env))):
-            return call
+            return ""
         current.is_linked = True
-        env = dict(call.env) | {LINK_VARIABLE: str(current.path)}
-        size = sum(len(f"{name}{value}".encode()) for name, value in env.items())
-        if len(env) > ENV_COUNT_MAX or size > ENV_BYTES_MAX:
-            return call
-        return msgspec.structs.replace(call, env=tuple(sorted(env.items())))
+        return str(current.path)
 
     def _start(
         self,
@@ -410,8 +421,9 @@ class NativeBackend:
         self._requirements[kind] = needed
         resumed = self._resumed(files, replace(sent, requirements=needed))
         record = resumed.attempts if resumed else AttemptRecord()
+        call = self._header(record, python=sent.python)
         # The first piece is Noria's own code.
-        call = self._with_link(self._header(record, python=sent.python), files, sent.pieces[1:])
+        link = self._link(call, files, sent.pieces[1:])
         if resumed is not None:
             call = resumed.header(call)
         if not isinstance(self._job, LocalJob):
@@ -420,7 +432,8 @@ class NativeBackend:
             sent = resumed.as_first_sent(sent, call.seconds, self._secret)
         future = NativeFuture(name, sent.decode, call, files, self.native.files.output, may_split=may_split)
         future.resumed = resumed
-        parts = self._shared.split(sent.pieces)
+        pieces = (*sent.pieces[:-1], sent.pieces[-1] + JailHints(link).packed()) if link else sent.pieces
+        parts = self._shared.split(pieces)
         on_parts(parts)
         return self._queue(future, record, call, parts, files, kind, label, sent.values, **how)
 

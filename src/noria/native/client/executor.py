@@ -511,6 +511,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """Write the calls' files to the places of a command's ``--writes``."""
         self._backend.calls.files.use_places(places)
 
+    def _use_zone(self, zone: tuple[str, ...]) -> None:
+        """Give commands the time zone in which their run began."""
+        self._backend.zone = zone
+
     def estimate(self, *arguments: Any, compare: bool = False, **named: Any) -> Estimate:
         """Run a sample in one process of this machine's jail, and report results that differ outside it.
 

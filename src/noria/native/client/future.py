@@ -33,7 +33,7 @@ from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.values.returned import appendix_of
 from noria.native.connections.repeats import REPEATED
 from noria.native.jail.worker import ESCAPE, clip
-from noria.native.notes import REFUSED
+from noria.native.notes import REFUSED, ZONED
 from noria.native.outputs import has_folder, split_output, split_result
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Wei
@@ -65,6 +65,10 @@ STUCK: Final = (
     "{name} reached its time limit of {seconds:,} s without a new complete checkpoint: save "
     "{checkpoint!r} more often, or raise time_limit (--time-limit)"
 )
+IN_UTC: Final = (
+    "{name} ran in UTC and not in your time zone, because it has replicas or its miner has release 0.5.0 or "
+    "earlier: if it uses local times, begin the command with `env TZ=Europe/Lisbon`, or with your own zone"
+)
 
 
 class NativeFuture(NetworkFuture[T]):
@@ -92,6 +96,7 @@ class NativeFuture(NetworkFuture[T]):
         self._earlier_log = b""
         self._is_between_attempts = False
         self._may_retry = True
+        self.expects_zone = False
         self.resumed: ResumedUnit | None = None
         # `AttemptSeries.order` sets these. The series holds the input, and so goes when the call ends.
         self.series: AttemptSeries | None = None
@@ -256,6 +261,8 @@ class NativeFuture(NetworkFuture[T]):
             shown = error.error if isinstance(error, LongCallFailed) else error
             add_notes(shown, failure_notes(call, outcome))
             raise
+        if self.expects_zone:
+            self._check_zone(files.told, outcome.log)
         label = self.series.label if self.series else self._name
         for (kind, name), sentence in connection_problems(call, outcome.log).items():
             if (kind, name) not in files.told:
@@ -264,6 +271,11 @@ class NativeFuture(NetworkFuture[T]):
                     files.told.add((kind, name))
                 warn_of_job(sentence if kind == REFUSED else f"{label}: {sentence}", ConnectionTrouble)
         return value
+
+    def _check_zone(self, told: set[object], log: bytes) -> None:
+        if ZONED not in told and all(miss.kind != ZONED for miss in reports.misses(log)):
+            told.add(ZONED)
+            warn_without_raising(IN_UTC.format(name=self._name), RuntimeWarning)
 
     def _value(
         self,

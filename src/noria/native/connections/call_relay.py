@@ -59,7 +59,7 @@ class CallRelay:
         finally:
             self._stopping = None
             report = self._relay.take_report()
-            exchange.notes = connection_lines(REFUSED, report.refusals)
+            exchange.notes += connection_lines(REFUSED, report.refusals)
             exchange.notes += connection_lines(UNDELIVERED, report.undelivered)
             if not self._is_owners:
                 _log.info("native_call_connections", requester=requester, **report.log_fields())

@@ -15,9 +15,9 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from noria.native.bootstrap.references import LINK_VARIABLE
 from noria.native.calls import Call
 from noria.native.gpus.devices import Gpu
+from noria.native.hints import LINK_VARIABLE
 from noria.native.jail import launcher, process_ids, worker
 from noria.native.jail.libraries import linker_environment
 from noria.native.jail.network import ForeignSocket, JailNetwork, JailSockets, receive_sockets

@@ -364,8 +364,11 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
     sys.path.append(f"{OWN}/kit.zip")
     os.environ["PYTHONPATH"] = ":".join([sys.path[-1], *packages])
     site.setquit()
+    known = len(sys.path)
     for folder in packages:
         site.addsitedir(folder)
+    # A .pth file may add a folder by its name outside the jail. A search there would count as a missed file.
+    sys.path[known:] = [one for one in sys.path[known:] if not os.path.isabs(one) or os.path.exists(one)]
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     main, flush = importlib.import_module("noria_kit").main, ctypes.CDLL(None).fflush
     streams = sys.stdout, sys.stderr

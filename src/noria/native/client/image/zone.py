@@ -37,6 +37,15 @@ def zone_section() -> list[bytes]:
     return section(ZONE, _described(os.environ.get("TZ", SYSTEM_ZONE).removeprefix(":")))
 
 
+def command_zone() -> tuple[str, ...]:
+    """Return the local time zone's name and its POSIX rule, for a command's hints; nothing for UTC."""
+    if not (described := zone_section()):
+        return ()
+    name, rules = marshal.loads(described[-1])
+    # The last line of a zone's file is its present rule.
+    return (name, rules[:-1].rpartition(b"\n")[2].decode(errors="replace")) if rules else ("", name)
+
+
 @lru_cache(maxsize=1)
 def _described(setting: str) -> bytes:
     """Encode a zone's name and its file. A setting such as ``EST5`` holds its rules itself."""
