@@ -60,9 +60,13 @@ def test_the_option_env_has_the_last_word(move_to, env):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore:an earlier executor has made the same call")
-def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path):
+@pytest.mark.parametrize("is_command", [False, True])
+def test_results_from_another_zone_are_reused_with_a_warning(move_to, tmp_path, is_command):
     def resumed():
         with NativeExecutor.local(1, resume=tmp_path / "run") as executor:
+            if is_command:
+                commands = (["date", "-d", stamp, "+%H"] for stamp in ("@1700003000", "@1690000000"))
+                return [int(executor.submit_command(command).result()) for command in commands]
             return executor.submit(hours).result()
 
     move_to("UTC0")

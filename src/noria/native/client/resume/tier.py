@@ -85,12 +85,12 @@ class NativeTier:
 
     def symbols(self, sent: NativeCall | None) -> SymbolTable:
         """Return a unit's symbol table, still without names."""
-        if sent is None:
-            return SymbolTable({})
-        needs = sent.requirements
-        optional = {name: needs.installs(name) for name in sorted(needs.optional)}
         # A zone in `env` is in the fingerprint.
         zone = "" if "TZ" in dict(self._native._builder.setup.env) else zone_label()
+        if sent is None:
+            return SymbolTable({}, zone=zone)
+        needs = sent.requirements
+        optional = {name: needs.installs(name) for name in sorted(needs.optional)}
         return SymbolTable({}, sets=sent.sets, optional=optional, zone=zone)
 
     def decode(
