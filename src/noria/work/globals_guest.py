@@ -17,7 +17,7 @@ ITEMS_MAX = 20_000
 BUFFER_BYTES_MAX = 262_144
 ATOMS = {int, float, str, bytes, bool, type(None)}
 CONTAINERS: Any = (dict, list, set, tuple, deque)
-ITERATORS = (type(iter([])), type(iter(())), type(iter(range(0))))
+ITERATORS: Any = (type(iter([])), type(iter(())), type(iter(range(0))))
 
 
 def observe(module: Any, own: Any) -> Any:
