@@ -10,6 +10,7 @@ import pytest
 
 from noria.market.requester.errors import UnitRefused
 from noria.market.requester.scheduling import placement
+from noria.market.requester.units import UnitState
 from noria.market.requester.watchdog import FEW_HAVE_RUNTIME, INSTALLING
 from noria.work.units.ids import program_id
 from noria.work.workers import ProgramSource
@@ -133,3 +134,29 @@ async def test_with_a_confidence_colluders_that_inherit_seats_are_caught():
     async with job_of(OLDER, OLDER, LYING, LYING, READY, has_confidence=True) as job:
         right(await run(job, 1))
         assert banned(job)
+
+
+@pytest.mark.parametrize("choose", ["best", "lot"])
+@virtually
+async def test_plain_calls_pass_the_units_that_wait_for_an_installation(choose):
+    async with job_of(READY, READY | {"preparing_answers": 12}, choose=choose) as job:
+        right(await run(job, 1, None))
+        waiting = asyncio.create_task(run(job, 6))
+        await asyncio.sleep(3)
+        async with asyncio.timeout(8):
+            right(await run(job, 4, None))
+        assert not waiting.done()
+        right(await waiting)
+        assert (banned(job), job.runner.scheduler.counts.local_runs) == ([], 0)
+
+
+@virtually
+async def test_a_reruns_former_miner_inherits_its_seat_from_all_others():
+    async with job_of(READY, READY, OLDER, choose="lot", has_confidence=True) as job:
+        right(await run(job, 1, None))
+        unit = TrackedUnit(b"doubted", runtime=RUNTIME).unit
+        state = UnitState(unit, unit.unit_id, unit.fuel_limit, unit.input_bytes, 2, False)
+        seating = job.runner.scheduler.seating
+        first = next(seating.next_in_order(state)).index
+        unit.former = {first: None}
+        assert len(seating.rivals(state, first)) == 3

@@ -112,7 +112,7 @@ class Watchdog:
         asked = [each.runtimes for each in self._assignments if each.runtimes.is_asked]
         lacking = sum(each.has_lasting_problem for each in asked)
         if self._scheduler.placement.awaits_runtime:
-            if lacking:
+            if any(each.is_installing for each in asked):
                 self._report("installing", INSTALLING)
             return
         if self._scheduler.is_lot:

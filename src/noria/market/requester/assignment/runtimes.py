@@ -44,10 +44,14 @@ class MinerRuntimes:
         return max(map(self.objection, self._ask_at), default="")
 
     @property
+    def is_installing(self) -> bool:
+        """Whether a preparation has lasted longer than loading does."""
+        return bool(self._preparing) and self._clock() - self._preparing_since > LOADING_SECONDS
+
+    @property
     def has_lasting_problem(self) -> bool:
         """Whether the job should look for another miner."""
-        is_installing = bool(self._preparing) and self._clock() - self._preparing_since > LOADING_SECONDS
-        return is_installing or bool(self._refusals)
+        return self.is_installing or bool(self._refusals)
 
     def want(self, program: bytes) -> None:
         """Ask about a runtime before the next order, unless that has happened."""

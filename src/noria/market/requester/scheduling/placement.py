@@ -95,6 +95,9 @@ class MinerEligibility:
             return False
         if self._waits_for_installation(state, others, now):
             self.awaits_runtime = True
+            if holders and not any(each.reveal_requested or each.signed for each in state.replicas):
+                # Its replicas would fill the ready miners for minutes, and keep all other calls out.
+                self._table.withdraw(state)
             return True
         if not self.has_last_miners or len(holders) + len(willing) >= state.required:
             return True

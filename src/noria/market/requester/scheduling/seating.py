@@ -132,11 +132,7 @@ class SeatAllocator:
         """Yield the miners that may take a unit's vacant seats, in its order, even if they are busy."""
         if not self._table.assignments:
             return
-        indexes = self._indexes(state)
-        if state.unit is not None and (former := state.unit.former):
-            # A miner that has confirmed the doubted result would only repeat itself.
-            indexes.sort(key=former.__contains__)
-        for index in indexes:
+        for index in self._indexes(state):
             if not self.has_left(index):
                 yield from untried(state, [self._table.assignments[index]])
 
@@ -155,7 +151,11 @@ class SeatAllocator:
             newcomers = sorted(self._table.assignments.keys() - holders.keys() - set(order.spares))
             self._random.shuffle(newcomers)
             order.spares += newcomers
-        return list(holders | dict.fromkeys(order.spares))
+        indexes = list(holders | dict.fromkeys(order.spares))
+        if state.unit is not None and (former := state.unit.former):
+            # A miner that has confirmed the doubted result would only repeat itself.
+            indexes.sort(key=former.__contains__)
+        return indexes
 
     def _draw_order(self, state: UnitState) -> SeatOrder:
         most = len(self._tickets)
