@@ -388,3 +388,16 @@ def test_a_packages_programs_are_on_the_path(tmp_path, publish):
         assert bench.value("import os; result = os.popen('six').read()", packages=("tool==1",)) == "6\n"
     finally:
         bench.machine.close()
+
+
+@pytest.mark.long
+def test_calls_share_the_answer_that_a_wheel_does_not_exist(publish, tmp_path, monkeypatch):
+    packages = Packages(tmp_path / "cache", 1 << 30)
+    with pytest.raises(MachineFailure, match="cannot install tiny-late==1"), use(packages, "tiny_late==1"):
+        pass
+    publish("tiny_late", "1")
+    with pytest.raises(MachineFailure, match="asked again within"), use(packages, "tiny_late==1"):
+        pass
+    monkeypatch.setattr(installer, "ABSENT_SECONDS", 0)
+    with use(packages, "tiny_late==1") as folder:
+        assert (folder / "tiny_late.py").exists()

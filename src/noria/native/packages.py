@@ -44,6 +44,8 @@ INSTALLATIONS_MAX: Final = 16
 """Each is a process outside any jail. A caller has one at a time, so that many callers wait for no other."""
 FREE_BYTES_MIN: Final = 2 << 30
 POLL_SECONDS: Final = 0.5
+ABSENT_SECONDS: Final = 60
+"""How long calls share the answer that a wheel does not exist. It is short, because an index can be wrong."""
 PIP_OPTIONS: Final = (
     *("--only-binary", ":all:", "--no-cache-dir", "--no-input", "--quiet"),
     # pip would build a dependency that a wheel names by its URL, and so run its code.
@@ -55,6 +57,10 @@ VERSIONS: Final = re.compile(r"[\w.,*+!<>=~]*", re.ASCII)
 
 class NoWheel(MachineFailure):
     """pip has failed to install a requirement."""
+
+
+class _WheelAbsent(NoWheel):
+    """The index has answered, and lists no such wheel."""
 
 
 class WheelSupplier(Protocol):
@@ -93,6 +99,8 @@ class Packages:
         self._staged: dict[Path, int] = {}
         """The scratch folder of each wheel that is being installed, with its present size."""
         self._users: Counter[Path] = Counter()
+        self._absent: deque[tuple[Path, float, str]] = deque(maxlen=PACKAGES_MAX)
+        """The wheels that the index has lacked, each with the time and the message."""
         for leftover in (self._trees, self._staging):
             shutil.rmtree(leftover, ignore_errors=True)
         for each in (folder, self._wheels, self._trees):
@@ -219,6 +227,9 @@ class Packages:
                 self._installation_ended.wait(POLL_SECONDS)
             if wheel.exists():
                 return
+            for absent, asked_at, message in self._absent:
+                if absent == wheel and time.monotonic() - asked_at < ABSENT_SECONDS:
+                    raise NoWheel(f"{message}\nThe index is asked again within {ABSENT_SECONDS} s.")
             self._staged[staging] = 0
         try:
             target = staging / "target"
@@ -229,6 +240,10 @@ class Packages:
             with self._lock:
                 self._sizes[target.rename(wheel)] = size
                 self._staged[staging] = 0
+        except _WheelAbsent as error:
+            with self._lock:
+                self._absent.append((wheel, time.monotonic(), str(error)))
+            raise
         finally:
             shutil.rmtree(staging, ignore_errors=True)
             with self._installation_ended:
@@ -275,7 +290,11 @@ class Packages:
             if process.returncode:
                 log.seek(0)
                 last = "\n".join(one.rstrip()[:140] for one in deque(log, 2))
-                raise NoWheel(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
+                log.seek(0)
+                # pip ends with the same words and status if the index is out of reach, but it retries first.
+                is_absent = "No matching distribution" in last and not any("Retrying" in one for one in log)
+                failure = _WheelAbsent if is_absent else NoWheel
+                raise failure(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
 
     def _make_room(self, staging: Path, size: int, line: str) -> None:
         """Remove the wheels that have been unused for longest, until `size` bytes in `staging` fit."""
