@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from noria._core import Engine
 from noria.bindings.access import NotANode
-from noria.client.job.setup import Connected, fund
+from noria.client.job.setup import Connected, fund, fund_default
 from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.client.sponsors import PaymentUnconfirmed, read_outcome
 from noria.client.wallet import GroupDeclines, Wallet, faucet
@@ -322,6 +322,18 @@ async def test_a_job_takes_the_rest_of_an_allowance_and_then_explains_the_shortf
     assert 60 * NOR < issuer.sent < 100 * NOR
     with pytest.raises(NotFunded, match=r"budget of 60 NOR.*allowance has .*noria network use"):
         await fund(Connected(issuer.chain), laptop, Wei(60 * NOR))
+
+
+async def test_a_default_budget_gives_way_to_a_small_allowance(
+    issuer: Issuer, url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    save_network(GroupNetwork("uni", Chain.genesis_root, (url,), "line", b"", sponsor=Sponsor((url,), KEY)))
+    laptop = Wallet(PrivateKey(b"l" * 32))
+    assert await fund_default(Connected(issuer.chain), laptop, Wei(120 * NOR)) == 60 * NOR
+    assert await fund_default(Connected(issuer.chain), laptop, Wei(120 * NOR)) == 12 * NOR
+    with pytest.raises(NotFunded, match="noria network use"):
+        await fund_default(Connected(issuer.chain), laptop, Wei(1200 * NOR))
 
 
 async def test_the_line_of_a_moved_fund_names_the_remedy() -> None:

@@ -34,6 +34,8 @@ class BatchJob:
         The spending limit in wei.
     on_connected
         Receives the job once it knows its chain, before any unit is submitted.
+    has_default_budget
+        Whether the user has named no budget, so that a native job may take a smaller one.
     handle
         The job, once it has begun. It gives the costs also after an error. The run does not take a caught
         miner to court: call `JobHandle.dispute` afterwards.
@@ -43,6 +45,7 @@ class BatchJob:
     options: JobOptions
     reporter: BatchReporter = QUIET
     on_connected: Callable[[JobHandle], None] | None = None
+    has_default_budget: bool = False
     handle: JobHandle | None = field(default=None, init=False)
 
     @contextmanager

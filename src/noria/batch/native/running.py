@@ -144,7 +144,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         return NativeExecutor.local(**of_calls)
     options = job.options
     return NativeExecutor(
-        budget=job.budget,
+        budget=None if job.has_default_budget else job.budget,
         node=options.get("node"),
         replicas=options.get("replicas"),
         max_price=options.get("max_price"),

@@ -103,6 +103,7 @@ def run(
         refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
     if local:
         check_local(files, terms, budget=budget, developer=developer)
+    is_default = budget is None
     if budget is None:
         budget = NATIVE_BUDGET if native.native else BUDGET
     wei = amount_option(budget, "--budget")
@@ -111,7 +112,16 @@ def run(
     if native.native:
         from noria.cli.native.running import run_command
 
-        run_command(files, native, wei, options, formats.encoding, is_local=local, as_json=json_output)
+        run_command(
+            files,
+            native,
+            wei,
+            options,
+            formats.encoding,
+            is_local=local,
+            has_default_budget=is_default,
+            as_json=json_output,
+        )
         return
     for_programs = files.check(has_rule=terms.confidential is not None, has_developer=developer is not None)
     if local:

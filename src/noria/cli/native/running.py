@@ -39,6 +39,7 @@ def run_command(
     encoding: str | None,
     *,
     is_local: bool = False,
+    has_default_budget: bool = False,
     as_json: bool,
 ) -> None:
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
@@ -66,6 +67,7 @@ def run_command(
         is_local=is_local,
     )
     job = terminal_job(budget, options)
+    job.has_default_budget = has_default_budget
     if has_input := _has_unread_input():
         show_warning(NO_INPUT)
 

@@ -95,6 +95,8 @@ class JobThreadSettings:
     """How long the job waits for the next program; None for the default of its chain."""
     warns_of_waits: bool = True
     """Whether to warn when the job makes no progress. A progress bar makes this unnecessary."""
+    may_lower_budget: bool = False
+    """Whether `budget` is only a default, which gives way if the wallet cannot get that much."""
 
 
 def settings_of(

@@ -220,6 +220,21 @@ async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:
         return
 
 
+async def fund_default(connected: Connected, wallet: Wallet, budget: Wei) -> Wei:
+    """Fund a default budget, or else a half or a tenth of it, and return that. Raises like `fund`.
+
+    An invitation from before its group turned native allows only that budget, without the gas. Each step
+    costs requests to the issuer, so there are few.
+    """
+    *larger, smallest = (Wei(budget // divisor) for divisor in (1, 2, 10))
+    for amount in larger:
+        with suppress(NotFunded):
+            await fund(connected, wallet, amount)
+            return amount
+    await fund(connected, wallet, smallest)
+    return smallest
+
+
 def pinned_program(facts: ChainFacts, runtime: Runtime | str | None) -> ProgramId:
     """Return the id of `runtime`, or of this version's Python runtime.
 

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -33,6 +34,7 @@ from noria.client.job.setup import (
     connect,
     court_terms,
     fund,
+    fund_default,
     hire_enclaves,
     is_unpinned_science,
     job_config,
@@ -75,6 +77,7 @@ from noria.market.requester.verification.local_execution import PoolExecution
 from noria.market.requester.verification.policy import VerificationPolicy, evaluate
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.work.runtimes import SCIENCE, Runtime, ensure_installed
 from noria.work.units.ids import ProgramId
@@ -130,7 +133,7 @@ class JobThread:
     these hooks:
 
     - `NativeJobThread` overrides `_find_program`, `_new_logs` and `_new_runner`, because native calls have
-      their own program, logs and miners. It extends `view` to mark the job as native.
+      their own program, logs and miners. It extends `_run_job` and `view`.
     - `DetachedThread`, which extends `NativeJobThread`, overrides `_run_job`, because its runner funds and
       guards its own jobs. It extends `add` and `view` to tell when the user can leave, and `_end_threads` to
       close its folder.
@@ -292,7 +295,9 @@ class JobThread:
             self._lingering = self._new_lingering(self._journal)
             # An adopted job already holds its budget. With lingering, `_new_runner` therefore funds the
             # wallet only if it finds none.
-            if self._lingering is None:
+            if settings.may_lower_budget:
+                await self._fund_default()
+            elif self._lingering is None:
                 await fund(connected, self.wallet, settings.budget)
             self._transport = self._transport or await connected.transport()
             self._runner, config = await self._new_runner(self._transport, self._journal)
@@ -310,6 +315,16 @@ class JobThread:
             tasks.spawn(self._compile(self._runner, self._local_runs))
         with closing(self._lingering) if self._lingering else guarded(self.wallet, config, self._journal):
             await self._runner.run()
+
+    async def _fund_default(self) -> None:
+        default = self.settings.budget
+        budget = await fund_default(self._connected, self.wallet, default)
+        if budget < default:
+            self.settings = replace(self.settings, budget=budget)
+            self._warn_network(
+                f"the job's budget is {exact_amount(budget)}, because the wallet cannot get the default of "
+                f"{exact_amount(default)}: set a budget, or pass a new invitation to `noria network use`"
+            )
 
     def _new_lingering(self, journal: JobJournal) -> LingerHandover | None:
         settings = self.settings
