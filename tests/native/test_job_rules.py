@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
+from noria.market.messages import DISK_FULL, Ordered, Refused
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import closing_lines, explain, shortfalls
@@ -24,6 +25,7 @@ from tests.native.fake_miners import (
     CORE_SECOND,
     GIB,
     Miner,
+    Side,
     Submitted,
     call_of,
     config_of,
@@ -531,3 +533,18 @@ async def test_a_full_disk_blames_nobody_and_loses_nothing(tmp_path, monkeypatch
         assert content_of((await unit).files) == CONTENT
         assert not world.job.view().problem
     assert (len(miner.begun), len(warnings)) == (1, 1)
+
+
+@virtual
+async def test_full_disks_are_named_at_once_and_end_the_job_after_its_patience(monkeypatch):
+    def refuse(side, order):
+        return Ordered([Refused(unit.number, "busy", DISK_FULL) for unit in order.units])
+
+    monkeypatch.setattr(Side, "order", refuse)
+    told = []
+    async with native_job(Miner(0), Miner(1), warn=told.append, patience=15) as world:
+        async with asyncio.timeout(25):
+            (unit,) = await world.run(call_of())
+    assert isinstance(unit.error, JobStalled)
+    assert DISK_FULL in str(unit.error)
+    assert DISK_FULL in told[0]

@@ -14,7 +14,7 @@ from noria.client.wallet import open_wallet
 from noria.market.requester.errors import BudgetSpent, NoMachine
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import PROGRAM, Call, pack_header
-from noria.native.client.thread import NativeJobThread
+from noria.native.client.thread import NOT_OPEN, NativeJobThread
 from noria.native.outputs import split_output
 from noria.primitives.addresses import parse_address
 from tests.cli.command import noria
@@ -66,6 +66,16 @@ def test_a_call_that_cannot_run_locks_no_money(call, options, error, words):
     with job_thread(**options) as thread, pytest.raises(error, match=words):
         run(thread, call)
     assert (thread.view().job, thread.row) == (None, None)
+
+
+def test_a_slow_opening_says_what_it_waits_for(monkeypatch):
+    told = []
+    monkeypatch.setattr("noria.native.client.thread.WARN_SECONDS", 0)
+    with job_thread(replicas=2) as thread:
+        monkeypatch.setattr(thread, "_warn_waiting", told.append)
+        with pytest.raises(NoMachine):
+            run(thread, CALL)
+    assert told == [NOT_OPEN]
 
 
 def test_a_member_gets_its_files_and_every_summary_says_not_verified(tmp_path):

@@ -68,6 +68,8 @@ FOLDER_MISSING: Final = "folder-missing"
 """The reason of a refusal or failure if the miner lacks a manifest or a chunk. Upload the folder again."""
 NO_ROOM: Final = "no-room"
 """The name of a refusal if the assignment's units and results leave no room for a folder. Try again later."""
+DISK_FULL: Final = "this miner's disk is full"
+"""The text of a refusal ``busy`` that only the owner can end. Released miners have no other sign for it."""
 FOLDER_REFUSED: Final = "folder-refused"
 """The name of a refusal if this miner will never take the folder in this job. Choose another miner."""
 

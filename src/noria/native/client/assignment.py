@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from noria.market.messages import (
+    DISK_FULL,
     FOLDER_MISSING,
     NO_ROOM,
     NOT_MEMBER,
@@ -207,7 +208,12 @@ class NativeAssignment:
     @property
     def is_in_queue(self) -> bool:
         """Whether the miner answers, and lets a call wait for its turn."""
-        return self.is_answering and self.is_busy
+        return self.is_answering and self.is_busy and not self.has_full_disk
+
+    @property
+    def has_full_disk(self) -> bool:
+        """Whether the miner's latest refusal was for its disk, so that no call's turn will come."""
+        return self.lacks_room and self._busy_reason.endswith(DISK_FULL)
 
     @property
     def is_downloading(self) -> bool:
@@ -263,6 +269,7 @@ class NativeAssignment:
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""
+        is_refusing = self.lacks_room and bool(self.pending)
         return replace(
             self.channel.view(),
             workers=self.channel.large_workers or (self.channel.workers and self.machine.cores),
@@ -271,8 +278,8 @@ class NativeAssignment:
             running=self._running,
             queued=self._queued,
             held=self._held,
-            note=self._note or (self._busy_reason if self.lacks_room and self.pending else ""),
-            lacks_room=self.lacks_room and bool(self.pending),
+            note=self._note or (self._busy_reason if is_refusing or self.has_full_disk else ""),
+            lacks_room=is_refusing and not self.has_full_disk,
         )
 
     # ------------------------------------------------------------ commands from the job

@@ -556,7 +556,9 @@ class NativeJob:
             waited = rough_duration(self._stalled_seconds + self._offline_seconds + self._queued_seconds)
             advice = f"no call has run for {waited}: raise `patience` to wait longer"
             self._fail_all(JobStalled(f"{advice}. {explain(self.view())}"))
-        elif self._stalled_seconds + self._queued_seconds > WARN_SECONDS:
+        elif self._stalled_seconds + self._offline_seconds + self._queued_seconds > WARN_SECONDS or (
+            assignments and all(each.has_full_disk for each in assignments)
+        ):
             self._warn_once(self._notices.waiting, str(explain(self.view())))
 
     def _warn_once(self, warn: Callable[[str], None], message: str) -> None:

@@ -14,6 +14,7 @@ import msgspec
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members
+from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
@@ -32,7 +33,7 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
 from noria.native.client.chunk_sizes import CHUNKS_PER_WORKER
-from noria.native.client.job import QUEUE_SECONDS, NativeJob
+from noria.native.client.job import QUEUE_SECONDS, WARN_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
 from noria.native.client.search import (
     SWITCHED_OFF,
@@ -46,9 +47,14 @@ from noria.native.gpus.prices import gpu_prices
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Wei
 
 SURVEY_SECONDS: Final = 120.0
+NOT_OPEN: Final = (
+    "The job is not open yet: it waits for the miners' offers, or for a block with its payment. "
+    "`noria network status` shows whether the nodes make blocks, and whether their disks are full."
+)
 
 
 def native_config(
@@ -110,6 +116,7 @@ class NativeJobThread(JobThread):
     - `_new_logs` keeps reports out of the logs, and does not treat a later attempt as a repetition, because
       native code may print something else each time.
     - `_new_runner` hires miners before it builds a `NativeJob`, because their offers decide the job's caps.
+    - `_run_job` also warns of a slow opening, because a `NativeJob` watches the time only once it is open.
     - `view` marks the snapshot as native, because the base class builds it while there is no runner.
 
     `DetachedThread` overrides none of the first three, but it never calls `_new_runner`. It hands `_hire` and
@@ -193,6 +200,18 @@ class NativeJobThread(JobThread):
 
     def _find_program(self) -> JobProgram:
         return JobProgram(PROGRAM, False, None)
+
+    async def _run_job(self, tasks: BackgroundTasks) -> None:
+        def warn_unless_open() -> None:
+            if self.view().state == "opening":
+                self._warn_waiting(NOT_OPEN)
+
+        seconds = WARN_SECONDS + confirmation_wait_seconds(self._connected.access)
+        timer = asyncio.get_running_loop().call_later(seconds, warn_unless_open)
+        try:
+            await super()._run_job(tasks)
+        finally:
+            timer.cancel()
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
         config = await job_config(self._connected, self.program, self.settings)

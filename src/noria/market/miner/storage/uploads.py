@@ -17,6 +17,7 @@ from typing import Final
 
 from noria.market.messages import (
     BLOBS_MAX,
+    DISK_FULL,
     FOLDER_MISSING,
     FOLDER_REFUSED,
     NO_ROOM,
@@ -498,7 +499,7 @@ def _too_large(what: str, size: int, room: int) -> str:
 
 def _storage_refusal(error: Exception) -> Declined:
     if isinstance(error, DiskFull):
-        return _StoreFull("busy", "this miner's disk is full")
+        return _StoreFull("busy", DISK_FULL)
     if isinstance(error, QuotaExceeded):
         return _StoreFull("busy", "this miner's blob store is full")
     return Declined("busy", f"this miner cannot store blobs: {type(error).__name__}")
