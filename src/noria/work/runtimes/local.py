@@ -115,7 +115,7 @@ def ensure_installed(name: str = "python") -> Runtime:
     except RuntimeDamaged:
         notice = f"reinstalling the damaged {name} runtime in {runtimes_folder()}"
     if name == SCIENCE:
-        notice += ": this takes 2 to 4 minutes and 3 GB of memory"
+        notice += ": this takes 3 GB of memory and 2 to 4 minutes, or longer on a busy machine"
     print(notice, file=sys.stderr, flush=True)
     with stderr_progress() as progress:
         return install(name, progress=progress)
