@@ -20,8 +20,8 @@ the work `protocol`. A miner releases a result only if the voucher covers it, an
 voucher as it verifies results. Each side thus risks only a limited number of units.
 
 `enclaves` checks a miner's trusted hardware for the requester, and `jury` does a miner's duty in the court.
-`registry_changes` changes a miner's registration. `sponsorship` and `faucet_answers` define the messages with
-which a new account asks for its first money.
+`registry_changes` changes a miner's registration, and `standing` explains it. `sponsorship` and
+`faucet_answers` define the messages with which a new account asks for its first money.
 
 Two rules hold throughout. Every message from a peer is untrusted, so its size and its cost are bounded. And a
 reorganisation can give a job's number to another job, so neither side identifies a job by its number alone.
