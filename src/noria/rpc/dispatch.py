@@ -328,9 +328,7 @@ def _id_of(text: bytes) -> Raw | None:
 
 
 def _parse_reason(error: Exception) -> str:
-    if isinstance(error, RecursionError):
-        return "nested too deeply"
-    return "text is not UTF-8" if isinstance(error, UnicodeDecodeError) else str(error)
+    return "nested too deeply" if isinstance(error, RecursionError) else str(error)
 
 
 def rpc_error(error: Exception, method: str) -> RpcError:

@@ -97,8 +97,6 @@ class Method:
                 msgspec.json.decode(given[index], type=param.codec.wire)
             except msgspec.MsgspecError as error:
                 return invalid_params(f"invalid argument {index}: {_lower_first(str(error))}")
-            except UnicodeDecodeError:
-                return invalid_params(f"invalid argument {index}: text is not UTF-8")
         return invalid_params("invalid arguments")
 
 
