@@ -2,11 +2,14 @@ from __future__ import annotations
 
 import io
 import json
+import signal
+import subprocess
+import sys
 
 import pytest
 import structlog
 
-from noria.node.logs import configure_logging
+from noria.node.logs import CRASH_LOG_BYTES_MAX, configure_logging, record_crashes, rotate_crash_log
 
 
 def lines(level: str = "info") -> tuple[io.StringIO, structlog.typing.FilteringBoundLogger]:
@@ -63,3 +66,34 @@ def test_text_for_people_has_no_colours_in_a_file() -> None:
     assert "node_started" in stream.getvalue()
     assert "head=5" in stream.getvalue()
     assert "\x1b" not in stream.getvalue()
+
+
+CRASH = """
+import os, pathlib, resource
+from noria.node.logs import record_crashes
+
+def doomed():
+    os.abort()
+
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+record_crashes(pathlib.Path())
+doomed()
+"""
+
+
+@pytest.mark.slow
+def test_the_stack_of_a_crash_replaces_a_full_log_and_outlasts_restarts(tmp_path) -> None:
+    log = tmp_path / "crash.log"
+    log.write_text("old\n" * CRASH_LOG_BYTES_MAX)
+    assert subprocess.run([sys.executable, "-c", CRASH], cwd=tmp_path).returncode == -signal.SIGABRT
+    assert log.read_text().startswith("Fatal Python error: Aborted")
+    for _ in range(2):
+        rotate_crash_log(tmp_path)
+        log.touch()
+    assert "in doomed" in (tmp_path / "crash.log.1").read_text()
+
+
+def test_a_crash_log_that_cannot_be_written_stops_no_node(tmp_path) -> None:
+    (tmp_path / "file").touch()
+    record_crashes(tmp_path / "file")
+    assert (tmp_path / "file").read_text() == ""

@@ -1,11 +1,14 @@
-"""The node's log: one line per event on standard error, as text or JSON."""
+"""The node's logs: one line per event, as text or JSON, and the stacks at a crash."""
 
 from __future__ import annotations
 
+import faulthandler
 import logging
+import os
 import sys
 from collections.abc import MutableMapping
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, TextIO
 
 import structlog
@@ -15,6 +18,9 @@ from noria.primitives.disk.storage_faults import StorageFault, is_disk_full
 from noria.primitives.text import mask_unprintable
 
 LEVELS: Final = ("debug", "info", "warning", "error")
+CRASH_LOG: Final = "crash.log"
+CRASH_LOG_BYTES_MAX: Final = 1 << 20
+"""Room for about a hundred crashes. A service manager may restart a crashing node for ever."""
 _SECRETS: Final = (
     "private_key",
     "secret",
@@ -70,6 +76,30 @@ def configure_logging(level: str = "info", *, json: bool = False, stream: TextIO
         logger_factory=lambda *_: _LossyLogger(target),
         cache_logger_on_first_use=False,
     )
+
+
+def record_crashes(folder: Path) -> None:
+    """Append each thread's Python stack to the folder's `CRASH_LOG` at a fatal signal, such as SIGSEGV.
+
+    Call this before the process runs any WebAssembly. Its traps are signals too, and the handler that was
+    installed last gets them first.
+    """
+    path = folder / CRASH_LOG
+    # The node itself explains a folder that cannot be written.
+    with suppress(OSError):
+        folder.mkdir(parents=True, exist_ok=True)
+        if path.exists() and path.stat().st_size > CRASH_LOG_BYTES_MAX:
+            rotate_crash_log(folder)
+        # The file stays open, because the interpreter can also crash while it shuts down.
+        faulthandler.enable(os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600))
+
+
+def rotate_crash_log(folder: Path) -> None:
+    """Rename the folder's `CRASH_LOG` to ``crash.log.1``, unless it is empty or missing."""
+    path = folder / CRASH_LOG
+    with suppress(FileNotFoundError):
+        if path.stat().st_size:
+            path.replace(f"{path}.1")
 
 
 class _LossyLogger(structlog.WriteLogger):

@@ -20,7 +20,7 @@ from noria.client.sponsors import seek_admission
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidSetting, KeyInUse
 from noria.node.full import FullNode
-from noria.node.logs import configure_logging
+from noria.node.logs import configure_logging, record_crashes
 from noria.node.view import NodeView
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import MineFolder, MinerIdentity, MustStayStopped, SavedNetwork, write_private
@@ -61,6 +61,7 @@ class MinerNode:
     def run(self) -> None:
         """Run the node in this thread, with its log in the miner's folder."""
         self._mining: MiningRun | None = None
+        record_crashes(self.home.path)
         with self.home.open_log() as log:
             configure_logging(self.config.log_level, stream=log)
             try:

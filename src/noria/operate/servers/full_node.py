@@ -12,7 +12,7 @@ import uvloop
 from noria.node.config import NodeConfig
 from noria.node.errors import KeyInUse
 from noria.node.full import FullNode
-from noria.node.logs import configure_logging
+from noria.node.logs import configure_logging, record_crashes
 from noria.node.view import NodeView
 from noria.operate.miner.folder import MustStayStopped
 from noria.operate.miner.settings import SIMULATED_NETWORK
@@ -30,6 +30,7 @@ def serve(config: NodeConfig, report: Report) -> None:
     configure_logging(config.log_level, json=config.log_json)
     with bad_argument(InvalidRpcConfig):
         server = node_rpc_config(config)
+    record_crashes(config.data_dir)
     try:
         uvloop.run(_serve(config, server, report))
     except KeyInUse as error:

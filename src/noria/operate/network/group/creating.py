@@ -23,12 +23,13 @@ from noria.node.group.issued import Issued, IssuedInvitations, id_of
 from noria.node.group.lobby import Lobby
 from noria.node.group.messages import FOUNDERS_MAX, NAME, NetworkKind
 from noria.node.group.public_genesis import FOUNDERS_MIN
+from noria.node.logs import CRASH_LOG
 from noria.node.programs.science import install_science
 from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.log import last_lines
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
-from noria.operate.network.group.folder import OUTPUT, Member, find_member, has_chain, require_unused
+from noria.operate.network.group.folder import Member, find_member, has_chain, require_unused
 from noria.operate.network.group.inviting import describe
 from noria.operate.network.group.public import report_founders
 from noria.operate.reports import Progress, Report
@@ -117,7 +118,7 @@ def reconfigure(folder: Path, member: Member, report: Report) -> Member:
 
 async def create_group(home: MineFolder, member: Member, plan: LobbyPlan, report: Report) -> Member:
     """Run the lobby until the plan lets the group start, and store the genesis."""
-    with _installing_runtime(home.path / OUTPUT) as has_runtime:
+    with _installing_runtime(home.path / CRASH_LOG) as has_runtime:
         async with Candidate(home, member) as own:
             issued = IssuedInvitations(home.path)
             if (first := first_invitation(home.path, member)) is None:

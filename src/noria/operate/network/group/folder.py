@@ -38,8 +38,6 @@ from noria.primitives.types import Wei
 
 LOOPBACK: Final = "127.0.0.1"
 STATE: Final = "state.json"
-OUTPUT: Final = "crash.log"
-"""Standard error of the latest background process."""
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
+from noria.node.logs import CRASH_LOG, rotate_crash_log
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
 from noria.operate.miner.agents import is_batch_edited
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.log import last_lines
 from noria.operate.network.group import service
 from noria.operate.network.group.folder import (
-    OUTPUT,
     STATE,
     Member,
     NodeState,
@@ -188,6 +188,15 @@ def miner_count(url: str) -> int:
     return Endpoint(url).quantity("eth_call", call, "latest")
 
 
+def _exit_reason(folder: Path) -> str:
+    """Return the last words of the node's background process, if it has left any."""
+    # The stacks of 100 threads with 100 frames each can follow a crash's first line.
+    lines = last_lines(folder / CRASH_LOG, 11_000)
+    if any(line.startswith("Fatal Python error") for line in lines):
+        return f"{folder / CRASH_LOG} records a crash"
+    return "".join(lines[-1:]).removeprefix("error: ")
+
+
 def _report_start(
     folder: Path, member: Member, state: NodeState, autostart: Autostart, report: Report
 ) -> int | None:
@@ -230,12 +239,12 @@ def _report_relays(node: Endpoint, report: Report) -> None:
 
 def _launch(folder: Path, autostart: Autostart) -> subprocess.Popen[bytes] | None:
     """Start the node's process, and return it unless systemd owns it."""
-    for name in (STATE, OUTPUT):
-        (folder / name).unlink(missing_ok=True)
+    (folder / STATE).unlink(missing_ok=True)
+    rotate_crash_log(folder)
     # A unit that starts at login would end at logout, so only a lingering user's unit runs the node now.
     if autostart is Autostart.AT_BOOT and service.start(folder):
         return None
-    with (folder / OUTPUT).open("wb") as output:
+    with (folder / CRASH_LOG).open("ab") as output:
         return subprocess.Popen(
             service.node_command(folder),
             stdin=subprocess.DEVNULL,
@@ -259,7 +268,7 @@ def _await(folder: Path, child: subprocess.Popen[bytes] | None, report: Report) 
             if state.event == "error":
                 raise OperationError(state.text)
             if not is_running and (has_run or has_exited):
-                reason = "".join(last_lines(folder / OUTPUT, 1)).removeprefix("error: ") or "no message"
+                reason = _exit_reason(folder) or "no message"
                 raise OperationError(f"the node has exited ({reason}): see {command_for('logs', folder)}")
             has_run = is_running
             if state != last:
