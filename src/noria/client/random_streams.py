@@ -21,6 +21,7 @@ from typing import Any, Final
 from noria.primitives.errors import Error
 from noria.primitives.hashes import blake3
 from noria.work.capture.pickled import Pickled
+from noria.work.guest.encoder import SCALARS
 
 COUNTED_MAX: Final = 1 << 17
 """Number of different calls that a counter remembers: about 12 MB."""
@@ -197,6 +198,8 @@ def _listed(state: Any) -> object:
 
 def _nested(values: Iterable[object], depth: int) -> Iterator[object]:
     for value in values:
+        if type(value) in SCALARS:
+            continue
         yield value
         if not depth or callable(value) or isinstance(value, type(sys)):
             continue

@@ -55,10 +55,10 @@ def survey(function: object, arguments: Iterable[object]) -> ReachableCode:
     found = ReachableCode(values=values)
     seen: dict[int, object] = {}
     for value in islice(values, VALUES_MAX):
-        if id(value) in seen:
+        kind = type(value)
+        if kind is int or kind is float or id(value) in seen:
             continue
         seen[id(value)] = value
-        kind = type(value)
         if issubclass(kind, str | PurePath):
             found.strings.append(str(value))
         elif id(value) in STANDARD_LOOKUPS:

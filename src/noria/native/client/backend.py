@@ -419,7 +419,7 @@ class NativeBackend:
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
         needed = self._requirements.get(kind, sent.requirements) | sent.requirements
         self._requirements[kind] = needed
-        resumed = self._resumed(files, replace(sent, requirements=needed))
+        resumed = None if files.record is None else self._resumed(files, replace(sent, requirements=needed))
         record = resumed.attempts if resumed else AttemptRecord()
         call = self._header(record, python=sent.python)
         # The first piece is Noria's own code.

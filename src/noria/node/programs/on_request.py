@@ -24,7 +24,7 @@ INSTALL: Final = (sys.executable, "-P", "-m", "noria.cli.main", "runtime", "inst
 NICENESS: Final = 19
 """The lowest priority, because the node must go on voting during minutes of compilation."""
 INSTALL_SECONDS: Final = 4 * 3600.0
-"""An installation needs about 200 s of a core, but a busy machine gives it as little as a seventieth."""
+"""An installation needs 200 to 500 s of a core, and a busy machine gives it only a small share of one."""
 FAILURE_PAUSE_SECONDS: Final = 3600.0
 """Without a pause after a failure, requesters could keep the miner downloading and compiling."""
 

@@ -21,7 +21,7 @@ from noria.work.capture.source import FunctionSource, function_source
 from noria.work.capture.state.survey import SentFunction
 from noria.work.guest import container
 
-BUILT_IN: Final = [one for one in vars(builtins).values() if type(one) is BuiltinMethodType]
+BUILT_IN: Final = {id(one): one for one in vars(builtins).values() if type(one) is BuiltinMethodType}
 TABLE_MIN: Final = 16
 """Ordinary data holds a few built-in functions, such as `min`. With this many, it has a table of them."""
 
@@ -42,7 +42,7 @@ def warn_of_data(name: str, function: FunctionCapture, walk: FunctionCapture, da
         if source.is_users and walk.seen.sets and _orders_texts(source):
             Risk.TEXT_ORDER.warn(source.label)
     # An interpreter of formulas has `hash` in its table of built-in functions. Only a formula would call it.
-    is_interpreter = sum(id(one) in walk.numbers for one in BUILT_IN) >= TABLE_MIN
+    is_interpreter = len(BUILT_IN.keys() & walk.numbers.keys()) >= TABLE_MIN
     if (
         not is_interpreter
         and id(hash) in walk.numbers
