@@ -16,17 +16,21 @@ from noria.chain.blocks.store import BlockStoreError
 from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.blocks import decode_block
 from noria.execution.contract import Hosting, RewardPool, Settlement
-from noria.execution.system_contracts import HOSTING, REWARD_POOL
+from noria.execution.system_contracts import HOSTING, REWARD_POOL, SYSTEM_CALLER
 from noria.market.miner.payment import days
 from noria.market.miner.storage.journal import MinerJournal, MinerJournalError
 from noria.market.miner.storage.journal_records import Statement
 from noria.node.explorer.reader import view_word
+from noria.primitives.hexes import format_data
 from noria.primitives.types import Address
 
 PAUSE_SECONDS: Final = 10.0
 STEP_BLOCKS: Final = 128
 _LOGS_MAX: Final = 1_000_000
 """More than the gas of one block pays for."""
+_TRANSFER_CODE: Final = "0x5f5f5f5f5f35415ff15f5260205ff3"
+"""``return call(gas=0, to=coinbase, value=calldata[:32])``, which is the transfer in ``pay_proposer``."""
+_TRANSFER_GAS: Final = 100_000
 
 _log = structlog.get_logger(__name__)
 
@@ -72,7 +76,34 @@ def block_income(engine: Engine, header: Header, pool_rate: int, *, is_full: boo
     """
     reward = _reward(engine, header, pool_rate)
     # ``RewardPool`` pays four fifths of the reward for a block that shows no receipt.
-    return (reward if is_full else reward * 4 // 5) + _tips(engine, header)
+    offered = reward if is_full else reward * 4 // 5
+    return (offered if offered and _accepts(engine, header, offered) else 0) + _tips(engine, header)
+
+
+def _accepts(engine: Engine, header: Header, reward: int) -> bool:
+    """Return whether a block's fee recipient took its reward. The pool keeps a refused one without a trace.
+
+    The block's transactions also change both balances, so this repeats the transfer on the parent's state.
+    """
+    pool = format_data(REWARD_POOL)
+    recipient = format_data(header.fee_recipient)
+    request = {"from": format_data(SYSTEM_CALLER), "to": pool, "data": format_data(reward.to_bytes(32))}
+    block = {"number": hex(header.number), "time": hex(header.timestamp), "feeRecipient": recipient}
+    try:
+        result = engine.call(
+            header.parent_hash,
+            msgspec.json.encode(request),
+            gas_cap=_TRANSFER_GAS,
+            state_overrides=msgspec.json.encode({pool: {"code": _TRANSFER_CODE}}),
+            block_overrides=msgspec.json.encode(block),
+        )
+    except HistoryRemoved:
+        return False
+    is_paid = any(result.output)
+    if not is_paid:
+        reason = "a reward comes with only 2,300 gas: set fee_recipient to a plain account"
+        _log.warning("reward_refused", block=header.number, recipient=recipient, reason=reason)
+    return is_paid
 
 
 def _collected(engine: Engine, header: Header, host: Address) -> int:
