@@ -61,12 +61,23 @@ groups:
           summary: "{{ $labels.instance }} has a clock that differs from its peers"
           description: "Synchronise the clock, or votes and blocks arrive late."
       - alert: NoriaMinerNotVoting
-        expr: increase(noria_miner_votes_total[2h]) == 0 and noria_miner_votes_total offset 2h > 0
+        # A restart resets the counter, so its earlier samples only show that the miner is not new.
+        expr: >-
+          increase(noria_miner_votes_total[2h]) == 0
+          and count_over_time(noria_miner_votes_total[1d] offset 2h)
+          unless min_over_time(noria_miner_bond_nor[2h]) == 0
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has not voted for two hours"
           description: "Run `noria miner status`."
+      - alert: NoriaMinerStanding
+        expr: noria_miner_standing{state=~"jailed|slashed|underbonded|without_gas"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The miner of {{ $labels.instance }} is {{ $labels.state }}"
+          description: "`noria miner status` and /health give the next step."
       - alert: NoriaSigningHeld
         expr: noria_miner_signing_held == 1
         for: 1m

@@ -24,6 +24,7 @@ from noria.network.messages import PeerStatus, encode_status
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Request
 from noria.node.full import FullNode
+from noria.node.services import standing
 from noria.node.view import BEHIND_MAX, FINALITY_LAG_MAX
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
@@ -268,6 +269,19 @@ async def test_a_miners_metrics_count_what_it_does(tmp_path: Path) -> None:
             assert 0 < least <= value <= most
     async with served(follower(config)) as (_, url):
         assert not [name for name in await metrics(url) if "miner" in name]
+
+
+async def test_a_slashed_miner_is_not_well_but_its_node_may_serve(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(standing, "PAUSE_SECONDS", 3_600)
+    async with served(specified(tmp_path / "one", int(time.time()))) as (node, url):
+        assert (await metrics(url))['noria_miner_standing{state="active"}'] == 1
+        node.standing = dataclasses.replace(node.standing, bond=0, unbonding=1)
+        assert await health(url) == (200, [])
+        node.standing = dataclasses.replace(node.standing, unbonding=0, slashed_epoch=0)
+        assert await health(url) == (503, [node.standing.line])
+        assert (await get(f"{url}/health/node"))[0] == 200
+        assert (await metrics(url))['noria_miner_standing{state="slashed"}'] == 1
+        assert (await call(url, "noria_status"))["miner"]["standing"]["state"] == "slashed"
 
 
 async def test_a_miner_that_has_signed_for_the_future_is_not_well(tmp_path: Path) -> None:

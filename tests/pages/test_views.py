@@ -169,6 +169,26 @@ def check_averages_and_missed_votes(tab, scene):
     tab.sees("The miner votes again.")
 
 
+def check_a_slashed_founder(tab, scene):
+    standing = {"state": "slashed", "fault": True, "summary": "this miner was slashed", "nextStep": "stop it"}
+    edit(tab, "noria_status", "result.miner.standing", **standing)
+    edit(tab, "noria_minerTerms", missedVotes=9, bondWei="0", jailed=True, standing=standing)
+    edit(tab, "noria_earnings", jobs=[])
+    for method in ("noria_machine", "noria_earningsByDay"):
+        edit(tab, method, "message", error={"code": -32601, "message": "not public"})
+    tab.open(f"{scene.node}#/jobs")
+    tab.open(f"{scene.node}#/miner")
+    assert "This miner was slashed: stop it." in tab.text("main .notice.bad")
+    assert tab.facts()["State"] == "slashed"
+    assert "Paid for jobs" in tab.facts()
+    assert not any(advice in tab.text() for advice in ("clock", "Compare its price"))
+    edit(tab, "noria_status", rehearsal="demo is a rehearsal")
+    tab.run("import('./data.js').then(data => data.forget())")
+    tab.run("import('./menu.js').then(menu => menu.loadMenu())")
+    assert "demo is a rehearsal" in tab.text("header")
+    tab.run("tap.edits = {}")
+
+
 def check_bad_answers(tab, scene):
     peer = {"peerId": "p" * 20, "agent": HOSTILE, "headSlot": None, "connectedSeconds": 1}
     edit(tab, "noria_peers", "message", result=[peer])
@@ -257,6 +277,7 @@ def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
     check_feeds_and_children(tab, scene)
     check_a_childs_header(tab, scene)
     check_averages_and_missed_votes(tab, scene)
+    check_a_slashed_founder(tab, scene)
     check_bad_answers(tab, scene)
     check_outputs(tab, scene)
     check_a_waiting_job(tab, scene)

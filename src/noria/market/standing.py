@@ -174,7 +174,8 @@ class MinerStanding:
             case StandingState.UNREGISTERED:
                 return "this miner is not registered", "`noria mine` or `noria miner register` registers it"
             case StandingState.LEFT:
-                return "this miner has left, and has no bond", "move its money before you delete its keys"
+                step = "move its money before you delete its keys, or return with `noria miner bond`"
+                return "this miner has left, and has no bond", step
             case StandingState.LEAVING:
                 step = "run `noria miner exit`" + ("" if self.can_withdraw else " then")
                 return "this miner is leaving", f"{refill}, and {step}" if self.lacks_gas else step

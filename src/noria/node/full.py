@@ -34,6 +34,7 @@ from noria.inference.models.store import ModelStore
 from noria.inference.models.transfer import ModelFiles
 from noria.market.miner.service import MinerService
 from noria.market.protocol import work_protocol
+from noria.market.standing import MinerStanding
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.network.config import TransportConfig
@@ -61,6 +62,7 @@ from noria.node.services.jury import JuryService, start_jury
 from noria.node.services.market import account_key, start_market
 from noria.node.services.market_access import NodeAccess
 from noria.node.services.registry_duty import RegistryDuty, start_registry_duty
+from noria.node.services.standing import follow_standing, update_standing
 from noria.node.spec_exchange import serve_spec
 from noria.node.storage.bls_keystore import read_keystore, read_password_file
 from noria.node.storage.node_folder import NodeFolder
@@ -121,6 +123,8 @@ class FullNode:
         The services, available between `start` and `stop`. `miner` is `None` unless the node mines,
         `market` unless it accepts jobs, `enclave` unless it accepts confidential ones, and `oracle` unless
         it is a reporter.
+    standing
+        The standing of the node's miner, or `None` if it has none or cannot read its chain.
     host
         Hosts web applications, if the miner does or did.
     faucet
@@ -162,6 +166,7 @@ class FullNode:
     jury: JuryService | None
     enclave: NodeEnclave | None
     oracle: Reporter | None
+    standing: MinerStanding | None = None
     host: Host | None = None
     faucet: Faucet | None = None
     own_machine: ServiceMachine | None = None
@@ -573,6 +578,8 @@ class FullNode:
         self.registry_duty = await start_registry_duty(self, sender, self._capacity)
         self._tasks.spawn(self._guard_key())
         self._tasks.spawn(compile_python(self.programs, self.cache))
+        await update_standing(self)
+        self._tasks.spawn(follow_standing(self))
 
     async def _guard_key(self) -> None:
         """Stop signing if an earlier node with this key appears, as it can when a partition ends."""

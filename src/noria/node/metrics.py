@@ -13,8 +13,10 @@ from prometheus_client.registry import Collector
 
 from noria.consensus.finality import enter_epoch
 from noria.consensus.slots import epoch_of
+from noria.market.standing import StandingState
 from noria.node.services.market_metrics import market_metrics
 from noria.node.sync.progress import sync_progress
+from noria.primitives.types import NOR
 
 if TYPE_CHECKING:
     from noria.chain.consensus_chain import ConsensusChain
@@ -100,6 +102,13 @@ class NodeCollector(Collector):
             ("miner_slots_lost", "Slots won without a block since the start.", status.lost),
         ):
             yield CounterMetricFamily(PREFIX + name, text, value=value)
+        if (standing := self._node.standing) is None:
+            return
+        yield _gauge("miner_bond_nor", "The miner's active bond.", standing.bond / NOR)
+        states = GaugeMetricFamily(PREFIX + "miner_standing", "1 for the miner's state.", labels=["state"])
+        for state in StandingState:
+            states.add_metric([state.name.lower()], int(state is standing.state))
+        yield states
 
 
 async def render(node: FullNode) -> tuple[str, bytes]:

@@ -55,7 +55,7 @@ class NodeView:
         # A node that stores no blocks cannot tell whether the others finalise.
         problems = [
             *storage,
-            node.miner.status.held if node.miner else None,
+            *self._miner_problems(),
             node.sync.missing_history,
             stalled if self._is_stalled() and not storage else None,
         ]
@@ -72,6 +72,7 @@ class NodeView:
             "chainId": node.spec.chain_id,
             "genesisRoot": format_data(node.chain.rules.genesis_root),
             "forks": dict(node.spec.forks),
+            "rehearsal": node.spec.rehearsal_warning,
             "version": node.version,
             "peerId": node.transport.peer_id,
             "addresses": node.transport.addresses,
@@ -110,15 +111,24 @@ class NodeView:
             "problems": [*node.discovery.problems(), *filter(None, problems)],
         }
 
+    def _miner_problems(self) -> list[str]:
+        node = self._node
+        fault = node.standing.line if node.standing and node.standing.is_fault else None
+        return list(filter(None, (fault, node.miner.status.held if node.miner else None)))
+
+    def storage_faults(self) -> list[str]:
+        """Return what keeps the node from using its files, with the remedy."""
+        node = self._node
+        if node.disk.problem:
+            return [f"{node.disk.problem}; the node then continues by itself"]
+        journal = None if node.market is None else node.market.journal_problem
+        return list(dict.fromkeys(filter(None, (node.chain.store_problem, node.steps.problem, journal))))
+
     def storage_problems(self) -> list[str]:
-        """Return what keeps the node from using its files, with the remedy and the resulting lag."""
+        """Return the `storage_faults`, and the resulting lag."""
         node = self._node
         at = self._node.chain.status
-        if node.disk.problem:
-            found = [f"{node.disk.problem}; the node then continues by itself"]
-        else:
-            journal = None if node.market is None else node.market.journal_problem
-            found = list(dict.fromkeys(filter(None, (node.chain.store_problem, node.steps.problem, journal))))
+        found = self.storage_faults()
         if found:
             seconds = (at.slot - at.head_slot) * node.chain.rules.parameters.slot_seconds
             lag = f"the node's last block, {at.head_height}, is {seconds} s old"
@@ -212,7 +222,11 @@ class NodeView:
             "slotsLost": status.lost,
             "lastReason": status.last_reason,
             "held": status.held,
+            "standing": self._standing(),
         }
+
+    def _standing(self) -> dict[str, Any] | None:
+        return None if self._node.standing is None else self._node.standing.to_json()
 
     # ------------------------------------------------------------ weights and miners
 
@@ -382,14 +396,14 @@ class NodeView:
         """Return the payload hash of the final block."""
         return self._node.chain.payload_at("finalized").hash
 
-    def health(self) -> tuple[bool, dict[str, Any]]:
+    def health(self, *, counts_miner: bool = True) -> tuple[bool, dict[str, Any]]:
         """Return whether the node is healthy, and a report that lists its problems."""
         node = self._node
         at = self._node.chain.status
         parameters = node.chain.rules.parameters
         problems = self.storage_problems()
-        if node.miner is not None and (held := node.miner.status.held):
-            problems.append(held)
+        if counts_miner:
+            problems += self._miner_problems()
         if node.sync.goal > at.head_height + BEHIND_MAX:
             problems.append(f"{node.sync.goal - at.head_height} blocks behind its peers")
         if at.slot - at.head_slot > parameters.epoch_slots:
@@ -405,6 +419,7 @@ class NodeView:
         return not problems, {
             "healthy": not problems,
             "problems": problems,
+            "standing": self._standing(),
             "uptimeSeconds": round(time.time() - node.started_seconds, 1),
         }
 

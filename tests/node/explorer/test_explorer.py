@@ -298,16 +298,31 @@ def test_the_machine_is_read_with_and_without_sensors(tmp_path):
     assert machine.report()["diskDays"] is None
 
 
-def test_block_income_is_what_the_recipient_gains(market):
+async def test_a_leaving_miner_is_not_listed_as_active(market, reader):
+    market.network.send(0, MINER_REGISTRY, "unbond(uint256)", market.network.miner(0)["bond"])
+    listing = miners.MinerListing(reader, lambda epoch: None)
+    row, totals = await listing.one(address(0)), (await listing.ranking()).totals
+    assert (row["active"], row["standing"]["state"]) == (False, "leaving")
+    assert (totals["miners"], totals["bondedMiners"], totals["activeMiners"]) == (4, 3, 3)
+
+
+@pytest.mark.parametrize(
+    ("code", "is_paid"),
+    [("", True), ("5f5f5f00", True), ("5f5f5500", False)],
+    ids=["plain", "cheap", "costly"],
+)
+def test_block_income_is_what_the_recipient_gains(market, code, is_paid):
     network, engine = market.network, market.network.engine
-    network.fee_recipient = b"r" * 20
+    receipt = network.send_data(5, b"", bytes.fromhex(code and f"63{code}5f526004601cf3"))
+    network.fee_recipient = bytes.fromhex(receipt["contractAddress"][2:])
     first = market.block + 1
     job, hired = market.running(value=NOR)
     market.commit_approved(job, 0, hired[0], made(1))
     network.grow_to_epoch(2)
     headers = [engine.header(engine.canonical_hash(number)) for number in range(first, market.block + 1)]
     income = sum(block_income(engine, header, network.spec.parameters.pool_rate) for header in headers)
-    assert income == engine.account(engine.head.hash, network.fee_recipient).balance > 0
+    assert income == engine.account(engine.head.hash, network.fee_recipient).balance
+    assert (income > 0) == is_paid
 
 
 @pytest.mark.long
@@ -350,10 +365,10 @@ async def test_the_owners_methods_answer_other_machines_only_if_allowed(tmp_path
 
 
 async def test_a_small_network_names_the_miners_without_a_connection(monkeypatch):
-    peers = {bytes([n]) * 20: peer for n, peer in enumerate(("own", "near", "lost", ""))}
+    peers = {bytes([n]) * 20: peer for n, peer in enumerate(("own", "near", "lost", "", "leaving"))}
 
     async def terms(_, miner):
-        return SimpleNamespace(miner=miner, peer=peers[miner])
+        return SimpleNamespace(miner=miner, peer=peers[miner], bond=int(peers[miner] != "leaving"))
 
     async def ranking():
         return SimpleNamespace(order=list(peers))

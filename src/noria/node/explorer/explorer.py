@@ -63,7 +63,7 @@ class Explorer:
         }
 
     async def unreachable_miners(self) -> list[str]:
-        """Return the miners without a connection, if the node would keep one to each of them."""
+        """Return the bonded miners without a connection, if the node would keep one to each of them."""
         node = self._node
         ranking = await self.miners.ranking()
         connected = {node.transport.peer_id, *(info.peer for info in node.transport.peers())}
@@ -71,7 +71,7 @@ class Explorer:
             return []
         if time.monotonic() >= self._peers_expire:
             terms = [await read_miner_terms(node.access, miner) for miner in ranking.order]
-            self._peers = {each.miner: each.peer for each in terms if each and each.peer}
+            self._peers = {each.miner: each.peer for each in terms if each and each.bond and each.peer}
             self._peers_expire = time.monotonic() + PEERS_SECONDS
         return [checksum_address(miner) for miner, peer in self._peers.items() if peer not in connected]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from dataclasses import asdict
 from typing import Any, Final
 
 from noria._core import Engine
@@ -13,6 +14,7 @@ from noria.consensus.bitfield import positions_of
 from noria.consensus.weight import Snapshot
 from noria.execution.consensus_state import ClosedTallies, ConsensusState, MinerState
 from noria.execution.contract import MinerRegistry
+from noria.market.standing import read_standing
 from noria.node.explorer.reader import ChainReader, view_word
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
@@ -48,6 +50,7 @@ class Ranking:
         rows = self.snapshot.rows if self.snapshot else ()
         self.totals = {
             "miners": len(self.order),
+            "bondedMiners": sum(miner.bond_wei > 0 for miner in state.miners.values()),
             "activeMiners": sum(map(self._is_active, state.miners.values())),
             "workWeight": str(sum(row.weight - row.grant for row in rows)),
             "grantWeight": str(sum(row.grant for row in rows)),
@@ -72,7 +75,9 @@ class Ranking:
         }
 
     def _is_active(self, miner: MinerState) -> bool:
-        return miner.index not in self._absent and self.epoch >= miner.jailed_until_epoch
+        return (
+            miner.bond_wei > 0 and miner.index not in self._absent and self.epoch >= miner.jailed_until_epoch
+        )
 
     def _silent(self) -> int:
         """Return the bitfield of the miners that have missed their last `MISSED_VOTES_MAX` votes."""
@@ -142,11 +147,14 @@ class MinerListing:
         miner = ranking.state.miners.get(address)
         if miner is None or (terms := await read_miner_terms(self._reader.access, address)) is None:
             return None
+        parameters = asdict(self._reader.execution.spec.parameters)
+        standing = await read_standing(self._reader.access, parameters, address)
         return {
             "address": checksum_address(address),
             "askPriceWei": str(terms.ask_price),
             "capacity": str(terms.capacity),
             "bondWei": str(terms.bond),
             "peerId": terms.peer,
+            "standing": standing.to_json(),
             **ranking.activity(miner),
         }

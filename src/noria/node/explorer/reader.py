@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from noria._core import Engine, HistoryRemoved, InvalidRequest
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError, HistoryAccess
 from noria.bindings.access_json import LogJson, decode_log
 from noria.execution.chain import ExecutionChain
 from noria.execution.contract import Contract
@@ -36,7 +36,7 @@ LOGS: Final = msgspec.json.Decoder(list[IndexedLog])
 class ChainReader:
     """A listing's view of a chain: `access` serves the contracts' bindings, and `execution` direct reads."""
 
-    access: ChainAccess
+    access: HistoryAccess
     execution: ExecutionChain
 
     async def newest_logs(

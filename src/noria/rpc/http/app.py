@@ -132,8 +132,9 @@ class RpcApp:
         view = self._view
         if view is None or scope["method"] not in ("GET", "HEAD"):
             return False
-        if scope["path"] == "/health":
-            healthy, report = view.health()
+        if scope["path"] in ("/health", "/health/node"):
+            # A load balancer must keep a node that answers well, whatever its miner's trouble.
+            healthy, report = view.health(counts_miner=scope["path"] == "/health")
             await _respond(send, 200 if healthy else 503, msgspec.json.encode(report))
             return True
         if scope["path"] == "/network.json" and (data := view.network_file()) is not None:

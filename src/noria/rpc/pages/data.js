@@ -55,4 +55,7 @@ export function forget(method) {
   for (const [key, entry] of answers) if (!method || entry.method === method) answers.delete(key);
 }
 
+/** A public node tells nobody that they are its owner. This only chooses pages, and grants no access. */
+export const isOnThisMachine = () => ["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
+
 export const latestBlock = () => read("eth_getBlockByNumber", "latest", false);

@@ -1,6 +1,6 @@
 // The chain's name, and links to the pages that this server has data for.
 
-import { optional, read } from "./data.js";
+import { isOnThisMachine, optional, read } from "./data.js";
 import { element, patch } from "./dom.js";
 import { currentPath, moduleOf } from "./routes.js";
 import { untrusted } from "./text.js";
@@ -24,13 +24,14 @@ export async function loadMenu() {
   pages = {
     "": "Overview",
     ...(server.kind === "web" && { mine: "My jobs" }),
-    ...(status?.miner && (server.own || server.kind === "web") && { miner: "My miner" }),
+    ...(status?.miner && (server.own || server.kind === "web" || isOnThisMachine()) && { miner: "My miner" }),
     ...(status && OF_FULL_NODES),
     ...((status || server.kind !== "web") && { letters: "Portal" }),
   };
   const child = server.kind === "child" && (await read("noria_child").catch(() => null));
   const childName = child && `child chain ${child.child}${server.name ? `: ${server.name}` : ""}`;
   patch(document.getElementById("chain"), untrusted(childName || (status?.chain ?? CHAINS[server.kind])));
+  patch(document.getElementById("rehearsal"), status?.rehearsal ? untrusted(`${status.rehearsal}.`) : []);
   drawMenu();
 }
 

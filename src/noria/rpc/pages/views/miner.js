@@ -2,7 +2,7 @@
 
 import { announce } from "../announce.js";
 import { barChart } from "../chart.js";
-import { NotFound, optional, read } from "../data.js";
+import { NotFound, isOnThisMachine, optional, read } from "../data.js";
 import { bytes, count, countOf, nor, sum } from "../format.js";
 import { untrusted } from "../text.js";
 import {
@@ -31,13 +31,16 @@ export function miner() {
 async function ownMiner() {
   const [status, host] = await Promise.all([read("noria_status"), optional("noria_machine")]);
   if (!status.miner) throw new NotFound("This node does not mine. “noria mine” starts a miner.");
-  if (!host) {
-    throw new NotFound(
-      "The node shows this page only on its own machine, unless “rpc_own = true” is set. A public node never shows it.",
-    );
+  if (!host && !isOnThisMachine()) {
+    throw new NotFound("The node shows this page only on its own machine, unless “rpc_own = true” is set.");
   }
   return { status, host };
 }
+
+/** `noria web` may show an older node, which reports no standing. */
+const isActive = (status) => (status.miner.standing?.state ?? "active") === "active";
+const describe = ({ summary, nextStep }) => (nextStep ? `${summary}: ${nextStep}` : summary);
+const asSentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;
 
 const hosting = (day) => BigInt(day.hostingWei ?? 0);
 const income = (day) =>
@@ -48,42 +51,57 @@ function headline() {
   return async ({ status, host }) => {
     const [market, earned, terms] = await Promise.all([
       read("noria_market"),
-      read("noria_earningsByDay"),
+      optional("noria_earningsByDay"),
       read("noria_minerTerms", status.miner.address),
     ]);
-    const now = terms?.missedVotes >= MISSED_VOTES_WARNING ? "missing" : votes && "recovered";
+    const { standing } = status.miner;
+    const line = standing && describe(standing);
+    const mustVote = terms && BigInt(terms.bondWei) > 0n && !terms.jailed;
+    const isMissing = terms?.missedVotes >= MISSED_VOTES_WARNING;
+    const now = !mustVote ? null : isMissing ? "missing" : votes && "recovered";
     const news =
       now === "missing"
         ? `The miner has missed ${terms.missedVotes} votes in a row. Check its clock and its peers.`
         : now && "The miner votes again.";
-    if (now !== votes) announce(news);
+    if (now && now !== votes) announce(news);
     votes = now;
     const problems = [
-      !terms && "The miner is not registered.",
-      terms?.jailed && "The miner is jailed.",
       votes === "missing" && news,
-      (host.diskDays ?? Infinity) < LOW_DISK_DAYS &&
+      (host?.diskDays ?? Infinity) < LOW_DISK_DAYS &&
         `The disk will be full in about ${countOf(Math.ceil(host.diskDays), "day")}.`,
       market?.problem,
-      ...status.problems,
+      ...status.problems.filter((problem) => problem !== line),
     ].filter(Boolean);
-    const sentence =
-      market && earned
-        ? [
-            `${countOf(market.running, "unit")} running, ${count(market.queued)} waiting. `,
-            amount(income(earned.days.at(-1))),
-            " today.",
-          ]
-        : "This miner proposes and votes, but takes no jobs.";
+    const work = market
+      ? [
+          `${countOf(market.running, "unit")} running, ${count(market.queued)} waiting. `,
+          earned && [amount(income(earned.days.at(-1))), " today."],
+        ]
+      : isActive(status) && "It proposes and votes, but takes no jobs.";
     return notice(
-      problems.length ? "warn" : "good",
-      [sentence, votes === "recovered" && ` ${news}`],
+      standing?.fault ? "bad" : problems.length ? "warn" : isActive(status) ? "good" : "",
+      [line && untrusted(asSentence(line)), work, votes === "recovered" && ` ${news}`],
       problems.map(untrusted),
     );
   };
 }
 
-async function earnings({ status }) {
+/** A public node gives no earnings by day, but its totals are public. */
+async function totals() {
+  const found = (await read("noria_earnings", 20))?.totals;
+  return (
+    found && [
+      figures(
+        ["Paid for jobs", amount(found.paidWei), "before fees, and without block rewards"],
+        ["Spent on gas", amount(found.gasWei)],
+      ),
+      note("A public node shows neither its earnings by day nor its machine."),
+    ]
+  );
+}
+
+async function earnings({ status, host }) {
+  if (!host) return totals();
   const found = await read("noria_earningsByDay");
   if (!found) return null;
   const { days } = found;
@@ -135,7 +153,7 @@ async function earnings({ status }) {
   ];
 }
 
-async function jobs() {
+async function jobs({ status }) {
   const [market, earned] = await Promise.all([read("noria_market"), read("noria_earnings", 20)]);
   if (!market) return null;
   const key = (each) => `${each.job} ${each.k}`;
@@ -143,7 +161,9 @@ async function jobs() {
   for (const active of market.jobs) rows.set(key(active), { state: "active", ...rows.get(key(active)), ...active });
   return listing("Latest jobs", [...rows.values()], {
     key,
-    empty: "No job has drawn this miner yet. Compare its price with the others on the Network page.",
+    empty: isActive(status)
+      ? "No job has drawn this miner yet. Compare its price with the others on the Network page."
+      : "No job has drawn this miner.",
     columns: [
       ["Job", (each) => jobLink(each.job)],
       ["State", (each) => badge(each.state)],
@@ -170,6 +190,7 @@ async function duties({ status: { miner: own, enclave } }) {
           "Enclave",
           `${enclave.ready ? "ready" : "not ready"}${enclave.simulated ? "; simulated: nothing is secret here" : ""}`,
         ],
+        own.standing && ["Balance", amount(own.standing.balanceWei)],
         ["Address", copyable(terms.address)],
       ),
     )
@@ -177,6 +198,7 @@ async function duties({ status: { miner: own, enclave } }) {
 }
 
 function machine({ host }) {
+  if (!host) return null;
   return section(
     "Machine",
     facts(

@@ -1,7 +1,7 @@
 // The miners with their prices, and this node's peers.
 
 import { read } from "../data.js";
-import { count, countOf, duration, short } from "../format.js";
+import { count, countOf, duration, localTime, short } from "../format.js";
 import { Pager } from "../paging.js";
 import { untrusted } from "../text.js";
 import {
@@ -27,6 +27,8 @@ export function network() {
 }
 
 function activity(miner) {
+  const { state = "active", fault } = miner.standing ?? {}; // `noria web` may show an older node.
+  if (!["active", "inactive"].includes(state)) return badge(state, fault ? "bad" : "");
   if (miner.jailed) return badge("jailed", "bad");
   if (miner.missedVotes >= MISSED_VOTES_WARNING) return badge(`missed ${count(miner.missedVotes)} votes`, "warn");
   return miner.active ? badge("active", "good") : badge("inactive", "warn");
@@ -41,7 +43,15 @@ const TERMS = [
   ["Last active", (miner) => `epoch ${count(miner.lastActiveEpoch)}`, "number"],
 ];
 
-export const minerFacts = (miner, ...more) => facts(...TERMS.map(([name, draw]) => [name, draw(miner)]), ...more);
+export const minerFacts = (miner, ...more) =>
+  facts(
+    ...TERMS.map(([name, draw]) => [name, draw(miner)]),
+    miner.standing?.freeAt && [
+      "Unbonding",
+      [amount(miner.standing.unbondingWei), `, free from ${localTime(new Date(1000 * miner.standing.freeAt))}`],
+    ],
+    ...more,
+  );
 
 const miners = (pager) => async () => {
   const found = await read("noria_miners", pager.cursor);

@@ -51,13 +51,14 @@ async function health(head) {
       : [];
     return state(position, problems.filter(Boolean));
   }
+  const miners = chain.bondedMiners ?? chain.miners; // A miner without a bond has no duty to vote.
   const remarks = [
     ...(chain.unreachable ?? []).map((miner) => [
       "This node has no connection to miner ",
       addressLink(miner),
       ". It may be down.",
     ]),
-    chain.activeMiners < chain.miners && [
+    chain.activeMiners < miners && [
       "Some miners are jailed or have stopped voting. See ",
       link("network", "Network"),
       ".",
@@ -68,7 +69,7 @@ async function health(head) {
     chain.jobs > chain.jobsCounted ? `of the latest ${count(chain.jobsCounted)}` : `of ${count(chain.jobs)} so far`;
   return [
     state(
-      `${position}, ${count(chain.activeMiners)} of ${countOf(chain.miners, "miner")} active`,
+      `${position}, ${count(chain.activeMiners)} of ${countOf(miners, "miner")} active`,
       chain.problems,
       remarks.filter(Boolean),
       !chain.refuted.length,
