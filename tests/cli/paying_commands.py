@@ -29,6 +29,7 @@ PAYING = {
     "miner wake": f"--from {ANYONE}",
     "miner resume": "--dir m",
     "miner leave-app": "notes --dir m",
+    "miner bond": "--dir m",
     "miner exit": "--dir m",
     "miner oracle join": "--dir m",
     "miner oracle leave": "--dir m",

@@ -148,6 +148,8 @@ class TransactionSender:
         running `send_call` resends transactions that a reorganisation dropped.
     unblock
         Is awaited if a transaction is stuck or refused, with the nonce below which others may be the cause.
+    before_signing
+        Is awaited with the nonce of each new transaction, and raises an error to prevent that transaction.
     """
 
     def __init__(
@@ -157,8 +159,10 @@ class TransactionSender:
         *,
         confirmations: int = 0,
         unblock: Callable[[int], Awaitable[None]] | None = None,
+        before_signing: Callable[[int], Awaitable[None]] | None = None,
     ) -> None:
         self._unblock = unblock
+        self._before_signing = before_signing
         self._access = access
         self._key = key
         self._confirmations = confirmations
@@ -251,6 +255,8 @@ class TransactionSender:
                 chain_nonce = await self._chain_nonce(deadline)
                 # The node may not show all of this sender's transactions, so the tracked nonces count too.
                 nonce = max([chain_nonce, *(tracked + 1 for tracked in self._tracked)])
+                if self._before_signing is not None:
+                    await self._before_signing(nonce)
                 # Twice the base fee leaves room for its rise before the transaction is included.
                 fee = min(each for each in (2 * head.base_fee + tip, affordable, fee_max) if each is not None)
                 pending = _PendingTransaction(

@@ -7,7 +7,7 @@ chain whose clock differs from this machine's.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError, TransactionResult
@@ -48,6 +48,7 @@ async def send_change(
     value: int = 0,
     epoch_seconds: int,
     say: Callable[[str], None],
+    before_signing: Callable[[int], Awaitable[None]] | None = None,
 ) -> TransactionResult:
     """Send a call to the miner registry. In the last quarter of an epoch, wait for the next epoch.
 
@@ -61,6 +62,8 @@ async def send_change(
         The length of the chain's epochs.
     say
         Receives one line for the user if the call must wait.
+    before_signing
+        See `TransactionSender`.
 
     Raises
     ------
@@ -70,7 +73,7 @@ async def send_change(
         As `TransactionSender.send_call`.
     """
     loop = asyncio.get_running_loop()
-    sender = TransactionSender(access, key)
+    sender = TransactionSender(access, key, before_signing=before_signing)
     quarter_seconds = -(-epoch_seconds // 4)
     deadline: float | None = None
     reverts = freed = 0

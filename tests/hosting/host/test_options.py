@@ -50,12 +50,12 @@ def test_a_node_imports_no_host_until_it_hosts():
 async def test_leave_app_gives_up_only_a_hosted_application(tmp_path, monkeypatch, capsys):
     async with hosting_chain(tmp_path, 3) as chain, chain.server() as server:
         host, other, *_ = (await chain.open()).hosts
-        monkeypatch.setattr("noria.cli.mining.miner.miner_account", lambda *_: chain.miners[host])
+        monkeypatch.setattr("noria.operate.miner.local_miner.read_account", lambda *_: chain.miners[host])
         words = "miner", "leave-app", "notes", "--node", server.http_url
         assert "no longer hosts notes" in (await asyncio.to_thread(noria_here, capsys, *words)).stdout
         assert not await views.read_hosted(chain.access, host)
         assert "does not host 'notes'" in (await asyncio.to_thread(noria_here, capsys, *words)).stderr
-        monkeypatch.setattr("noria.cli.mining.miner.miner_account", lambda *_: chain.miners[other])
+        monkeypatch.setattr("noria.operate.miner.local_miner.read_account", lambda *_: chain.miners[other])
         done = await asyncio.to_thread(noria_here, capsys, *words, "--json")
         assert json.loads(done.stdout) == {"name": "notes", "miner": checksum_address(other)}
 

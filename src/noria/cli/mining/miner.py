@@ -3,56 +3,59 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
 
 from noria.bindings.market.calls import update_call, wake_call
+from noria.bindings.market.views import read_floor_price, read_miner_terms
 from noria.cli.mining import batch, seat, ticket
-from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
+from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
-from noria.cli.shared.keys import private_key_of
+from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.node_access import (
-    NodeOption,
-    RpcOption,
     address_option,
     amount_option,
-    connected,
-    rpc_url,
 )
-from noria.cli.shared.node_options import load_settings
-from noria.cli.shared.output import CliOutput, interruptible, json_text
+from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import parse_fuel
-from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption, read_password
+from noria.cli.shared.secrets import PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
-from noria.operate.miner.accounts import folder_secret
-from noria.operate.miner.agents import fleet_status, fleet_url, miner_url
-from noria.operate.miner.folder import (
-    NODE,
-    chosen_folder,
-    own_node,
-    read_account,
-    running_url,
-    sole_folder,
-)
+from noria.operate.miner.agents import fleet_status
+from noria.operate.miner.bonding import raise_bond, usual_capacity
 from noria.operate.miner.leaving import (
     RegistryExit,
     describe_payout,
+    describe_wait,
     leave_registry,
+    pay_out,
     send_command,
+    start_unbonding,
 )
-from noria.operate.miner.options import CAPACITY_MAX, usable_cores
-from noria.operate.miner.registration import register_call, unbond_call
-from noria.operate.miner.registry_client import RegistryClient
+from noria.operate.miner.options import CAPACITY_MAX
+from noria.operate.miner.registration import (
+    Agree,
+    NotRegistered,
+    register_call,
+    send_to_registry,
+    standing_of,
+)
+from noria.operate.miner.registry_client import (
+    RegistryClient,
+    read_identity,
+    read_registration,
+    warn_of_price,
+)
 from noria.operate.miner.resume import end_pause, restore_terms
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import count_of, short_amount
 from noria.primitives.hexes import format_data, parse_data
-from noria.primitives.keys import BlsSecretKey, PrivateKey
-from noria.primitives.types import Address
+from noria.primitives.keys import BlsSecretKey
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
@@ -60,14 +63,12 @@ app.add_typer(ticket.app)
 app.add_typer(batch.app)
 
 _CAPACITY_HELP: Final = "Fuel offered per epoch, such as 2e11."
-FromOption = Annotated[str, typer.Option("--from", help="The miner's account.", metavar="ADDRESS")]
+YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask in a terminal.")]
 
 
-@command(app, examples=["noria miner resume", "noria miner resume --config node.toml"])
+@command(app, examples=["noria miner resume", "noria miner resume --config node.toml"], interrupted=UNSETTLED)
 async def resume(
-    folder: DirOption = None,
-    config: ConfigOption = None,
-    node: NodeOption = None,
+    choice: MinerChoice,
     top_up: Annotated[
         bool, typer.Option(help="Refill the bond from the miner's account, to 2 % above the minimum.")
     ] = True,
@@ -78,26 +79,22 @@ async def resume(
     A miner pauses after a conviction, or if two runs of one unit differ. Test the machine's memory first:
     each further invalid result can cost bond.
     """
-    with interruptible():
-        account = miner_account(folder, config)
-        settings = None if config is None else load_settings(config, {})[0]
-    data_dir = chosen_folder(folder) / NODE if settings is None else settings.data_dir
-    cores = usable_cores(0 if settings is None else settings.job_workers)
+    miner = choice.miner()
     added = 0
     if top_up:
-        async with connected(node, pays=True) as access:
-            added = await restore_terms(access, account, data_dir, cores, printer(json_output))
-    was_paused = end_pause(data_dir)
+        async with choice.paying(miner) as (access, account):
+            added = await restore_terms(access, account, miner, printer(json_output))
+    else:
+        miner.account()  # A wrong folder must not pass for a miner that was not paused.
+    was_paused = end_pause(miner.node.path)
     text = "this miner is no longer paused" if was_paused else "this miner was not paused"
     return CliOutput(text, {"was_paused": was_paused, "added_wei": str(added)})
 
 
-@command(app, "leave-app", examples=["noria miner leave-app notes"])
+@command(app, "leave-app", examples=["noria miner leave-app notes"], interrupted=UNSETTLED)
 async def leave_app(
     name: Annotated[str, typer.Argument(help="The application, as `noria miner status` lists it.")],
-    folder: DirOption = None,
-    config: ConfigOption = None,
-    node: NodeOption = None,
+    choice: MinerChoice,
 ) -> CliOutput:
     """Stop hosting one application, for ever.
 
@@ -106,8 +103,7 @@ async def leave_app(
     """
     from noria.operate.miner.hosting import stop_hosting
 
-    account = miner_account(folder, config)
-    async with connected(node, pays=True) as access:
+    async with choice.paying() as (access, account):
         await stop_hosting(access, account, name)
     return CliOutput(
         f"this miner no longer hosts {name}, and will not be drawn for it again",
@@ -132,10 +128,13 @@ def key(
     app,
     "register",
     examples=["noria miner register --from 0x… --miner-keystore miner.key.json --bond '4000 NOR'"],
+    interrupted=UNSETTLED,
 )
-def register(
-    sender: FromOption,
-    miner_keystore: Annotated[Path, typer.Option(help="The miner's BLS key file.")],
+async def register(
+    *,
+    miner_keystore: Annotated[
+        Path | None, typer.Option(help="The miner's BLS key file.", show_default="the folder's")
+    ] = None,
     bond: Annotated[
         str, typer.Option(help="Bond to deposit; at least the chain's minimum.", metavar="AMOUNT")
     ],
@@ -144,9 +143,14 @@ def register(
     ] = None,
     peer_id: Annotated[
         str | None,
-        typer.Option(help="Peer id of the miner's node.", show_default="the id of --node"),
+        typer.Option(help="Peer id of the miner's node.", show_default="the folder's, else that of --node"),
     ] = None,
-    capacity: Annotated[str, typer.Option(help=_CAPACITY_HELP, metavar="FUEL")] = "0",
+    capacity: Annotated[
+        str | None,
+        typer.Option(
+            help=_CAPACITY_HELP, metavar="FUEL", show_default="0 with --from, else what the bond covers"
+        ),
+    ] = None,
     ask_price: Annotated[
         str | None,
         typer.Option(
@@ -155,46 +159,78 @@ def register(
             show_default="the chain's floor price",
         ),
     ] = None,
-    rpc: RpcOption = None,
-    keystore: KeystoreOption = None,
-    password_file: PasswordFileOption = None,
+    signer: MinerSigner,
     json_output: JsonOption = False,
 ) -> None:
     """Register a miner and deposit its bond.
 
     Submits the miner's terms and its BLS key with a proof of possession.
     """
-    fuel = _parse_capacity(capacity)
-    bls = read_keystore(
-        miner_keystore, asyncio.run(read_password(miner_password_file, f"Password for {miner_keystore}"))
-    )
-    rpc = rpc_url(rpc, is_own=peer_id is None, pays=True)
-    registry = RegistryClient(rpc, printer())
-    root, own_peer = registry.identity()
-    account = address_option(sender, "--from")
-    if not (name := peer_id or own_peer):
-        raise BadArgument(f"the node at {rpc} has no peer id: pass --peer-id")
-    ask = registry.floor_price() if ask_price is None else amount_option(ask_price, "--ask-price")
-    data = register_call(root, account, bls, name, fuel, ask)
     wei = amount_option(bond, "--bond")
-    registry.send(_unlock(account, keystore, password_file), data, wei)
-    _print_json(registry.registration(account))
-    registry.compare_price(account)
+    fuel = None if capacity is None else _parse_capacity(capacity)
+    miner = signer.miner()
+    if miner_keystore is not None:
+        password = await read_password(miner_password_file, f"Password for {miner_keystore}")
+        bls = read_keystore(miner_keystore, password)
+    elif miner is not None and miner.address is not None:
+        bls = miner.signing_key()
+    else:
+        raise BadArgument("the miner's BLS key is unknown: pass its folder with --dir, or --miner-keystore")
+    async with signer.paying(is_own=peer_id is None) as (access, account):
+        root, node_peer = await read_identity(access)
+        # A stopped miner asks another's node, whose peer id it must not register.
+        if not (peer := peer_id or (node_peer if miner is None else miner.peer_id())):
+            raise BadArgument(f"the node at {access.url} has no peer id: pass --peer-id")
+        if fuel is None:
+            fuel = 0 if signer.sender else await usual_capacity(access, miner, wei)
+        ask = await read_floor_price(access) if ask_price is None else amount_option(ask_price, "--ask-price")
+        data = register_call(root, account.address, bls, peer, fuel, ask)
+        await send_to_registry(access, account, data, wei, report=printer())
+        _print_json(await read_registration(access, account.address))
+        await warn_of_price(access, account.address, printer())
 
 
 @command(
-    app,
-    "update",
-    examples=["noria miner update --from 0x… --ask-price '0.002 gwei'"],
+    app, "bond", examples=["noria miner bond --total '60000 NOR'", "noria miner bond"], interrupted=UNSETTLED
 )
-def update(
-    sender: FromOption,
+async def deposit(
+    *,
+    total: Annotated[
+        str | None,
+        typer.Option(
+            help="The whole bond afterwards.", metavar="AMOUNT", show_default="the minimum plus 2 %"
+        ),
+    ] = None,
+    signer: MinerSigner,
+    yes: YesOption = False,
+    json_output: JsonOption = False,
+) -> CliOutput:
+    """Raise a miner's bond, or bond again after leaving or a slash.
+
+    The miner's account pays only what is missing to the total, so it is safe to repeat the command.
+    """
+    wei = None if total is None else amount_option(total, "--total")
+    miner = signer.miner()
+    async with signer.paying() as (access, account):
+        added = await raise_bond(access, account, miner, wei, _asking(yes or json_output), printer())
+        standing = await standing_of(access, account.address)
+    return CliOutput(
+        f"added {exact_amount(added) if added else 'nothing'} to the bond; {standing.line}",
+        {
+            "address": checksum_address(account.address),
+            "added_wei": str(added),
+            "bond_wei": str(standing.bond),
+        },
+    )
+
+
+@command(app, "update", examples=["noria miner update --ask-price '0.002 gwei'"], interrupted=UNSETTLED)
+async def update(
+    *,
     ask_price: Annotated[str | None, typer.Option(help="New price per fuel.", metavar="AMOUNT")] = None,
     capacity: Annotated[str | None, typer.Option(help=_CAPACITY_HELP, metavar="FUEL")] = None,
     peer_id: Annotated[str | None, typer.Option(help="Peer id of the miner's node.")] = None,
-    rpc: RpcOption = None,
-    keystore: KeystoreOption = None,
-    password_file: PasswordFileOption = None,
+    signer: MinerSigner,
     json_output: JsonOption = False,
 ) -> None:
     """Change a miner's price, capacity or peer id.
@@ -204,80 +240,58 @@ def update(
     if ask_price is None and capacity is None and peer_id is None:
         raise BadArgument("nothing to update: pass --ask-price, --capacity or --peer-id")
     fuel = None if capacity is None else _parse_capacity(capacity)
-    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
-    account = address_option(sender, "--from")
-    terms = registry.terms(account)
-    if terms is None:
-        raise OperationError(f"{sender} is not registered as a miner: run `noria miner register`")
-    data = update_call(
-        terms.peer if peer_id is None else peer_id,
-        terms.capacity if fuel is None else fuel,
-        terms.ask_price if ask_price is None else amount_option(ask_price, "--ask-price"),
-    )
-    registry.send(_unlock(account, keystore, password_file), data)
-    _print_json(registry.registration(account))
-    registry.compare_price(account)
+    async with signer.paying() as (access, account):
+        terms = await read_miner_terms(access, account.address)
+        if terms is None:
+            raise NotRegistered(await standing_of(access, account.address))
+        data = update_call(
+            terms.peer if peer_id is None else peer_id,
+            terms.capacity if fuel is None else fuel,
+            terms.ask_price if ask_price is None else amount_option(ask_price, "--ask-price"),
+        )
+        await send_to_registry(access, account, data, report=printer())
+        _print_json(await read_registration(access, account.address))
+        await warn_of_price(access, account.address, printer())
 
 
-@command(
-    app,
-    "unbond",
-    examples=["noria miner unbond --from 0x… --all", "noria miner unbond --from 0x… --amount '10 NOR'"],
-)
-def unbond(
-    sender: FromOption,
+@command(app, "unbond", examples=["noria miner unbond --amount '10 NOR'"], interrupted=UNSETTLED)
+async def unbond(
+    *,
     amount: Annotated[str | None, typer.Option(help="Amount to unbond.", metavar="AMOUNT")] = None,
     everything: Annotated[bool, typer.Option("--all", help="Unbond everything and stop mining.")] = False,
-    rpc: RpcOption = None,
-    keystore: KeystoreOption = None,
-    password_file: PasswordFileOption = None,
+    yes: YesOption = False,
+    signer: MinerSigner,
     json_output: JsonOption = False,
 ) -> None:
-    """Start unbonding some or all of a miner's bond.
+    """Start unbonding some or all of a miner's bond. This cannot be cancelled.
 
     The amount can still be slashed during the unbonding period. Afterwards, use `noria miner withdraw`.
     """
     if (amount is None) != everything:
         raise BadArgument("pass exactly one of --amount AMOUNT and --all")
-    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
-    account = address_option(sender, "--from")
-    found = registry.registration(account)
-    if found is None:
-        raise OperationError(f"{sender} is not registered as a miner: it has no bond to withdraw")
-    wei = int(found["bondWei"]) if amount is None else amount_option(amount, "--amount")
-    registry.send(_unlock(account, keystore, password_file), unbond_call(wei))
-    _print_json(registry.registration(account))
-    registry.report_unbonding(account)
+    wei = None if amount is None else amount_option(amount, "--amount")
+    async with signer.paying() as (access, account):
+        standing = await start_unbonding(access, account, wei, _asking(yes or json_output), printer())
+        _print_json(await read_registration(access, account.address))
+    note(describe_wait(standing))
 
 
-@command(app, "withdraw", examples=["noria miner withdraw --from 0x…"])
-def withdraw(
-    sender: FromOption,
-    rpc: RpcOption = None,
-    keystore: KeystoreOption = None,
-    password_file: PasswordFileOption = None,
-) -> CliOutput:
+@command(app, "withdraw", examples=["noria miner withdraw"], interrupted=UNSETTLED)
+async def withdraw(signer: MinerSigner) -> CliOutput:
     """Withdraw funds whose unbonding period has ended."""
-    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
-    account = address_option(sender, "--from")
-    paid = registry.withdraw(_unlock(account, keystore, password_file))
-    return CliOutput(
-        describe_payout(paid, account), {"address": checksum_address(account), "paid_wei": str(paid)}
-    )
+    async with signer.paying() as (access, account):
+        paid = await pay_out(access, account, printer())
+    address = checksum_address(account.address)
+    return CliOutput(describe_payout(paid, account.address), {"address": address, "paid_wei": str(paid)})
 
 
-@command(app, "wake", examples=["noria miner wake --from 0x…"])
-def wake(
-    sender: FromOption,
-    rpc: RpcOption = None,
-    keystore: KeystoreOption = None,
-    password_file: PasswordFileOption = None,
-) -> CliOutput:
+@command(app, "wake", examples=["noria miner wake", "noria miner wake --from 0x…"], interrupted=UNSETTLED)
+async def wake(signer: MinerSigner) -> CliOutput:
     """Reactivate an inactive miner. A node with the miner's account key does this by itself."""
-    registry = RegistryClient(rpc_url(rpc, pays=True), printer())
-    account = address_option(sender, "--from")
-    registry.send(_unlock(account, keystore, password_file), wake_call())
-    return CliOutput(f"{sender} is active", {"address": checksum_address(account), "active": True})
+    async with signer.paying() as (access, account):
+        await send_to_registry(access, account, wake_call(), report=printer())
+    address = checksum_address(account.address)
+    return CliOutput(f"{address} is active", {"address": address, "active": True})
 
 
 @command(
@@ -294,8 +308,8 @@ def status(
         str | None,
         typer.Argument(help="Miner address. Defaults to the node's own miner."),
     ] = None,
-    rpc: RpcOption = None,
-    folder: DirOption = None,
+    *,
+    choice: MinerChoice,
     json_output: JsonOption = False,
 ) -> None:
     """Show a miner's registration.
@@ -303,23 +317,17 @@ def status(
     If the node runs this miner, the output also includes its activity. The miner's owner also sees
     its agents and batch jobs. NORIA_NODE applies only with ADDRESS, because it may name another's node.
     """
-    if folder and rpc is None:
-        rpc = miner_url(folder)
-    elif address is None:
-        rpc = rpc_url(rpc, is_own=True, fallback=fleet_url())
-    else:
-        rpc = rpc_url(rpc)
-    registry = RegistryClient(rpc, printer())
+    url, account = choice.locate(None if address is None else address_option(address, "ADDRESS"))
+    registry = RegistryClient(url, printer())
     own = registry.own_activity()
-    if own is not None:
-        address = address or own["address"]
-    if address is None:
+    if account is None and own is not None:
+        account = address_option(own["address"], "ADDRESS")
+    if account is None:
         raise BadArgument("this node runs no miner: pass the miner's address")
-    account = address_option(address, "ADDRESS")
     found = registry.status(account)
     if own is not None and parse_data(own["address"]) == account:
         found["node"] = own
-        if (fleet := fleet_status(folder, account)) is not None:
+        if (fleet := fleet_status(choice.folder, account)) is not None:
             found["fleet"] = fleet
     _print_json(found)
     registry.compare_price(account)
@@ -327,53 +335,58 @@ def status(
 
 @command(app, "earnings", examples=["noria miner earnings", "noria miner earnings --dir ./my-miner --json"])
 def earnings(
-    folder: DirOption = None,
-    rpc: OwnRpcOption = None,
+    choice: MinerChoice,
     jobs: Annotated[int, typer.Option(min=0, max=1000, help="Number of recent jobs to list.")] = 20,
     json_output: JsonOption = False,
 ) -> CliOutput:
     """Show a miner's total earnings and its recent jobs."""
-    registry = RegistryClient(rpc or running_url(chosen_folder(folder)), printer())
+    registry = RegistryClient(choice.own_url(), printer())
     found = registry.own_earnings(jobs)
     text = "" if json_output else describe_earnings(found, has_bond=registry.own_terms() is not None)
     return CliOutput(text, found, indent=2)
 
 
-@command(app, "exit", examples=["noria miner exit", "noria miner exit --dir ./my-miner"])
-async def leave(
-    folder: DirOption = None,
-    node: NodeOption = None,
-    json_output: JsonOption = False,
-) -> None:
+@command(
+    app, "exit", examples=["noria miner exit", "noria miner exit --dir ./my-miner"], interrupted=UNSETTLED
+)
+async def leave(signer: MinerSigner, yes: YesOption = False, json_output: JsonOption = False) -> None:
     """Stop mining and withdraw the whole bond. Retire the miner's enclave and its seat in the oracle.
 
-    The first run starts unbonding and prints when the period ends. Run the command again then to withdraw the
-    bond. Until it is withdrawn, the bond can be slashed.
+    The first run starts unbonding, which cannot be cancelled, and prints when the period ends. Run it again
+    then to withdraw the bond. Until it is withdrawn, the bond can be slashed.
 
     The miner gets no new work and produces no more blocks. Keep it running until its earnings are paid.
     """
-    folder = sole_folder(folder)
-    node = node or own_node(folder)
-    account = read_account(folder)
-    async with connected(node, pays=True) as access:
-        left = await leave_registry(access, account, printer())
+    miner = signer.miner()
+    async with signer.paying() as (access, account):
+        left = await leave_registry(access, account, printer(), _asking(yes or json_output))
     address = checksum_address(account.address)
     CliOutput(left.text, {"address": address, **_exit_fields(left), "text": left.text}).print(
         as_json=json_output
     )
-    if left.is_paid_out and not json_output:
-        note(f"before you delete {folder}, move the money: {send_command(folder, address)}")
+    if left.is_paid_out and not json_output and miner is not None and miner.settings is None:
+        note(f"before you delete {miner.path}, move the money: {send_command(miner.path, address)}")
+
+
+def _asking(is_agreed: bool) -> Agree:
+    """Return what announces a step, and asks if a person can see the question. A script goes on."""
+
+    async def agree(text: str) -> None:
+        note(text)
+        await confirm("Go on?", is_agreed or not (sys.stdin and sys.stdin.isatty() and sys.stderr.isatty()))
+
+    return agree
 
 
 def _exit_fields(left: RegistryExit) -> dict[str, object]:
-    if left.bond is None:
+    if (standing := left.standing) is None:
         return {"retired": True}
-    wait = {} if left.is_paid_out else {"seconds": left.wait_seconds}
+    seconds = max(0, standing.free_epoch - standing.epoch) * standing.epoch_seconds
     return {
-        "unbonding_wei": str(left.bond.unbonding),
-        "free_epoch": left.bond.free_epoch,
+        "unbonding_wei": str(standing.unbonding),
+        "free_epoch": standing.free_epoch,
         "paid_out": left.is_paid_out,
-        **wait,
+        **({} if left.is_paid_out else {"seconds": seconds}),
     }
 
 
@@ -414,12 +427,3 @@ def describe_earnings(found: dict[str, Any], *, has_bond: bool) -> str:
 
 def _parse_capacity(text: str) -> int:
     return parse_fuel(text, "--capacity", CAPACITY_MAX, minimum=0)
-
-
-def _unlock(account: Address, keystore: Path | None, password_file: Path | None) -> PrivateKey:
-    secret = asyncio.run(private_key_of(account, None, keystore, password_file)) or folder_secret(account)
-    if secret is None:
-        raise OperationError(
-            f"0x{account.hex()} is not in the keystore: run `noria account import`, or pass --keystore FOLDER"
-        )
-    return PrivateKey(secret)

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import typer
 
-from noria.cli.mining.account import ConfigOption, DirOption, OwnRpcOption, miner_account
+from noria.cli.mining.account import UNSETTLED, MinerChoice
 from noria.cli.shared.command import JsonOption, command
-from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import CliOutput, warn
 from noria.client.providers.endpoint import Endpoint
-from noria.operate.miner.folder import chosen_folder, running_url
 from noria.operate.miner.seat import SeatExit, join_oracle, leave_oracle
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
@@ -19,9 +17,9 @@ app = typer.Typer(help="Manage a miner's seat in the oracle.", no_args_is_help=T
 
 
 @command(app, examples=["noria miner oracle status", "noria miner oracle status --json"])
-def status(folder: DirOption = None, rpc: OwnRpcOption = None, json_output: JsonOption = False) -> None:
+def status(choice: MinerChoice, json_output: JsonOption = False) -> None:
     """Show what a reporter does, or what it waits for."""
-    url = rpc or running_url(chosen_folder(folder))
+    url = choice.own_url()
     found = Endpoint(url).call("noria_oracle")
     if found is None:
         raise OperationError(f"the node at {url} is not a reporter: start it with --oracle")
@@ -36,26 +34,28 @@ def status(folder: DirOption = None, rpc: OwnRpcOption = None, json_output: Json
             warn(problem)
 
 
-@command(app, examples=["noria miner oracle leave", "noria miner oracle leave --config node.toml"])
-async def leave(folder: DirOption = None, config: ConfigOption = None, node: NodeOption = None) -> CliOutput:
+@command(
+    app,
+    examples=["noria miner oracle leave", "noria miner oracle leave --config node.toml"],
+    interrupted=UNSETTLED,
+)
+async def leave(choice: MinerChoice) -> CliOutput:
     """Give up the seat and get its bond back two terms later.
 
     Keep the reporter running: its panel still needs it, and it then withdraws the bond by itself. Otherwise
     run this command again when the bond is free.
     """
-    account = miner_account(folder, config)
-    async with connected(node, pays=True) as access:
+    async with choice.paying() as (access, account):
         left = await leave_oracle(access, account) or SeatExit("this miner has no bond in the oracle")
     return CliOutput(
         left.text, {"bound_wei": str(left.bound), "free_term": left.free_term, "paid_wei": str(left.paid)}
     )
 
 
-@command(app, examples=["noria miner oracle join"])
-async def join(folder: DirOption = None, config: ConfigOption = None, node: NodeOption = None) -> CliOutput:
+@command(app, examples=["noria miner oracle join"], interrupted=UNSETTLED)
+async def join(choice: MinerChoice) -> CliOutput:
     """Take a seat again after leaving. A node with --oracle takes its first seat by itself."""
-    account = miner_account(folder, config)
-    async with connected(node, pays=True) as access:
+    async with choice.paying() as (access, account):
         is_new = await join_oracle(access, account)
     when = "from the next term on; its node must run with --oracle" if is_new else "already"
     return CliOutput(f"this miner has a seat {when}", {"new": is_new})

@@ -84,7 +84,7 @@ async def connected(
     from noria.client.providers.network_access import open_access
 
     access = await open_access(node, warn)
-    async with _in_use(access, node, pays, child):
+    async with in_use(access, node, pays=pays, child=child):
         if child is not None:
             await warn_of_unprotected_children(access)
         yield access
@@ -106,14 +106,15 @@ async def requester_access(node: str | None, *, pays: bool = False) -> AsyncIter
     from noria.client.providers.network_access import open_requester_access
 
     access = await open_requester_access(node, warn)
-    async with _in_use(access, node, pays, None):
+    async with in_use(access, node, pays=pays):
         yield access
 
 
 @asynccontextmanager
-async def _in_use(
-    access: RequesterAccess, node: str | None, pays: bool, child: str | None
+async def in_use(
+    access: RequesterAccess, node: str | None, *, pays: bool, child: str | None = None
 ) -> AsyncIterator[None]:
+    """Give the remarks of `connected` for an open connection, and close it on exit."""
     from noria.cli.shared.paid_chain import name_chain
     from noria.client.providers.network_access import finality_problem
 

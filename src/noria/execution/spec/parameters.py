@@ -24,6 +24,11 @@ class InvalidParameters(Error, ValueError):
     """A parameter is invalid. The one-line message gives its name, its value and the remedy."""
 
 
+def unbonding_epochs(window_epochs: int) -> int:
+    """Return the unbonding period of a chain on which work counts for `window_epochs` (protocol 5.1)."""
+    return window_epochs + 4
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainParameters:
     """The parameters that all nodes of a network share (protocol 9).
@@ -103,7 +108,7 @@ class ChainParameters:
     @property
     def unbonding_epochs(self) -> int:
         """Epochs for which a bond stays locked and slashable after ``unbond`` (protocol 5.1)."""
-        return self.window_epochs + 4
+        return unbonding_epochs(self.window_epochs)
 
     def numbers(self) -> tuple[int, ...]:
         """Return all values in declaration order, which the genesis hash also uses."""

@@ -40,6 +40,13 @@ class DataDirectoryInUse(NodeError):
     """Another process uses the folder."""
 
 
+class RecordedAddress(msgspec.Struct, frozen=True):
+    """The RPC URL and the peer id that a running node has recorded."""
+
+    rpc: str
+    peer_id: str | None = None
+
+
 @dataclass(slots=True)
 class NodeFolder:
     """The paths in the data directory ``path``, and the lock that limits it to one process."""
@@ -271,6 +278,13 @@ class NodeFolder:
         except FileNotFoundError:
             return frozenset()
         return frozenset(line.strip() for line in lines[:BLOCKED_MAX] if line.strip())
+
+    def read_address(self) -> RecordedAddress | None:
+        """Return what `write_address` wrote, or None. A node that was killed has left its file behind."""
+        try:
+            return msgspec.json.decode(self.address.read_bytes(), type=RecordedAddress)
+        except (OSError, ValueError):
+            return None
 
     def write_address(self, **values: object) -> None:
         """Write the node's process id and addresses atomically, for the user's other programs."""

@@ -12,10 +12,10 @@ One run:
 3. `node` starts the node and its RPC server. A group's member uses it too.
 4. `onboarding` syncs, gets funds and registers. `run` then watches the miner, and reports `events`.
 
-Other commands:
+Other commands get a miner's keys and a node of its chain from `local_miner`:
 
-- `registration` and `registry_client` change the terms and the bond. `ask_price` compares the price with the
-  market's. `resume` ends a pause after a fault, and `leaving` gets the bond back.
+- `registration` and `registry_client` change and read the terms. `ask_price` compares the price with the
+  market's. `bonding` raises the bond, `resume` ends a pause after a fault, and `leaving` gets the bond back.
 - `seat` joins or leaves the oracle, and `hosting` gives up a web application.
 - `agents` finds the miner that takes *agents*, which are other machines that work for it. A batch system such
   as Slurm can start them, as a *profile* describes. `batch_trial` tests a profile with one `trial_job`, under
@@ -24,6 +24,7 @@ Other commands:
 Invariants:
 
 - One process at a time runs a miner's folder, and the folder belongs to one chain.
+- A start pays only a miner's first bond. Every later one needs the owner's command.
 - The registry accepts one change of terms per epoch, and none in the epoch's last quarter. A change waits
   until it is allowed.
 

@@ -13,7 +13,7 @@ from noria.cluster.tickets import TicketRecord, TicketStore
 from noria.node.config import NodeConfig
 from noria.node.devnet.layout import NetworkError, has_network, load_network
 from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.folder import NODE, known_folders, running_url
+from noria.operate.miner.folder import NODE, known_folders
 from noria.primitives.errors import BadArgument
 from noria.primitives.times import format_iso_time
 from noria.primitives.types import Address
@@ -24,7 +24,7 @@ def fleet_folder(folder: Path | None) -> Path:
 
     `folder` belongs to a miner, a group's member, a node or a local network. None means any of this user's.
     """
-    nodes = _nodes(folder)
+    nodes = fleet_nodes(folder)
     if not nodes:
         where = "on this machine" if folder is None else f"in {folder}"
         raise BadArgument(
@@ -55,29 +55,20 @@ def is_batch_edited(folder: Path, file: str | None) -> bool:
     from noria.node.services.batch import digest_of, read_site
 
     digest = digest_of(read_profiles(folder / Path(file).expanduser()))
-    sites = (read_site(node.fleet) for node in _nodes(folder))
+    sites = (read_site(node.fleet) for node in fleet_nodes(folder))
     return any(site.digest != digest for site in sites if site is not None and site.file)
-
-
-def miner_url(folder: Path) -> str:
-    """Return the RPC URL of the miner in a folder that `fleet_folder` or `running_url` accepts."""
-    for node in _nodes(folder):
-        with suppress(OSError, ValueError, KeyError):
-            return str(json.loads(node.address.read_bytes())["rpc"])
-    return running_url(folder)
 
 
 def fleet_url() -> str | None:
     """Return the RPC URL of this user's miner that takes agents, if there is just one and it runs."""
-    try:
-        return miner_url(fleet_folder(None).parent)
-    except BadArgument:
-        return None
+    nodes = fleet_nodes(None)
+    recorded = nodes[0].read_address() if len(nodes) == 1 else None
+    return None if recorded is None else recorded.rpc
 
 
 def fleet_status(folder: Path | None, miner: Address) -> dict[str, Any] | None:
     """Return the agents of a running miner, or None if this user has no access to any."""
-    for node in _nodes(folder):
+    for node in fleet_nodes(folder):
         with suppress(OSError, ValueError):
             status: dict[str, Any] = json.loads(node.fleet_status.read_bytes())
             if status.pop("miner", None) == f"0x{miner.hex()}":
@@ -102,7 +93,8 @@ def describe_grant(grant: TicketRecord) -> dict[str, Any]:
     }
 
 
-def _nodes(given: Path | None) -> list[NodeFolder]:
+def fleet_nodes(given: Path | None) -> list[NodeFolder]:
+    """Return the nodes that take agents, in a folder that `fleet_folder` accepts."""
     folders = [given] if given else [*known_folders(), Path(HERE), pointed_folder(), NodeConfig().data_dir]
     found: dict[Path, NodeFolder] = {}
     for folder in filter(None, folders):

@@ -16,7 +16,6 @@ from platformdirs import user_data_path
 
 from noria.client.providers.local_network import miner_folder
 from noria.execution.accounts import Keystore
-from noria.node.devnet.processes import read_pid_file
 from noria.node.storage.bls_keystore import read_keystore, read_password_file, write_keystore
 from noria.operate.miner.log import RotatingLog
 from noria.primitives.disk.file_lock import lock_as_owner
@@ -62,12 +61,6 @@ class SavedNetwork(msgspec.Struct, frozen=True):
     chain: str = ""
     bootstrap: list[str] = []
     source: str = ""
-
-
-class _RpcAddressFile(msgspec.Struct):
-    """The part of a running node's ``address.json`` that gives its RPC URL."""
-
-    rpc: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,35 +198,6 @@ def sole_folder(folder: Path | None) -> Path:
     if folder is None and not DEFAULT_FOLDER.exists() and len(found := known_folders()) > 1:
         raise BadArgument(f"{' and '.join(map(str, found))} each hold a miner: choose one with --dir")
     return chosen_folder(folder)
-
-
-def own_node(folder: Path) -> str | None:
-    """Return the RPC URL of a member's running node: this user's jobs may go to another network."""
-    if not (folder / GROUP_SETTINGS).exists() or read_pid_file(folder / PID) is None:
-        return None
-    try:
-        return running_url(folder)
-    except BadArgument:
-        return None
-
-
-def running_url(folder: Path) -> str:
-    """Return the RPC URL of the node that runs in a miner's folder.
-
-    Raises
-    ------
-    BadArgument
-        If the node is not running.
-    """
-    try:
-        with (folder / NODE / "address.json").open("rb") as file:
-            return msgspec.json.decode(file.read(SETTINGS_BYTES_MAX), type=_RpcAddressFile).rpc
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
-        verb = "network up" if (folder / GROUP_SETTINGS).exists() else "mine"
-        raise BadArgument(
-            f"no miner is running in {folder}: start it with `noria {verb} --dir {folder}`, or select "
-            "another with --dir or --node"
-        ) from None
 
 
 def read_account(folder: Path) -> PrivateKey:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from dataclasses import asdict
 from typing import Final
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
@@ -21,6 +22,7 @@ from noria.execution.system_contracts import MINER_REGISTRY
 from noria.market.faucet_answers import WALLET_WEI_MAX
 from noria.market.miner.capacity import default_capacity
 from noria.market.registry_changes import LAST_QUARTER, ONCE_AN_EPOCH, WHY_CLOSED, send_change
+from noria.market.standing import MinerStanding, read_standing
 from noria.node.full import FullNode
 from noria.operate.miner.ask_price import price_warning, read_market_prices
 from noria.operate.miner.events import WARNING_EVENT, EventReporter, enclave_line
@@ -46,6 +48,10 @@ ENCLAVE_SECONDS: Final = 3_600.0
 """Longest wait of a miner without a bond for the start and the registration of its enclave."""
 HALTED_SLOTS: Final = 16
 """After so many slots without a block, a transaction cannot expect one, and the terms are not changed."""
+
+
+class _RegisteredBefore(OperationError):
+    """The chain shows an earlier registration of a miner that seemed new."""
 
 
 class MinerOnboarding:
@@ -84,6 +90,7 @@ class MinerOnboarding:
         self._reporter = reporter
         self._parameters = full.spec.parameters
         self._has_new_terms = False
+        self._awaits_bond = False
         self._refused_epoch = -1
         self._declined_at: float | None = None
         """When the last request ended, if a public network's faucets certainly paid nothing for it."""
@@ -159,19 +166,24 @@ class MinerOnboarding:
             self._reporter.wait("enclave", enclave_line(status, until), **status, registered_until=until)
 
     async def register(self) -> None:
-        """Register the miner, or update its terms if it is already registered."""
-        address = self.address
-        terms = await read_miner_terms(self._access, address)
-        if terms is None:
+        """Register a new miner, or update a registered one's terms.
+
+        A miner that has ever been registered pays no bond here, whatever its options say, because a service
+        repeats them at each start. The chain decides this and not the folder, which may be an old backup.
+        """
+        if not (await self._standing()).was_registered:
             try:
                 await self._register_new()
-            except ChainAccessError:
+            except (ChainAccessError, _RegisteredBefore):
                 # The transaction of an interrupted run may have registered the miner meanwhile.
-                if await read_miner_terms(self._access, address) is None:
+                if not (await self._standing()).was_registered:
                     raise
-        else:
+        elif (terms := await read_miner_terms(self._access, self.address)) and terms.bond:
             await self._resume(terms)
-        terms = await read_terms(self._access, address)
+        terms = await read_miner_terms(self._access, self.address)
+        if terms is None or not terms.bond:
+            await self._await_bond()
+            return
         self._reporter.report(
             "registered",
             f"registered with a bond of {exact_amount(terms.bond)}; asking {terms.ask_price:,} wei "
@@ -183,6 +195,29 @@ class MinerOnboarding:
         await self.compare_price(terms.ask_price)
         if self._full.jury is not None:
             await report_shares(self._reporter, self._access, terms)
+
+    async def _standing(self) -> MinerStanding:
+        return await read_standing(self._access, asdict(self._parameters), self.address)
+
+    async def _await_bond(self) -> None:
+        """Go on without a bond. The node still collects earnings, and serves its owner's commands."""
+        self._awaits_bond = True
+        standing = await self._standing()
+        self._reporter.report(
+            "registered" if standing.is_registered else "left",
+            f"{standing.summary}. It bonds again only if you run `noria miner bond`",
+            bond_wei="0",
+            ask_price_wei=str(standing.ask_price),
+            capacity=0,
+        )
+
+    async def _require_new(self, nonce: int) -> None:
+        """Look again, because a node that seemed to be in sync may have caught up only now.
+
+        If the node is still behind an earlier registration, the chain has used `nonce`, and refuses it.
+        """
+        if (await self._standing()).was_registered:
+            raise _RegisteredBefore("this miner has been registered before: run `noria miner bond`")
 
     async def _register_unbonded(self) -> None:
         """Get funds for gas, and wait until the node has registered its enclave."""
@@ -261,6 +296,7 @@ class MinerOnboarding:
             value=bond,
             epoch_seconds=parameters.slot_seconds * parameters.epoch_slots,
             say=lambda line: self._reporter.report("postponed", line, epoch=self._full.chain.status.epoch),
+            before_signing=self._require_new,
         )
 
     async def _resume(self, terms: MinerTerms) -> None:
@@ -269,12 +305,13 @@ class MinerOnboarding:
             self._reporter.warn(
                 f"the bond of {exact_amount(terms.bond)} is below the minimum of "
                 f"{exact_amount(self._parameters.bond_min_wei)}: this miner gets no jobs and may produce no "
-                "blocks" + ("; `noria miner resume` refills it" if terms.bond else "")
+                "blocks; `noria miner resume` refills it"
             )
         options = self._options
         if options.bond is not None and options.bond != terms.bond:
             self._reporter.warn(
                 f"--bond has no effect on a registered miner, whose bond stays {exact_amount(terms.bond)}"
+                + (": raise it with `noria miner bond --total`" if options.bond > terms.bond else "")
             )
         peer = self._full.transport.peer_id
         capacity = terms.capacity if options.capacity is None else await self._capacity(terms.bond)
@@ -293,13 +330,19 @@ class MinerOnboarding:
 
     async def change_terms(self) -> None:
         """Send any pending update of the terms. The registry accepts one per epoch, and none at its end."""
+        if self._awaits_bond and (terms := await read_miner_terms(self._access, self.address)) and terms.bond:
+            self._awaits_bond = False
+            await self.register()
         epoch = self._full.chain.status.head_slot // self._parameters.epoch_slots
         if not self._has_new_terms or epoch <= self._refused_epoch or not self._makes_blocks:
             return
         options = self._options
         duty = self._full.registry_duty
         assert duty is not None, "a mining node keeps its registration"
-        terms = await read_terms(self._access, self.address)
+        terms = await read_miner_terms(self._access, self.address)
+        if terms is None or not terms.bond:
+            self._awaits_bond = True
+            return
         call = update_call(
             self._full.transport.peer_id,
             await duty.capacity(terms) if options.capacity is None else options.capacity,
@@ -342,7 +385,7 @@ class MinerOnboarding:
             needed = exact_amount(self._options.capacity * parameters.bond_per_capacity_wei)
             raise BadArgument(
                 f"--capacity {self._options.capacity} needs a bond of {needed}: offer at most {covered},"
-                " or raise the bond (with --bond, if the miner is not registered yet)"
+                " or raise the bond with `noria miner bond`, or a new miner's with --bond"
             )
         return self._options.capacity
 
@@ -431,7 +474,7 @@ async def read_terms(access: ChainAccess, address: Address) -> MinerTerms:
     """Read the terms of a miner that must be registered."""
     terms = await read_miner_terms(access, address)
     if terms is None:
-        raise OperationError(f"{checksum_address(address)} is no longer registered: run `noria mine` again")
+        raise OperationError(f"{checksum_address(address)} is no longer registered: run `noria miner bond`")
     return terms
 
 

@@ -6,17 +6,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.bindings.access import CallReverted, ChainAccess, InsufficientFunds
+from noria.bindings.access import AccountAccess, CallReverted, InsufficientFunds
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.calls import update_call
-from noria.bindings.market.views import has_wages, read_miner_terms
-from noria.bindings.sending import send_transaction
+from noria.bindings.market.views import read_miner_terms
 from noria.client.providers.rpc_access import RpcAccess
-from noria.execution.contract import MinerRegistry
-from noria.execution.system_contracts import MINER_REGISTRY
-from noria.market.miner.capacity import default_capacity, read_declaration
 from noria.market.miner.pause import PAUSE_FILE
 from noria.market.registry_changes import send_change
+from noria.operate.miner.bonding import add_bond, usual_capacity
+from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.miner.registration import with_reserve
 from noria.operate.reports import Report
 from noria.primitives.amounts import exact_amount
@@ -25,7 +23,7 @@ from noria.primitives.keys import PrivateKey
 
 NOT_REGISTERED: Final = (
     "this miner is not registered, so it gets no jobs; a bond that stays below half of the minimum returns to"
-    " its account: start `noria mine` again, or run `noria miner register`"
+    " its account: run `noria miner bond`"
 )
 
 
@@ -41,23 +39,16 @@ def end_pause(data_dir: Path) -> bool:
     return True
 
 
-async def restore_terms(
-    access: RpcAccess, account: PrivateKey, data_dir: Path, cores: int, report: Report
-) -> int:
-    """Call `restore_bond` with the usual bond, and the capacity that the owner chose or `cores` give."""
-    number = access.facts.number
-    seconds = access.facts.epoch_seconds
-    wanted = with_reserve(number("bond_min_wei"))
+async def restore_terms(access: RpcAccess, account: PrivateKey, miner: LocalMiner, report: Report) -> int:
+    """Call `restore_bond` with the usual bond and capacity."""
+    wanted = with_reserve(access.facts.number("bond_min_wei"))
     terms = await read_miner_terms(access, account.address)
-    covered = max(wanted, 0 if terms is None else terms.bond) // number("bond_per_capacity_wei")
-    capacity = default_capacity(cores, seconds, covered, has_wages=await has_wages(access))
-    if (declared := read_declaration(data_dir)) is not None and declared.is_chosen:
-        capacity = min(declared.capacity, covered)
-    return await restore_bond(access, account, wanted, capacity, seconds, report)
+    capacity = await usual_capacity(access, miner, max(wanted, 0 if terms is None else terms.bond))
+    return await restore_bond(access, account, wanted, capacity, access.facts.epoch_seconds, report)
 
 
 async def restore_bond(
-    access: ChainAccess, account: PrivateKey, wanted: int, capacity: int, epoch_seconds: int, report: Report
+    access: AccountAccess, account: PrivateKey, wanted: int, capacity: int, epoch_seconds: int, report: Report
 ) -> int:
     """Raise a bond to `wanted` wei, and declare `capacity` if the miner has lost all of its own.
 
@@ -71,8 +62,7 @@ async def restore_bond(
     added = 0
     try:
         if (missing := wanted - terms.bond) > 0:
-            call = MinerRegistry.encode("add_bond")
-            await send_transaction(access, account, MINER_REGISTRY, call, value=missing)
+            await add_bond(access, account, terms.bond, wanted)
             added = missing
             report("info", f"added {exact_amount(missing)} to the bond, which is now {exact_amount(wanted)}")
         if not terms.capacity:

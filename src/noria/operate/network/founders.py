@@ -17,8 +17,8 @@ from noria.client.wallet import NoFaucet, faucet, open_wallet, wallet_address
 from noria.execution.spec.forks import NATIVE, REPAIRS
 from noria.node.devnet.layout import Network
 from noria.node.group.issued import IssuedInvitations
-from noria.operate.miner.accounts import configured_account
 from noria.operate.miner.folder import read_account
+from noria.operate.miner.local_miner import configured_account
 from noria.operate.network.group.folder import Member, command_for, running_pid
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address, parse_address

@@ -64,6 +64,7 @@ class _StateRecorder:
             self._on_event(event)
         if not is_warning and self._state.event != "registered":
             step = "alone" if event.name == "peers" and event.values["registered"] else event.name
+            step = "registered" if step == "left" else step  # Both end the start.
             self._was_paid |= event.name == "faucet"
             is_funded = self._state.is_funded or (self._was_paid and event.values.get("what") == "register")
             self.record(NodeState(step, event.text, is_funded))
