@@ -78,7 +78,7 @@ def test_two_miners_are_never_confused(capsys, tickets, tmp_path):
 def test_a_member_remembers_its_settings_for_agents(capsys, tmp_path, monkeypatch):
     def up(*flags):
         assert noria_here(capsys, "network", "up", "--dir", tmp_path, *flags).returncode == 0
-        return load_member(tmp_path).fleet
+        return load_member(tmp_path).settings
 
     monkeypatch.setattr("noria.cli.network.group.operating.up", lambda *_, **__: None)
     save_member(tmp_path, Member("lab", "code"))

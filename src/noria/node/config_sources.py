@@ -7,7 +7,7 @@ name the source of the invalid value.
 from __future__ import annotations
 
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
 from difflib import get_close_matches
 from pathlib import Path
@@ -24,13 +24,16 @@ TYPO_SIMILARITY: Final = 0.75
 """Similarity (0 to 1) at which a variable counts as a misspelt setting. Other commands' variables score less.
 """
 CONFIG_BYTES_MAX: Final = 1 << 20
+DENY_LISTS: Final = ("oracle_deny", "gateway_block")
+"""These lists add up, because a replaced one would silently lift a ban."""
+HIDDEN: Final = "(hidden)"
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0")
 
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """A setting's value and its source: ``"flag"``, a variable name, a file name or ``"default"``."""
+    """A value and its source: ``"flag"``, a variable name, a file name, ``"folder"`` or ``"default"``."""
 
     name: str
     value: Any
@@ -62,25 +65,40 @@ def load_config(
         For the first invalid value. The message names the value and its source.
     """
     hints = get_type_hints(NodeConfig)
-    found: dict[str, tuple[Any, str]] = {}
-
-    def put(name: str, value: Any, origin: str) -> None:
-        # Deny lists add up, because a replaced one would silently lift a ban.
-        if name in ("oracle_deny", "gateway_block") and name in found:
-            lists = (_convert(name, hints[name], *each, file) for each in (found[name], (value, origin)))
-            value = list(dict.fromkeys(host for hosts in lists for host in hosts))
-        found[name] = (value, origin)
-
-    for name, value in _known_values(file, hints).items():
-        found[name] = (value, str(file))
-    for name in hints:
-        variable = ENVIRONMENT_PREFIX + name.upper()
-        if environment.get(variable):
-            put(name, environment[variable], variable)
+    saved = [Setting(name, value, str(file)) for name, value in _known_values(file, hints).items()]
     _check_variables(environment, hints)
-    for name, value in flags.items():
-        if value is not None and value != [] and value != ():
-            put(name, value, "flag")
+    return merge_config([*saved, *from_variables(environment, hints), *from_origin("flag", flags)], file)
+
+
+def is_unset(value: object) -> bool:
+    """Return whether an option has no value."""
+    return value in (None, [], ())
+
+
+def from_origin(origin: str, values: Mapping[str, Any]) -> list[Setting]:
+    """Return the values that are set, each with this origin."""
+    return [Setting(name, value, origin) for name, value in values.items() if not is_unset(value)]
+
+
+def from_variables(environment: Mapping[str, str], names: Iterable[str]) -> list[Setting]:
+    """Return the values that the environment has for these settings."""
+    variables = {name: ENVIRONMENT_PREFIX + name.upper() for name in names}
+    return [
+        Setting(name, environment[each], each) for name, each in variables.items() if environment.get(each)
+    ]
+
+
+def merge_config(sources: Iterable[Setting], file: Path | None) -> tuple[NodeConfig, list[Setting]]:
+    """Return the result of `load_config` for any values. A later one overrides an earlier one."""
+    hints = get_type_hints(NodeConfig)
+    found: dict[str, tuple[Any, str]] = {}
+    for source in sources:
+        name = source.name
+        latest = (source.value, source.origin)
+        if name in DENY_LISTS and name in found:
+            lists = [_convert(name, hints[name], *each, file) for each in (found[name], latest)]
+            latest = (list(dict.fromkeys(host for hosts in lists for host in hosts)), source.origin)
+        found[name] = latest
     # Wallets read this variable too. `NodeConfig` would reject a password file without a miner.
     if "miner_keystore" not in found and found.get("password_file", ("", ""))[1] == PASSWORD_VARIABLE:
         del found["password_file"]
@@ -96,7 +114,7 @@ def load_config(
     settings = [
         Setting(
             each.name,
-            getattr(config, each.name) if each.repr or each.name not in found else "(hidden)",
+            getattr(config, each.name) if each.repr or each.name not in found else HIDDEN,
             found[each.name][1] if each.name in found else "default",
         )
         for each in fields(NodeConfig)
@@ -106,10 +124,12 @@ def load_config(
 
 
 def file_settings(file: Path) -> dict[str, Any]:
-    """Return the settings that a TOML file names, with their types. Raise `InvalidConfiguration`."""
+    """Return a file's values as TOML gives them. Raise `InvalidConfiguration` for a wrong name or type."""
     hints = get_type_hints(NodeConfig)
     values = _known_values(file, hints)
-    return {name: _convert(name, hints[name], value, str(file), file) for name, value in values.items()}
+    for name, value in values.items():
+        _convert(name, hints[name], value, str(file), file)
+    return values
 
 
 def _known_values(file: Path | None, hints: Mapping[str, Any]) -> dict[str, Any]:

@@ -311,6 +311,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         ]  # fmt: skip
         node = next(event for event in events if event["event"] == "node")
         assert node["bootstrap"][0].endswith(f"/p2p/{node['peer']}")
+        process.send_signal(signal.SIGHUP)  # Like any node, it only reloads its blocked peers.
         assert_one_line_error(run("mine", *options), 1, "is in use by process")
         ledger = json_of(run("miner", "earnings", "--json"))
         assert (ledger["totals"]["paidWei"], ledger["jobs"]) == ("0", [])

@@ -6,12 +6,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.operate.miner.config import mine_config
 from noria.operate.miner.events import EventReporter, report_signing
-from noria.operate.miner.settings import trusts_clock, unread_variables
+from noria.operate.miner.options import MiningOptions
+from noria.operate.miner.settings import unread_variables
 from noria.primitives.errors import BadArgument
 
 
-def test_a_miner_reads_trust_clock_from_its_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_miner_reads_trust_clock_from_its_environment(tmp_path, monkeypatch) -> None:
+    def trusts_clock():
+        return mine_config(tmp_path, MiningOptions())[0].trust_clock
+
     assert not trusts_clock()
     monkeypatch.setenv("NORIA_TRUST_CLOCK", "true")
     assert trusts_clock()

@@ -11,9 +11,10 @@ from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import dev_spec
 from noria.node.config import NodeConfig
 from noria.node.storage.data_dir import SPEC_FILE
+from noria.operate.miner.config import LOCAL_LISTEN, mine_config
 from noria.operate.miner.folder import MineFolder, SavedNetwork
 from noria.operate.miner.network import NetworkTarget, find_target
-from noria.operate.miner.node import LOCAL_LISTEN, MinerNode, node_config
+from noria.operate.miner.node import MinerNode
 from noria.operate.miner.options import MiningOptions
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.primitives.machine.mock_logind import logind  # noqa: F401
@@ -23,10 +24,10 @@ ELSEWHERE = "/ip4/192.0.2.1/tcp/30400/p2p/12D3KooWB"
 
 
 def listens(home: MineFolder, listen: list[str] | None = None) -> tuple[str, ...]:
-    options = MiningOptions(ask=None, capacity=None, cores=1, bond=None)
-    target = find_target(home, None, None, None)
+    options = MiningOptions(settings={"listen": listen})
+    target = find_target(home.path, None, None, None)
     assert target.local is None
-    return node_config(home, target, home.identity(), options, listen, None, 0, "info").listen
+    return mine_config(home.path, options, target)[0].listen
 
 
 @pytest.mark.long
@@ -125,10 +126,9 @@ def test_a_share_that_cannot_work_is_refused(arguments, words, published, capsys
     assert_one_line_error(noria_here(capsys, "mine", "--network", "lab", *arguments), 2, words)
 
 
-def test_a_member_keeps_each_option_for_sharing_until_it_gets_another_value():
-    saved = SharingOptions(memory="1GiB", hours="18-8").settings()
-    assert SharingOptions().settings(saved) == {"job_memory_mb": 1024, "hours": "18-8"}
-    assert SharingOptions(memory="auto").settings(saved) == {"job_memory_mb": 0, "hours": "18-8"}
+def test_only_the_given_options_for_sharing_change_a_setting():
+    assert SharingOptions().settings() == {}
+    assert SharingOptions(memory="auto").settings() == {"job_memory_mb": 0}
 
 
 def test_a_miner_of_another_local_network_is_told_so(published, capsys, monkeypatch):

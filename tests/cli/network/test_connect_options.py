@@ -10,7 +10,8 @@ from noria.node.devnet.settings import change_settings
 from noria.node.errors import InvalidConfiguration
 from noria.node.services.connection_settings import connection_policy
 from noria.operate.miner import machine
-from noria.operate.miner.settings import with_native_proxy
+from noria.operate.miner.config import mine_config
+from noria.operate.miner.options import MiningOptions
 from noria.operate.systemd import command_unit, shows_password, unit_text
 from noria.primitives.errors import BadArgument
 
@@ -71,11 +72,14 @@ def test_a_node_checks_its_settings_and_shows_no_password():
         load_config(None, {"NORIA_NATIVE_CONNECT": "*.test"}, {})
 
 
-def test_a_miner_takes_the_proxy_from_its_variable_unless_it_names_one(monkeypatch):
+def test_a_miner_takes_the_proxy_from_its_variable_unless_it_names_one(tmp_path, monkeypatch):
+    def proxy(**settings):
+        return mine_config(tmp_path, MiningOptions(settings=settings))[0].native_proxy
+
     monkeypatch.setenv("NORIA_NATIVE_PROXY", PROXY)
-    assert with_native_proxy({"native_connect": ENTRIES})["native_proxy"] == PROXY
-    assert with_native_proxy({"native_connect": ENTRIES, "native_proxy": "none"})["native_proxy"] == "none"
-    assert with_native_proxy({}) == {}
+    assert proxy(native_connect=ENTRIES) == PROXY
+    assert proxy(native_connect=ENTRIES, native_proxy="none") == "none"
+    assert proxy() is None
 
 
 def test_a_systemd_service_keeps_the_proxy_of_the_shell(monkeypatch):

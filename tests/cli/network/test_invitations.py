@@ -88,7 +88,9 @@ def found_old_group(founder: Computer, code: str) -> ChainSpec:
     keys = GroupKeys(code)
 
     async def found(home: MineFolder) -> ChainSpec:
-        member = Member("uni", code, True, "127.0.0.1", port=0, rpc_port=0, cores=1, service=False)
+        member = Member(
+            "uni", code, True, "127.0.0.1", port=0, rpc_port=0, service=False, settings={"job_workers": 1}
+        )
         async with Candidate(home, member) as own:
             await own.run_first_work()
             now = int(time.time())

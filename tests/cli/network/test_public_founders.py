@@ -11,14 +11,13 @@ from noria.client.providers.saved_network import load_network
 from noria.execution.spec.chain_spec import REHEARSAL_KIND, ChainSpec
 from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig
-from noria.node.errors import InvalidConfiguration
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.public_genesis import REHEARSAL
 from noria.node.services.native import start_native
+from noria.operate.miner.folder import CONFIG
 from noria.operate.network.group.creating import find_creator
 from noria.operate.network.group.folder import Member, load_member, save_member
-from noria.operate.network.group.public import SETTINGS_FILE, founder_config
-from noria.operate.network.group.settings import with_options
+from noria.operate.network.group.settings import member_config, with_options
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
@@ -78,10 +77,10 @@ def test_an_unfinished_group_that_turns_public_loses_its_invitation(tmp_path: Pa
     assert not find_creator(tmp_path, "uni", 4, science=False, kind="rehearsal")[1].science
 
 
-def test_a_founder_runs_native_code_only_for_named_accounts() -> None:
+def test_a_founder_runs_native_code_only_for_named_accounts(tmp_path: Path) -> None:
     with pytest.raises(BadArgument, match="--native-for"):
-        with_options(FOUNDER, print, native={"native": True})
-    member = with_options(FOUNDER, print, native={"native": True, "native_for": [ACCOUNT]})
+        with_options(tmp_path, FOUNDER, {"native": True}, print)
+    member = with_options(tmp_path, FOUNDER, {"native": True, "native_for": [ACCOUNT]}, print)
     assert member.join_command("LINE") == "noria network join LINE"
 
 
@@ -99,12 +98,11 @@ def test_a_founders_jobs_trust_only_its_own_node_and_no_sponsor(tmp_path: Path, 
 
 
 def test_a_founder_gets_the_public_settings_and_changes_them_in_a_file(tmp_path: Path) -> None:
-    first = founder_config(tmp_path, MINER)
+    first = member_config(tmp_path, FOUNDER)[0]
     assert (first.max_peers, first.rpc_host, first.faucet, first.faucet_bonds) == (128, "127.0.0.1", True, 3)
     assert (first.rpc_public, first.rpc_proxy, first.cors_origins) == (True, ("127.0.0.1",), ("*",))
-    assert founder_config(tmp_path, MINER) == first
-    (tmp_path / SETTINGS_FILE).write_text('faucet_bonds = 5\nallowed_hosts = ["rpc.example.org"]\n')
-    changed = founder_config(tmp_path, MINER)
+    (tmp_path / CONFIG).write_text('faucet_bonds = 5\nallowed_hosts = ["rpc.example.org"]\n')
+    changed = member_config(tmp_path, FOUNDER)[0]
     assert (changed.faucet_bonds, changed.allowed_hosts, changed.max_peers) == (5, ("rpc.example.org",), 128)
 
 
@@ -120,9 +118,9 @@ def test_a_founder_gets_the_public_settings_and_changes_them_in_a_file(tmp_path:
     ],
 )
 def test_a_wrong_setting_names_the_file(tmp_path: Path, text: str, problem: str) -> None:
-    (tmp_path / SETTINGS_FILE).write_text(text)
-    with pytest.raises(InvalidConfiguration, match=f"{SETTINGS_FILE}: .*{problem}"):
-        founder_config(tmp_path, MINER)
+    (tmp_path / CONFIG).write_text(text)
+    with pytest.raises(BadArgument, match=f"{CONFIG}: .*{problem}"):
+        member_config(tmp_path, FOUNDER)
 
 
 @pytest.mark.long
@@ -161,10 +159,10 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     assert computer("laptop").run("use", line).returncode == 1
 
     last = others[-1]
-    (last.folder / SETTINGS_FILE).write_text("max_peers = 1")
+    (last.folder / CONFIG).write_text("max_peers = 1")
     last.output("down")
-    assert f"{SETTINGS_FILE}: max_peers" in last.run("up").stderr
-    (last.folder / SETTINGS_FILE).unlink()
+    assert f"{CONFIG}: max_peers" in last.run("up").stderr
+    (last.folder / CONFIG).unlink()
     last.output("join", line, *LOCAL, "--cores", "2")
     wait_for("a final epoch", lambda: last.status()["finalized_epoch"], 3 * LIMIT_SECONDS, pause=5)
     assert "Members" not in last.output("status")

@@ -53,7 +53,7 @@ def test_the_proxy_is_never_shown(tmp_path):
 def test_options_need_the_oracle_and_survive_in_a_group():
     with pytest.raises(BadArgument, match="--oracle-host applies only to a reporter"):
         OracleOptions(None, [HOST]).settings()
-    member = Member("uni", "code", oracle=OracleOptions(True, [HOST]).settings())
+    member = Member("uni", "code", settings=OracleOptions(True, [HOST]).settings())
     assert msgspec.json.decode(msgspec.json.encode(member), type=Member) == member
 
 

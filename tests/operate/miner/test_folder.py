@@ -58,6 +58,24 @@ def test_an_interrupted_setup_is_completed(tmp_path: Path) -> None:
     assert again.key.secret != first.key.secret
 
 
+@pytest.mark.parametrize("name", [KEY, ACCOUNT])
+def test_a_miner_that_has_run_gets_no_new_key(tmp_path: Path, name: str) -> None:
+    with MineFolder(tmp_path) as folder:
+        folder.identity()
+        folder.remember(SavedNetwork("chain"))
+        (tmp_path / name).rename(tmp_path / "lost")
+        with pytest.raises(OperationError, match=f"{name} .*restore it"):
+            folder.identity()
+    assert not (tmp_path / name).exists()
+
+
+def test_a_new_volume_with_settings_counts_as_empty(tmp_path: Path) -> None:
+    (tmp_path / "lost+found").mkdir()
+    (tmp_path / "node.toml").touch()
+    with MineFolder(tmp_path) as folder:
+        assert folder.identity().is_new
+
+
 def test_one_process_mines_in_it(tmp_path: Path) -> None:
     with (
         MineFolder(tmp_path / "miner"),

@@ -17,12 +17,12 @@ def test_flags_override_variables_which_override_saved_settings_but_bans_add_up(
     monkeypatch.setenv("NORIA_GATEWAY_RATE", "5")
     saved = {"gateway_rate": 1, "gateway_domain": "apps.example.org", "gateway_block": ["old"]}
     settings = gateway_settings(saved, {"gateway_rate": 7, "gateway_block": ["new"]}, is_off=False)
-    assert settings == saved | {"gateway": 0, "gateway_rate": 7, "gateway_block": ["old", "new"]}
-    member = process.change_gateway(tmp_path, Member("uni", ""), settings, print)
-    assert load_member(tmp_path) == member != Member("uni", "")
+    member = process.change_settings(tmp_path, Member("uni", "", settings=saved), settings, print)
+    assert member.settings == saved | {"gateway": 0, "gateway_rate": 7, "gateway_block": ["old", "new"]}
     # Equal settings keep a running node running.
-    assert gateway_settings(load_member(tmp_path).gateway, {"gateway_rate": 7}, is_off=False) == settings
-    assert gateway_settings(settings, {"gateway": None}, is_off=True) == {}
+    assert process.change_settings(tmp_path, member, settings, print) == load_member(tmp_path) == member
+    process.change_settings(tmp_path, member, gateway_settings(member.settings, {}, is_off=True), print)
+    assert load_member(tmp_path).settings == {}
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from noria.cli.mining.connections import ConnectOption, ProxyOption, policy_option, warn_of_connections
-from noria.cli.mining.native import find_interpreter
+from noria.cli.mining.native import PathsOption, PythonsOption, StorageOption, find_interpreter
 from noria.cli.shared.output import warn
 from noria.cluster.jobqueue.variables import PROXY_VARIABLE
 from noria.primitives.errors import BadArgument
@@ -32,26 +32,12 @@ class AgentNativeOptions:
     """The options that give a `noria.cluster.native.lending.NativeLoan`."""
 
     native: Annotated[bool, _option("--native", help="Run the members' programs in a jail.")] = False
-    native_paths: Annotated[
-        list[Path] | None,
-        _option("--native-path", metavar="FOLDER", help="Let calls read this folder. May be repeated."),
-    ] = None
-    native_pythons: Annotated[
-        list[str] | None,
-        _option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
-    ] = None
+    native_paths: PathsOption = None
+    native_pythons: PythonsOption = None
+    native_storage: StorageOption = None
     native_hide: Annotated[
         list[Path] | None,
         _option(metavar="PATH", help="Refuse to start if calls could read this. May be repeated."),
-    ] = None
-    native_storage: Annotated[
-        int | None,
-        _option(
-            metavar="GIB",
-            min=1,
-            help="Disk space for calls' files and packages, in GiB.",
-            show_default="half the free space",
-        ),
     ] = None
     gpus: Annotated[
         str | None,

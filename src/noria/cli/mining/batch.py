@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from noria.cli.mining.account import ConfigOption, DirOption, named_folder
-from noria.cli.mining.native import find_interpreter
+from noria.cli.mining.native import PathsOption, PythonsOption, find_interpreter
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput, note
 from noria.cli.shared.quantities import parse_seconds
@@ -27,14 +27,6 @@ PortOption = Annotated[
 ]
 HostOption = Annotated[
     str | None, typer.Option(metavar="IP", help="Listening address.", show_default="the miner's, or all")
-]
-PathsOption = Annotated[
-    list[Path] | None,
-    typer.Option("--native-path", metavar="FOLDER", help="Let calls read this folder too. May be repeated."),
-]
-PythonsOption = Annotated[
-    list[str] | None,
-    typer.Option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
 ]
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final
 import typer
 
 from noria.cli.shared.output import warn
-from noria.node.config import PORT_MAX, check_agents
+from noria.node.config import FLEET_SETTINGS, PORT_MAX, check_agents
 from noria.node.errors import InvalidSetting
 from noria.primitives.errors import BadArgument
 
@@ -44,7 +44,7 @@ class FleetOptions:
     ] = None
 
     def settings(self, saved: Mapping[str, Any] | None = None, *, is_off: bool = False) -> dict[str, Any]:
-        """Return the `saved` settings with these options, or none if the miner `is_off` for agents.
+        """Return the `saved` settings for agents with these options. `is_off` resets them.
 
         Raises
         ------
@@ -55,7 +55,7 @@ class FleetOptions:
         if is_off:
             if given:
                 raise BadArgument("--no-agents contradicts the other options for agents: remove it or them")
-            return {}
+            return dict.fromkeys(FLEET_SETTINGS)
         if self.batch is not None:
             from noria.cluster.jobqueue.options import warnings_of
             from noria.cluster.jobqueue.profiles import read_profiles, require_parsl
@@ -65,7 +65,7 @@ class FleetOptions:
                 for warning in warnings_of(profile):
                     warn(warning)
             given["batch"] = str(self.batch.expanduser().absolute())
-        settings = {**(saved or {}), **given}
+        settings = {name: value for name, value in (saved or {}).items() if name in FLEET_SETTINGS} | given
         try:
             if given:
                 check_agents(**settings)

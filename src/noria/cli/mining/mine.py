@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -19,14 +19,10 @@ from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.sharing import SharingOptions
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import amount_option
-from noria.cli.shared.node_options import (
-    CheckpointOption,
-    ExternalOption,
-    FullOption,
-    RelayOption,
-    check_start_options,
-)
+from noria.cli.shared.node_options import BootstrapOption, RelayOption, SpecOption, StartOptions
 from noria.cli.shared.quantities import parse_fuel
+from noria.node.config_sources import is_unset
+from noria.operate.miner.config import keep_limits, mine_config, saved_options
 from noria.operate.miner.events import EventReporter
 from noria.operate.miner.folder import DEFAULT_FOLDER, GROUP_SETTINGS, MineFolder, MinerIdentity
 from noria.operate.miner.machine import check_enclave_machine
@@ -34,8 +30,8 @@ from noria.operate.miner.network import (
     NetworkTarget,
     target_finder,
 )
-from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions, usable_cores
-from noria.operate.miner.settings import check_enclave_options, relay_settings, unread_variables
+from noria.operate.miner.options import CAPACITY_MAX, CORES_MAX, MiningOptions
+from noria.operate.miner.settings import relay_settings, unread_variables
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 
@@ -65,9 +61,9 @@ class TermOptions:
         ),
     ] = None
     cores: Annotated[
-        int,
+        int | None,
         typer.Option(min=0, max=CORES_MAX, help="Units to run in parallel; 0 uses all cores but one."),
-    ] = 0
+    ] = None
     bond: Annotated[
         str | None,
         typer.Option(
@@ -88,46 +84,22 @@ class TermOptions:
         ),
     ] = False
 
-    def parse(self, folder: Path) -> MiningOptions:
-        """Return the terms of the miner in `folder`, or raise `BadArgument`."""
-        fleet = self.fleet.settings()
-        options = MiningOptions(
+    def parse(self, folder: Path, **others: Any) -> MiningOptions:
+        """Return the terms of the miner in `folder`, with `others` as settings. Raise `BadArgument`."""
+        if self.no_bond and (self.bond is not None or self.capacity is not None):
+            raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
+        saved = saved_options(folder)
+        fleet = self.fleet.settings(saved)
+        given = self.native.settings(folder, saved, fleet) | fleet | self.oracle.settings()
+        given |= self.sharing.settings() | asdict(self.enclave) | others
+        given |= {"job_workers": self.cores, "jury": self.jury, "hosting": self.hosting}
+        return MiningOptions(
             ask=None if self.ask is None else amount_option(self.ask, "--ask-price"),
             capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),
-            cores=usable_cores(self.cores),
             bond=None if self.bond is None else amount_option(self.bond, "--bond"),
-            enclave=bool(self.enclave.enclave),
-            pccs=self.enclave.pccs,
-            register_enclave=self.enclave.register_enclave is not False,
             no_bond=self.no_bond,
-            oracle=self.oracle.settings(),
-            native=self.native.settings(folder, fleet=fleet),
-            sharing=self.sharing.settings(),
-            fleet=fleet,
+            settings={name: value for name, value in given.items() if not is_unset(value)},
         )
-        check_enclave_options(
-            enclave=options.enclave,
-            pccs=options.pccs,
-            registers=options.register_enclave,
-            has_bond=not self.no_bond,
-        )
-        return options
-
-    def check_bond(self, options: MiningOptions) -> None:
-        """Raise `BadArgument` if ``--no-bond`` contradicts another option."""
-        if not self.no_bond:
-            return
-        if self.bond is not None or self.capacity is not None:
-            raise BadArgument("--bond and --capacity apply only to a bonded miner: remove them or --no-bond")
-        offers = {
-            "--hosting": self.hosting,
-            "--agents": bool(options.fleet),
-            "--oracle": self.oracle.oracle,
-            "--native": options.native.get("native"),
-        }
-        for flag, is_offered in offers.items():
-            if is_offered:
-                raise BadArgument(f"{flag} needs a bonded miner: remove it or --no-bond")
 
 
 @command(
@@ -160,14 +132,8 @@ def mine(
             show_default="the running network",
         ),
     ] = None,
-    spec: Annotated[
-        Path | None,
-        typer.Option(help="Chain specification of a remote network; needed on the first run."),
-    ] = None,
-    bootstrap: Annotated[
-        list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Bootstrap peer of a remote network. May be repeated."),
-    ] = None,
+    spec: SpecOption = None,
+    bootstrap: BootstrapOption = None,
     listen: Annotated[
         list[str] | None,
         typer.Option(
@@ -176,21 +142,14 @@ def mine(
             show_default="loopback on a local network, otherwise /ip4/0.0.0.0/tcp/30400",
         ),
     ] = None,
-    external: ExternalOption = None,
     relay: RelayOption = None,
-    mdns: Annotated[bool, typer.Option("--mdns", help="Find peers on the LAN that also use mDNS.")] = False,
-    checkpoint: CheckpointOption = None,
-    full: FullOption = None,
-    rpc_host: Annotated[
-        str, typer.Option(help="Listening address for JSON-RPC; 0.0.0.0 also serves other machines.")
-    ] = "127.0.0.1",
-    rpc_port: Annotated[int, typer.Option(min=0, max=65_535, help="JSON-RPC port; 0 picks a free port.")] = 0,
+    start: StartOptions,
+    rpc_port: Annotated[
+        int | None, typer.Option(min=0, max=65_535, help="JSON-RPC port.", show_default="a free port")
+    ] = None,
     summary_seconds: Annotated[
         float, typer.Option("--every", min=1, help="Seconds between summaries.")
     ] = 30.0,
-    log_level: Annotated[
-        str, typer.Option(help="Level of node.log in the miner's folder: debug, info, warning or error.")
-    ] = "info",
     json_output: JsonOption = False,
 ) -> None:
     """Earn NOR by running jobs and producing blocks.
@@ -202,30 +161,32 @@ def mine(
     Press Ctrl-C to stop. Run the command again to resume as the same miner. To withdraw the bond, use `noria
     miner exit`.
 
+    `node.toml` in the folder takes a node's other settings, and keeps limits such as --cores and --hours for
+    later runs. A consent such as --native lasts for one run, unless you write it there.
+
     **Keep the folder private.** It contains the keys and their password, which together control your funds.
     """
-    options = terms.parse(folder)
-    check_start_options(checkpoint, full)
-    terms.check_bond(options)
     if (folder / GROUP_SETTINGS).exists():
         raise BadArgument(f"{folder} belongs to a group: start it with `noria network up --dir {folder}`")
+    options = terms.parse(folder, listen=listen, rpc_port=rpc_port, **asdict(start), **relay_settings(relay))
+    config, _ = mine_config(folder, options)  # A mistake must create no folder.
     reporter = EventReporter(partial(print_event, as_json=json_output))
     find = target_finder(network, spec, bootstrap, reporter.warn)
-    relays = relay_settings(relay)
     if unread := unread_variables():
         reporter.warn(unread)
     with MineFolder(folder) as home:
-        target = find(home)
+        target = find(home.path)
         notify_if_simulated(target.chain.simulated_enclaves)
-        if options.enclave and not target.chain.simulated_enclaves:
-            check_enclave_machine(options.cores, is_local=target.local is not None)
+        if config.enclave and not target.chain.simulated_enclaves:
+            check_enclave_machine(config.job_workers, is_local=target.local is not None)
         identity = home.identity()
-        from noria.operate.miner.node import MinerNode, node_config
+        from noria.operate.miner.node import MinerNode
 
-        config = node_config(home, target, identity, options, listen, external, rpc_port, log_level)
-        config = replace(config, checkpoint=checkpoint, full=bool(full), jury=terms.jury is not False)
-        config = replace(config, rpc_host=rpc_host, mdns=mdns, hosting=bool(terms.hosting), **relays)
+        config, _ = mine_config(home.path, options, target)
         _print_banner(home, target, identity, reporter)
+        for line in keep_limits(home.path, options.settings, reporter.warn):
+            if not json_output:
+                reporter.report("settings", line)
         MinerNode(home, target, identity, options, config, reporter, summary_seconds).run()
 
 

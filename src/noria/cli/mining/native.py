@@ -28,6 +28,24 @@ GPU_WARNING: Final = (
     "call may read what others have left in the GPU's memory. Try `noria doctor` first. Calls get: {}"
 )
 _option: Final = partial(typer.Option, rich_help_panel="Native code")
+PathsOption = Annotated[
+    list[Path] | None,
+    _option("--native-path", metavar="FOLDER", help="Let calls read this folder. May be repeated."),
+]
+PythonsOption = Annotated[
+    list[str] | None,
+    _option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
+]
+StorageOption = Annotated[
+    int | None,
+    _option(
+        metavar="GIB",
+        min=1,
+        max=JOB_STORAGE_MB_MAX >> 10,
+        help="Disk space for calls' files and packages, in GiB.",
+        show_default="half the free space",
+    ),
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,24 +60,9 @@ class NativeOptions:
         list[str] | None,
         _option(metavar="0x…,0x…", help="Like --native, but for these accounts instead of the members."),
     ] = None
-    native_paths: Annotated[
-        list[Path] | None,
-        _option("--native-path", metavar="FOLDER", help="Let calls read this folder. May be repeated."),
-    ] = None
-    native_pythons: Annotated[
-        list[str] | None,
-        _option("--native-python", metavar="PROGRAM", help="Offer this Python too. May be repeated."),
-    ] = None
-    native_storage: Annotated[
-        int | None,
-        _option(
-            metavar="GIB",
-            min=1,
-            max=JOB_STORAGE_MB_MAX >> 10,
-            help="Disk space for calls' files and packages, in GiB.",
-            show_default="half the free space",
-        ),
-    ] = None
+    native_paths: PathsOption = None
+    native_pythons: PythonsOption = None
+    native_storage: StorageOption = None
     native_connect: ConnectOption = None
     native_proxy: ProxyOption = None
     gpus: Annotated[

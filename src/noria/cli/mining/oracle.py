@@ -52,7 +52,7 @@ class OracleOptions:
     ] = None
 
     def settings(self) -> dict[str, Any]:
-        """Return the node's settings for these options: all of them, or none if no option is given.
+        """Return the settings that these options give. ``--no-oracle`` resets all of them.
 
         Raises
         ------

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Final
@@ -62,8 +61,8 @@ class SharingOptions:
         ),
     ] = None
 
-    def settings(self, saved: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """Return the `saved` settings with these options, or raise `BadArgument` or `IdleUnknown`."""
+    def settings(self) -> dict[str, Any]:
+        """Return the settings that these options give, or raise `BadArgument` or `IdleUnknown`."""
         given: dict[str, Any] = {
             "hours": self.hours,
             "when_idle": self.when_idle,
@@ -78,4 +77,4 @@ class SharingOptions:
         check_share(memory_bytes, self.hours, bool(self.when_idle))
         if self.when_idle:
             is_idle()
-        return {**(saved or {})} | {name: value for name, value in given.items() if value is not None}
+        return {name: value for name, value in given.items() if value is not None}

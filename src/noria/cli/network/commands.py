@@ -26,6 +26,7 @@ from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import CliOutput, json_text
 from noria.client.providers import saved_network
 from noria.client.providers.saved_network import GroupNetwork
+from noria.node.config import FLEET_SETTINGS
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import kill_node as kill
 from noria.node.devnet.processes import stop_nodes
@@ -38,7 +39,7 @@ from noria.operate.network.local import (
     LocalOptions,
     close_lingering_jobs,
     delete_network,
-    saved_fleet,
+    first_settings,
     split_network,
     start_network,
 )
@@ -138,17 +139,18 @@ def up(
     folder, member = find_folder(given if nodes is None and not local else given or DEFAULT_FOLDER)
     if member is not None:
         _check_for_group(folder, member, local, bool(reporting), hosting)
-    agents = fleet.settings(saved_fleet(folder) if member is None else member.fleet, is_off=no_agents)
+    saved = first_settings(folder, FLEET_SETTINGS) if member is None else member.settings
+    agents = fleet.settings(saved, is_off=no_agents)
     report = printer(json_output)
     if member is not None:
         from noria.cli.network.group import operating
         from noria.operate.network.group import process
 
-        serving = gateway_settings(member.gateway, asdict(gateway), is_off=no_gateway)
-        member = process.change_gateway(folder, member, serving, report)
-        process.change_reporter_programs(folder, install_programs(reporter_program), report)
-        member = process.change_native(folder, member, native.settings(folder, member.native, agents), report)
-        member = process.change_machines(folder, member, agents, sharing.settings(member.sharing), report)
+        serving = gateway_settings(saved, asdict(gateway), is_off=no_gateway)
+        settings = native.settings(folder, saved, agents) | agents | sharing.settings() | serving
+        programs = install_programs(reporter_program)
+        member = process.change_settings(folder, member, settings, report)
+        process.change_reporter_programs(folder, programs, report)
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     _check_for_local(folder, gateway, no_gateway=no_gateway, foreground=foreground)
     options = LocalOptions(

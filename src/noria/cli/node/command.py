@@ -19,11 +19,12 @@ from noria.cli.network.output import printer
 from noria.cli.node.gateway import GatewayOptions
 from noria.cli.shared.command import command
 from noria.cli.shared.node_options import (
-    CheckpointOption,
+    BootstrapOption,
     ConfigOption,
     DataDirOption,
-    FullOption,
     RelayOption,
+    SpecOption,
+    StartOptions,
     load_settings,
 )
 from noria.node.config import NodeConfig
@@ -44,20 +45,12 @@ def node(
     *,
     config: ConfigOption = None,
     data_dir: DataDirOption = None,
-    spec: Annotated[
-        Path | None,
-        typer.Option(help="Chain specification; needed on the first run."),
-    ] = None,
+    spec: SpecOption = None,
     network: Annotated[
         str | None,
         typer.Option(metavar="URL#ROOT", help="A public network's file, in place of --spec and --bootstrap."),
     ] = None,
-    bootstrap: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="ADDRESS", help="Bootstrap peer, such as /ip4/192.0.2.1/tcp/30400. May be repeated."
-        ),
-    ] = None,
+    bootstrap: BootstrapOption = None,
     listen: Annotated[
         list[str] | None,
         typer.Option(
@@ -66,18 +59,8 @@ def node(
             show_default="/ip4/0.0.0.0/tcp/30400",
         ),
     ] = None,
-    external: Annotated[
-        list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Public address to advertise. May be repeated."),
-    ] = None,
     relay: RelayOption = None,
-    mdns: Annotated[
-        bool | None,
-        typer.Option("--mdns/--no-mdns", help="Discover peers on the LAN with mDNS.", show_default="no"),
-    ] = None,
-    rpc_host: Annotated[
-        str | None, typer.Option(help="Listening address for JSON-RPC.", show_default="127.0.0.1")
-    ] = None,
+    start: StartOptions,
     rpc_port: Annotated[
         int | None, typer.Option(help="JSON-RPC port; 0 picks a free port.", show_default="8545")
     ] = None,
@@ -155,11 +138,6 @@ def node(
     keep_blocks_days: Annotated[
         int | None, typer.Option(help="Days to keep blocks, at least 10; 0 keeps all.", show_default="20")
     ] = None,
-    checkpoint: CheckpointOption = None,
-    full: FullOption = None,
-    log_level: Annotated[
-        str | None, typer.Option(help="Log level: debug, info, warning or error.", show_default="info")
-    ] = None,
     log_json: Annotated[
         bool | None,
         typer.Option("--log-json/--log-text", help="Log as JSON lines or as text.", show_default="text"),
@@ -176,7 +154,7 @@ def node(
     given = {name: value for name, value in locals().items() if name not in ("config", "relay", "native")}
     # The fields `enclave`, `oracle` and `gateway` replace the groups of the same names.
     given |= asdict(enclave) | asdict(oracle) | asdict(gateway) | relay_settings(relay)
-    given |= asdict(given.pop("fleet")) | given.pop("sharing").settings()
+    given |= asdict(given.pop("start")) | asdict(given.pop("fleet")) | given.pop("sharing").settings()
     given |= native.settings(data_dir or NodeConfig().data_dir, fleet=asdict(fleet))
     settings, _ = load_settings(config, given)
     from noria.operate.servers.full_node import serve

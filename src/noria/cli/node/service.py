@@ -21,7 +21,7 @@ app = typer.Typer(
     app,
     "print",
     examples=[
-        "noria service print mine --cores 8 > noria-mine.service",
+        "noria service print mine > noria-mine.service",
         "noria service print node --config node.toml",
         "noria service print --system agent --ticket ticket",
     ],
@@ -50,6 +50,8 @@ def print_unit(
     unit = command_unit(name, words, is_system=system)
     if shows_password(unit):
         warn("a URL in this unit has a password, which other users may see: remove it if you can")
+    if name == "mine":
+        note("the miner reads its node.toml; put other options, such as --hosting, after `mine`")
     if name == GATEWAY:
         note(f"put the API's keys into {GATEWAY_SECRETS} in this folder, as NAME=VALUE lines, with mode 600")
     file = f"noria-{name.replace(' ', '-')}.service"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -19,10 +20,6 @@ ConfigOption = Annotated[
 ]
 DataDirOption = Annotated[
     Path | None, typer.Option(help="The node's data folder; created if missing.", show_default="noria-data")
-]
-ExternalOption = Annotated[
-    list[str] | None,
-    typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
 ]
 RelayOption = Annotated[
     list[str] | None,
@@ -41,7 +38,34 @@ CheckpointOption = Annotated[
         show_default="ask the bootstrap peers",
     ),
 ]
+SpecOption = Annotated[Path | None, typer.Option(help="Chain specification; needed on the first run.")]
+BootstrapOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="ADDRESS", help="A first peer, such as /ip4/192.0.2.1/tcp/30400. May be repeated."),
+]
 FullOption = Annotated[bool | None, typer.Option("--full", help="Replay the chain from its first block.")]
+
+
+@dataclass(frozen=True, slots=True)
+class StartOptions:
+    """The options that `noria node` and `noria mine` share, named like the settings of `NodeConfig`."""
+
+    external: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ADDRESS", help="Public address to advertise. May be repeated."),
+    ] = None
+    mdns: Annotated[
+        bool | None,
+        typer.Option("--mdns/--no-mdns", help="Discover peers on the LAN with mDNS.", show_default="no"),
+    ] = None
+    rpc_host: Annotated[
+        str | None, typer.Option(help="Listening address for JSON-RPC.", show_default="127.0.0.1")
+    ] = None
+    checkpoint: CheckpointOption = None
+    full: FullOption = None
+    log_level: Annotated[
+        str | None, typer.Option(help="Log level: debug, info, warning or error.", show_default="info")
+    ] = None
 
 
 def check_start_options(checkpoint: str | None, full: bool | None) -> None:

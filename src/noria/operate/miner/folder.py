@@ -1,7 +1,7 @@
 """The folder of `noria mine`, created on the first run and reused afterwards.
 
 ``password`` decrypts ``account/`` and ``miner.key.json``. ``node/`` is the node's data folder and
-``node.log`` its log. ``mine.json`` records the last network joined.
+``node.log`` its log. ``mine.json`` records the last network joined, and ``node.toml`` the owner's settings.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ KEY: Final = "miner.key.json"
 NODE: Final = "node"
 LOG: Final = "node.log"
 SETTINGS: Final = "mine.json"
+CONFIG: Final = "node.toml"
 GROUP_SETTINGS: Final = "group.json"
 LOCK: Final = "lock"
 PID: Final = "node.pid"
@@ -92,9 +93,10 @@ class MineFolder:
         self.path = path.absolute()
         try:
             if self.path.is_dir():
-                entries = sorted(entry.name for entry in self.path.iterdir())
+                # A new volume has ``lost+found``, and an owner may write the settings before the first start.
+                entries = sorted({entry.name for entry in self.path.iterdir()} - {"lost+found", CONFIG})
                 # A restored backup may lack the lock file.
-                if entries and not {LOCK, KEY}.intersection(entries):
+                if entries and not {LOCK, KEY, SETTINGS}.intersection(entries):
                     raise BadArgument(
                         f"--dir {path} contains {entries[0]} but no miner: choose another folder"
                     )
@@ -116,32 +118,19 @@ class MineFolder:
         self._lock.close()
 
     @property
-    def password_file(self) -> Path:
-        """File whose first line is the password of both keys."""
-        return self.path / PASSWORD
-
-    @property
-    def accounts(self) -> Path:
-        """Folder with the account's key file."""
-        return self.path / ACCOUNT
-
-    @property
-    def key_file(self) -> Path:
-        """The encrypted BLS key file."""
-        return self.path / KEY
-
-    @property
     def node(self) -> Path:
         """The node's folder."""
         return self.path / NODE
 
     def identity(self) -> MinerIdentity:
-        """Decrypt the keys, creating any that are missing.
+        """Decrypt the keys, and create them if the miner is new.
 
         Raises
         ------
         AccountError, KeystoreError
             If a key cannot be decrypted.
+        OperationError
+            If a miner that has run lacks a key.
         """
         return _identity(self.path)
 
@@ -227,6 +216,8 @@ def _identity(folder: Path) -> MinerIdentity:
                 f"{folder / PASSWORD} is missing, so the keys cannot be decrypted: restore it"
             )
         write_private(folder / PASSWORD, (secrets.token_urlsafe(32) + "\n").encode())
+    elif (folder / SETTINGS).exists():
+        _require_keys(folder)
     password = read_password_file(folder / PASSWORD)
     store = Keystore(folder / ACCOUNT, scrypt_n=SCRYPT_N)
     stored = store.list()
@@ -241,6 +232,17 @@ def _identity(folder: Path) -> MinerIdentity:
         write_keystore(partial, BlsSecretKey.generate(), password, rounds=ROUNDS)
         partial.replace(key_file)
     return MinerIdentity(account, read_keystore(key_file, password), is_new)
+
+
+def _require_keys(folder: Path) -> None:
+    """Refuse to replace a key of a miner that has run, because the chain accepts only the registered pair."""
+    if not Keystore(folder / ACCOUNT).list():
+        raise OperationError(f"{folder / ACCOUNT} lacks the key that controls the bond: restore it")
+    if not (folder / KEY).exists():
+        raise OperationError(
+            f"{folder / KEY} is missing, and an account cannot register another key: restore it, or get the "
+            f"bond back with `noria miner exit --dir {folder}` and mine in a new folder"
+        )
 
 
 def write_private(path: Path, data: bytes) -> None:

@@ -18,7 +18,7 @@ from noria.market.sponsorship import Sponsor
 from noria.network.file_sources import FILE_NAME, InvalidLocator, Locator, read_stored, store_newest
 from noria.network.network_file import NetworkFile
 from noria.node.devnet.layout import has_network, load_network
-from noria.operate.miner.folder import MineFolder
+from noria.operate.miner.folder import NODE, saved_settings
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.keys import PrivateKey
 
@@ -63,6 +63,12 @@ class NetworkTarget:
         """The addresses that the node dials first."""
         return (*self.bootstrap, *self.seeds)
 
+    @property
+    def is_on_this_machine(self) -> bool:
+        """Whether the network is local. Peers on loopback imply that, even if its folder was not found."""
+        on_loopback = bool(self.peers) and all(peer.startswith("/ip4/127.") for peer in self.peers)
+        return self.local is not None or on_loopback
+
 
 def host_and_port(multiaddress: str) -> str:
     """Describe a peer's address for users, such as ``192.0.2.1 port 30400``."""
@@ -91,7 +97,7 @@ def file_locator(network: str, warn: Callable[[str], None]) -> Locator | None:
 
 
 def public_target(
-    folder: MineFolder, locator: Locator, bootstrap: Sequence[str], warn: Callable[[str], None]
+    folder: Path, locator: Locator, bootstrap: Sequence[str], warn: Callable[[str], None]
 ) -> NetworkTarget:
     """Return a public network, and copy its file to the node's folder, where the node refreshes it.
 
@@ -102,9 +108,9 @@ def public_target(
     NetworkFileError, BadArgument
         If the file is unusable, or the folder belongs to another chain.
     """
-    copy = folder.node / FILE_NAME
+    copy = folder / NODE / FILE_NAME
     file = read_stored(copy)
-    is_pinned = locator.root is None and locator.place == folder.settings().source
+    is_pinned = locator.root is None and locator.place == saved_settings(folder).source
     if file is None or not (is_pinned or locator.root == file.genesis_root):
         fetched = fetch_file(locator, warn)
         _require_same(
@@ -113,7 +119,7 @@ def public_target(
         file = store_newest(copy, fetched)
     if warning := file.spec.rehearsal_warning:
         warn(warning)
-    return file_target(file, locator.place, tuple(bootstrap or folder.settings().bootstrap))
+    return file_target(file, locator.place, tuple(bootstrap or saved_settings(folder).bootstrap))
 
 
 def file_target(file: NetworkFile, source: str, bootstrap: tuple[str, ...]) -> NetworkTarget:
@@ -148,7 +154,7 @@ def chain_files(chain: str) -> tuple[Path, tuple[str, ...]]:
 
 def target_finder(
     network: str | None, spec: Path | None, bootstrap: list[str] | None, warn: Callable[[str], None]
-) -> Callable[[MineFolder], NetworkTarget]:
+) -> Callable[[Path], NetworkTarget]:
     """Check the options that select a network, and return what finds it once the miner's folder exists.
 
     `network` is a local network's folder, a network file's locator, a saved name or a folder with peers.
@@ -166,7 +172,7 @@ def target_finder(
 
 
 def find_target(
-    folder: MineFolder, network: Path | None, spec: Path | None, bootstrap: list[str] | None
+    folder: Path, network: Path | None, spec: Path | None, bootstrap: list[str] | None
 ) -> NetworkTarget:
     """Choose the network from the options, else the local network, else the last one joined.
 
@@ -181,13 +187,13 @@ def find_target(
     """
     if network is not None and (spec is not None or bootstrap):
         raise BadArgument("--network selects a local network: remove --spec and --bootstrap")
-    copy = folder.node / FILE_NAME
+    copy = folder / NODE / FILE_NAME
     file = read_stored(copy)
     known = _known_chain(folder) if file is None else file.spec
     if spec is not None:
         chain = ChainSpec.load(spec, is_stored=known is not None)
         _require_same(folder, known, chain, spec)
-        return NetworkTarget(spec, chain, tuple(bootstrap or folder.settings().bootstrap), None)
+        return NetworkTarget(spec, chain, tuple(bootstrap or saved_settings(folder).bootstrap), None)
     skipped = None
     if not bootstrap and (local := network or _find_local_folder()):
         found = _local(local)
@@ -198,10 +204,10 @@ def find_target(
         if known.extra_data in LOCAL_KINDS:
             skipped = found.local
     if known is not None:
-        peers = tuple(bootstrap or folder.settings().bootstrap)
+        peers = tuple(bootstrap or saved_settings(folder).bootstrap)
         if file is not None:
             # The copy lists the file's URLs, so it serves if the first place was not recorded.
-            return file_target(file, folder.settings().source or str(copy), peers)
+            return file_target(file, saved_settings(folder).source or str(copy), peers)
         return NetworkTarget(None, known, peers, None, skipped=skipped)
     if bootstrap:
         raise BadArgument("--spec is missing: a new miner needs the chain specification")
@@ -211,18 +217,18 @@ def find_target(
     )
 
 
-def _known_chain(folder: MineFolder) -> ChainSpec | None:
-    saved = folder.node / SPEC_FILE
+def _known_chain(folder: Path) -> ChainSpec | None:
+    saved = folder / NODE / SPEC_FILE
     return ChainSpec.load(saved, is_stored=True) if saved.exists() else None
 
 
-def _require_same(folder: MineFolder, known: ChainSpec | None, chain: ChainSpec, source: Path | str) -> None:
+def _require_same(folder: Path, known: ChainSpec | None, chain: ChainSpec, source: Path | str) -> None:
     if known is not None and not known.is_same_chain(chain):
         found = f"but {source} has another genesis under that name"
         if known.name != chain.name:
             found = f"not {chain.name} from {source}"
         raise BadArgument(
-            f"{folder.path} belongs to chain {known.name}, {found}: choose another folder with --dir"
+            f"{folder} belongs to chain {known.name}, {found}: choose another folder with --dir"
         )
 
 

@@ -379,7 +379,7 @@ class MinerOnboarding:
         if self._options.capacity is None:
             seconds = parameters.slot_seconds * parameters.epoch_slots
             return default_capacity(
-                self._options.cores, seconds, covered, has_wages=await has_wages(self._access)
+                self._full.config.job_workers, seconds, covered, has_wages=await has_wages(self._access)
             )
         if self._options.capacity > covered:
             needed = exact_amount(self._options.capacity * parameters.bond_per_capacity_wei)

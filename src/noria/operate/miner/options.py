@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from noria.node.config import check_system
 from noria.primitives.system.limits import total_cores
 
 CAPACITY_MAX: Final = 2**96 - 1
@@ -24,38 +23,19 @@ class MiningOptions:
         Ask price, in wei per fuel.
     capacity
         Fuel offered per epoch.
-    cores
-        Number of units to run in parallel.
     bond
         Bond to deposit at registration, in wei.
-    enclave, pccs, register_enclave
-        See `noria.node.config.NodeConfig`.
     no_bond
         Whether the miner registers only its enclave.
-    oracle
-        The settings of `NodeConfig` that begin with ``oracle``.
-    native
-        The settings of `NodeConfig` that begin with ``native``.
-    fleet, sharing
-        The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
+    settings
+        The settings of `noria.node.config.NodeConfig` that the user has given as options.
     """
 
     ask: int | None = None
     capacity: int | None = None
-    cores: int
     bond: int | None = None
-    enclave: bool = False
-    pccs: str | None = None
-    register_enclave: bool = True
     no_bond: bool = False
-    oracle: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    native: Mapping[str, Any] = field(default_factory=dict)
-    fleet: Mapping[str, Any] = field(default_factory=dict)
-    sharing: Mapping[str, Any] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
-        """Raise `NeedsLinux` if this system cannot honour a term."""
-        check_system({"enclave": self.enclave, **self.native, **self.fleet, **self.sharing})
+    settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 def usable_cores(wanted: int) -> int:

@@ -8,22 +8,24 @@ from dataclasses import fields
 from typing import Any, Final
 
 from noria.attestation.quotes import SIMULATED_NOTICE
-from noria.node.config import RELAY_MODES, NodeConfig, check_pccs
-from noria.node.config_sources import ENVIRONMENT_PREFIX, load_config
+from noria.node.config import RELAY_MODES, NodeConfig
+from noria.node.config_file import LIMITS
+from noria.node.config_sources import ENVIRONMENT_PREFIX
 from noria.node.errors import InvalidConfiguration, InvalidSetting
 from noria.node.services.oracle_settings import fetch_settings
 from noria.primitives.errors import BadArgument, bad_argument
 
 SIMULATED_NETWORK: Final = f"this network's enclaves are {SIMULATED_NOTICE}"
-_TRUST_CLOCK: Final = "NORIA_TRUST_CLOCK"
-_NATIVE_PROXY: Final = "NORIA_NATIVE_PROXY"
 _READ_ELSEWHERE: Final = (
     "NORIA_MODELS",
-    _NATIVE_PROXY,
-    "NORIA_ORACLE_",
+    "NORIA_NATIVE_PROXY",
+    "NORIA_ORACLE_DENY",
+    "NORIA_ORACLE_HOSTS",
+    "NORIA_ORACLE_PROXY",
+    "NORIA_ORACLE_ROOTS",
     "NORIA_PASSWORD_FILE",
     "NORIA_PCCS",
-    _TRUST_CLOCK,
+    "NORIA_TRUST_CLOCK",
 )
 """Variables for a node's settings that a miner or another command reads too."""
 
@@ -36,8 +38,6 @@ def check_enclave_options(*, enclave: bool, pccs: str | None, registers: bool, h
         raise BadArgument("--no-bond needs a registered enclave: pass --register-enclave")
     if pccs is not None and not enclave:
         raise BadArgument("--pccs applies only to an enclave: add --enclave")
-    with bad_argument(InvalidConfiguration, prefix="--"):
-        check_pccs(pccs)
 
 
 def relay_settings(values: Sequence[str] | None) -> dict[str, Any]:
@@ -73,25 +73,9 @@ def with_environment(settings: Mapping[str, Any]) -> dict[str, Any]:
     proxy = settings.get("oracle_proxy") or os.environ.get("NORIA_ORACLE_PROXY") or None
     with bad_argument(InvalidConfiguration):
         fetch_settings(settings.get("oracle_hosts", ()), settings.get("oracle_roots"), deny, proxy)
-    return {**settings, "oracle_deny": deny, "oracle_proxy": proxy}
-
-
-def with_native_proxy(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Add ``NORIA_NATIVE_PROXY`` to native settings that have destinations and name no proxy.
-
-    Other users of the machine can read a password on a command line, but not in a variable.
-    """
-    proxy = os.environ.get(_NATIVE_PROXY)
-    if proxy and settings.get("native_connect") and not settings.get("native_proxy"):
-        return {**settings, "native_proxy": proxy}
-    return dict(settings)
-
-
-def trusts_clock() -> bool:
-    """Return the value of ``NORIA_TRUST_CLOCK``, or raise `BadArgument`. No folder saves it."""
-    with bad_argument(InvalidConfiguration):
-        config, _ = load_config(None, {_TRUST_CLOCK: os.environ.get(_TRUST_CLOCK, "")}, {})
-    return config.trust_clock
+    merged = {**settings, "oracle_deny": deny, "oracle_proxy": proxy}
+    # An empty value would remove a saved limit.
+    return {name: value for name, value in merged.items() if value or name not in LIMITS}
 
 
 def unread_variables(*read: str) -> str:
@@ -102,4 +86,4 @@ def unread_variables(*read: str) -> str:
     ]
     if not unread:
         return ""
-    return f"only `noria node` reads {', '.join(unread)}: this command takes its settings from its options"
+    return f"only `noria node` reads {', '.join(unread)}: use an option, or node.toml in the miner's folder"

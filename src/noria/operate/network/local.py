@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -13,10 +12,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.client.providers.local_network import pointed_folder, pointer_file
-from noria.node.config import FLEET_SETTINGS, check_system
+from noria.node.config import check_system
+from noria.node.config_file import LIMITS, describe_settings, read_settings
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import NodeLauncher, partition, stop_nodes
 from noria.node.devnet.settings import change_settings
+from noria.node.errors import InvalidConfiguration
 from noria.node.programs.science import install_science
 from noria.node.storage.data_dir import save_spec
 from noria.operate.miner.agents import is_batch_edited
@@ -28,7 +29,6 @@ from noria.operate.reports import Report
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import BadArgument
 from noria.primitives.system import require_linux
-from noria.primitives.text import as_utf8
 from noria.primitives.types import Hash32
 from noria.work.runtimes import install_or_warn
 
@@ -98,6 +98,8 @@ def start_network(
     network = _launch(folder, options, report)
     for node in network.nodes:
         report("note", f"{node.name} is running: RPC {node.rpc_url}, log {network.log(node)}")
+    if limits := first_settings(folder, [name for name in LIMITS if name != "listen"]):
+        report("note", f"{network.config(network.nodes[0])} keeps {describe_settings(limits)}")
     if network.has_simulated_enclaves:
         report("note", SIMULATED_NETWORK)
     if options.settings.get("oracle") and until is not Until.PANEL:
@@ -115,14 +117,14 @@ def start_network(
     return network
 
 
-def saved_fleet(folder: Path) -> dict[str, Any]:
-    """Return the first node's settings for agents; empty if the folder has no network."""
+def first_settings(folder: Path, names: Sequence[str]) -> dict[str, Any]:
+    """Return these settings of the first node's file; none if the folder has no network."""
     if has_network(folder):
         network = load_network(folder.absolute())
         # The node itself reports a damaged configuration when it starts.
-        with suppress(OSError, ValueError, IndexError):
-            saved = tomllib.loads(as_utf8(network.config(network.nodes[0]).read_bytes()).decode())
-            return {name: saved[name] for name in FLEET_SETTINGS if name in saved}
+        with suppress(InvalidConfiguration, IndexError):
+            saved = read_settings(network.config(network.nodes[0]))
+            return {name: saved[name] for name in names if name in saved}
     return {}
 
 
@@ -189,9 +191,9 @@ def _launch(folder: Path, options: LocalOptions, report: Report) -> Network:
             save_spec(network.folder, changed, replace=True)
         if settings:
             stop_nodes(network, change_settings(network, settings))
-        if options.fleet is not None and options.fleet != saved_fleet(folder):
+        if options.fleet:
             first = replace(network, nodes=network.nodes[:1])
-            stop_nodes(network, change_settings(first, {**dict.fromkeys(FLEET_SETTINGS), **options.fleet}))
+            stop_nodes(network, change_settings(first, options.fleet))
         launcher.start(network, network.nodes)
     return network
 

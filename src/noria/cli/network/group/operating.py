@@ -13,6 +13,7 @@ from noria.cli.mining.events import print_event
 from noria.cli.network.output import printer, sentences
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput, json_text, warn
+from noria.operate.miner.config import describe_saved
 from noria.operate.miner.events import enclave_line
 from noria.operate.miner.settings import unread_variables
 from noria.operate.network.disk import disk_line
@@ -21,6 +22,7 @@ from noria.operate.network.group.folder import (
     Member,
     command_for,
     require_chain,
+    running_pid,
 )
 from noria.operate.network.group.gateway import GATEWAY_VARIABLES
 from noria.operate.network.group.leaving import describe_loss, remove_member
@@ -35,6 +37,8 @@ def up(folder: Path, member: Member, *, foreground: bool, as_json: bool) -> CliO
     """Start this machine's node. In the foreground, it prints the events of `noria mine` until it stops."""
     if unread := unread_variables(GATEWAY_VARIABLES):
         warn(unread)
+    if running_pid(folder) is None and (saved := describe_saved(folder, member.settings)):
+        printer(as_json)("info", saved)
     if foreground:
         require_chain(folder, member)
         from noria.operate.network.group.node import run_member

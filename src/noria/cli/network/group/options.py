@@ -16,8 +16,10 @@ from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network.output import printer
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.node_options import RelayOption
+from noria.operate.miner.config import saved_options
 from noria.operate.miner.folder import group_folder
 from noria.operate.miner.options import CORES_MAX
+from noria.operate.miner.settings import relay_settings
 from noria.operate.network.group.folder import Member
 from noria.operate.network.group.gateway import gateway_settings
 from noria.operate.network.group.settings import with_options
@@ -98,21 +100,15 @@ class MemberOptions:
 
     def apply(self, member: Member, **others: object) -> Member:
         """Return a member's settings with these options and a command's own, or raise `BadArgument`."""
-        return with_options(
-            member,
-            printer(),
-            host=self.host,
-            port=self.port,
-            rpc_port=self.rpc_port,
-            address=self.address,
-            relay=tuple(self.relay) if self.relay else None,
-            cores=self.cores,
-            service=self.service,
-            hosting=self.hosting,
-            gateway=gateway_settings(member.gateway, asdict(self.gateway), is_off=self.no_gateway),
-            oracle=self.oracle.settings() or None,
-            native=self.native.settings(self.folder or group_folder(), member.native, member.fleet),
-            sharing=self.sharing.settings(member.sharing),
-            **asdict(self.enclave),
-            **others,
+        folder = (self.folder or group_folder()).absolute()
+        saved = saved_options(folder) | member.settings
+        plain = {"job_workers": self.cores, "hosting": self.hosting, **asdict(self.enclave)}
+        settings = (
+            self.native.settings(folder, saved, saved) | self.oracle.settings() | self.sharing.settings()
         )
+        settings |= gateway_settings(saved, asdict(self.gateway), is_off=self.no_gateway)
+        settings |= {name: value for name, value in plain.items() if value is not None}
+        if self.relay:
+            settings |= {"relay": None, "own_relays": None} | relay_settings(self.relay)
+        fields = {name: getattr(self, name) for name in ("host", "port", "rpc_port", "address", "service")}
+        return with_options(folder, member, settings, printer(), **fields, **others)

@@ -84,7 +84,7 @@ class Candidate:
     def sign(self, timestamp: int) -> Founder:
         """Sign for a genesis time. Archive the work first, in case this process ends before the result."""
         origin = origin_root(self.member.name, self.member.group_keys().chain_id, timestamp)
-        cores = usable_cores(self.member.cores)
+        cores = usable_cores(self.member.settings.get("job_workers") or 0)
         founder, batch = sign_genesis(origin, self._batch, self._identity.key, self._peer_id, cores)
         batch.keep(WorkArchive(self._node.work))
         return founder

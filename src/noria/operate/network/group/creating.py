@@ -29,7 +29,13 @@ from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.log import last_lines
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
-from noria.operate.network.group.folder import Member, find_member, has_chain, require_unused
+from noria.operate.network.group.folder import (
+    Member,
+    find_member,
+    has_chain,
+    require_unused,
+    without_consents,
+)
 from noria.operate.network.group.inviting import describe
 from noria.operate.network.group.public import report_founders
 from noria.operate.reports import Progress, Report
@@ -77,7 +83,7 @@ def find_creator(
     folder, saved = find_member(given)
     if saved is None or not saved.is_creator or saved.name != name:
         require_unused(folder, saved)
-        saved = Member(name, "", is_creator=True)
+        saved = Member(name, "", is_creator=True, settings=without_consents(saved))
     if kind is not None and kind != saved.kind:
         if has_chain(folder):
             raise BadArgument(f"{name} exists already, as another kind of network: pass another --dir")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -9,7 +10,9 @@ import msgspec
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.sponsorship import Sponsor
+from noria.node.config_file import LIMITS, changes_to, read_settings, write_settings
 from noria.node.devnet.processes import verified_pid
+from noria.node.errors import InvalidConfiguration
 from noria.node.group.invitation import (
     KEY_BYTES,
     PEER_PORT,
@@ -23,6 +26,7 @@ from noria.node.group.messages import NetworkKind
 from noria.node.group.ports import EVERYWHERE, own_address
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.operate.miner.folder import (
+    CONFIG,
     GROUP_SETTINGS,
     NODE,
     PID,
@@ -30,6 +34,7 @@ from noria.operate.miner.folder import (
     group_folder,
     write_private,
 )
+from noria.operate.miner.settings import relay_settings
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.processes import may_work_in
@@ -53,36 +58,22 @@ class Member(msgspec.Struct, frozen=True):
         The listening address, and the ports for peers and for RPC.
     address
         The address in this machine's invitations; empty for its current one.
-    cores
-        Units to run in parallel; 0 for all cores but one.
     service
         Whether to register the node with systemd.
-    enclave, pccs, register_enclave
-        See `noria.node.config.NodeConfig`. An empty `pccs` means Intel's service.
     bond
         Whether the miner registers with a bond.
-    oracle
-        The settings of `NodeConfig` that begin with ``oracle``.
     checkpoint, full
         Where the node starts, as the last `join` command has chosen. An empty `checkpoint` means any.
     science
         Whether this machine creates the group with ``python-science``.
-    relay
-        The values of ``--relay``.
     group_key
         The key that all members share. None if it derives from `code`, as in release 0.2.
     invited_by
         This machine's latest invitation, with its issuer's IP address; empty if it has no issuer.
-    native
-        The settings of `NodeConfig` that begin with ``native``. Only they hold the owner's consent.
     has_native_peers
         Whether the machine that invited this one called the group native.
-    hosting
-        Whether this machine's owner lets it host web applications.
-    fleet, sharing
-        The settings of `NodeConfig` for agents, and those for the memory and the times of jobs.
-    gateway
-        The settings of `NodeConfig` that begin with ``gateway``. They are empty if the node is none.
+    settings
+        The values of ``node.toml``. Only they hold the owner's consent. None marks a value for removal.
     kind
         Whether the machine is a group's member, or a founder of a public network or its rehearsal.
     """
@@ -94,25 +85,15 @@ class Member(msgspec.Struct, frozen=True):
     port: int = PEER_PORT
     rpc_port: int = RPC_PORT
     address: str = ""
-    cores: int = 0
     service: bool = True
-    enclave: bool = False
-    pccs: str = ""
-    register_enclave: bool = True
     bond: bool = True
-    oracle: dict[str, Any] = {}
     science: bool = False
     checkpoint: str = ""
     full: bool = False
-    relay: tuple[str, ...] = ()
     group_key: Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)] | None = None
     invited_by: str = ""
-    native: dict[str, Any] = {}
     has_native_peers: bool = False
-    hosting: bool = False
-    fleet: dict[str, Any] = {}
-    sharing: dict[str, Any] = {}
-    gateway: dict[str, Any] = {}
+    settings: dict[str, Any] = {}
     kind: NetworkKind = "group"
 
     def __repr__(self) -> str:
@@ -132,7 +113,7 @@ class Member(msgspec.Struct, frozen=True):
     @property
     def runs_native(self) -> bool:
         """Whether this machine's owner lets members run native code."""
-        return bool(self.native.get("native"))
+        return bool(self.settings.get("native"))
 
     @property
     def is_native(self) -> bool:
@@ -167,6 +148,29 @@ class Member(msgspec.Struct, frozen=True):
         return Invitation(host, self.rpc_port, code or self.code)
 
 
+class _FormerSettings(msgspec.Struct):
+    """The node's settings that releases up to 0.5.0 kept in ``group.json``. `save_member` moves them."""
+
+    job_workers: int = msgspec.field(default=0, name="cores")
+    enclave: bool = False
+    pccs: str = ""
+    register_enclave: bool = True
+    hosting: bool = False
+    relay: tuple[str, ...] = ()
+    oracle: dict[str, Any] = {}
+    native: dict[str, Any] = {}
+    fleet: dict[str, Any] = {}
+    sharing: dict[str, Any] = {}
+    gateway: dict[str, Any] = {}
+
+    def values(self) -> dict[str, Any]:
+        plain = {
+            name: getattr(self, name) for name in ("job_workers", "enclave", "register_enclave", "hosting")
+        }
+        grouped = self.oracle | self.native | self.fleet | self.sharing | self.gateway
+        return changes_to({}, {**plain, **grouped, **relay_settings(self.relay), "pccs": self.pccs or None})
+
+
 class NodeState(msgspec.Struct, frozen=True):
     """A node's latest start-up event, or the error that stopped it (event ``error``)."""
 
@@ -180,7 +184,9 @@ def load_member(folder: Path) -> Member | None:
     """Return the settings in a folder, or None if it belongs to no group."""
     try:
         with (folder / GROUP_SETTINGS).open("rb") as file:
-            return msgspec.json.decode(as_utf8(file.read(SETTINGS_BYTES_MAX)), type=Member)
+            data = as_utf8(file.read(SETTINGS_BYTES_MAX))
+        member = msgspec.json.decode(data, type=Member)
+        settings = msgspec.json.decode(data, type=_FormerSettings).values()
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -188,6 +194,15 @@ def load_member(folder: Path) -> Member | None:
             f"{folder / GROUP_SETTINGS} cannot be read ({error}): restore it, or delete only this file and "
             "repeat `noria network join`; the other files hold the keys"
         ) from None
+    # A mistake in the file must not keep its owner from stopping the node. The next start reports it.
+    with suppress(InvalidConfiguration):
+        settings |= read_settings(folder / CONFIG)
+    return msgspec.structs.replace(member, settings=settings)
+
+
+def without_consents(former: Member | None) -> dict[str, Any]:
+    """Return the settings for a new group in a folder. A consent for the `former` group does not cover it."""
+    return {} if former is None else {name: None for name in former.settings if name not in LIMITS}
 
 
 def find_member(folder: Path | None) -> tuple[Path, Member | None]:
@@ -198,7 +213,10 @@ def find_member(folder: Path | None) -> tuple[Path, Member | None]:
 
 def save_member(folder: Path, member: Member) -> None:
     """Store a member's settings."""
-    write_private(folder / GROUP_SETTINGS, msgspec.json.format(msgspec.json.encode(member)))
+    stored = msgspec.to_builtins(member)
+    # This file comes first, because the other may hold the only copy of a former release's settings.
+    write_settings(folder / CONFIG, changes_to(read_settings(folder / CONFIG), stored.pop("settings")))
+    write_private(folder / GROUP_SETTINGS, msgspec.json.format(msgspec.json.encode(stored)))
 
 
 def has_chain(folder: Path) -> bool:

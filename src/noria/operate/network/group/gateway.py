@@ -15,7 +15,7 @@ GATEWAY_VARIABLES: Final = f"{ENVIRONMENT_PREFIX}GATEWAY"
 
 
 def gateway_settings(saved: Mapping[str, Any], flags: Mapping[str, Any], *, is_off: bool) -> dict[str, Any]:
-    """Return the `saved` settings with the gateway's variables and then its flags, or none if it `is_off`.
+    """Return the settings that the gateway's variables and then its flags give. `is_off` resets the `saved`.
 
     Raises
     ------
@@ -27,7 +27,7 @@ def gateway_settings(saved: Mapping[str, Any], flags: Mapping[str, Any], *, is_o
     if is_off:
         if any(value not in (None, [], ()) for value in flags.values()):
             raise BadArgument("--no-gateway contradicts the other options of a gateway: remove it or them")
-        return {}
+        return {name: None for name in saved if name.startswith("gateway")}
     variables = {name: value for name, value in os.environ.items() if name.startswith(GATEWAY_VARIABLES)}
     try:
         config, found = load_config(None, variables, flags)
@@ -35,18 +35,12 @@ def gateway_settings(saved: Mapping[str, Any], flags: Mapping[str, Any], *, is_o
         raise BadArgument(error.for_flag()) from error
     except InvalidConfiguration as error:
         raise BadArgument(str(error)) from error
-    settings = dict(saved)
-    for each in found:
-        if each.origin != "default":
-            # Lists are stored as JSON, and must compare equal after that.
-            settings[each.name] = list(each.value) if isinstance(each.value, tuple) else each.value
-    if "gateway_block" in saved:
-        # A replaced list would silently lift a ban.
-        settings["gateway_block"] = list(dict.fromkeys([*saved["gateway_block"], *config.gateway_block]))
-    if settings and "gateway" not in settings:
+    given = {each.name: each.value for each in found if each.origin != "default"}
+    settings = {name: value for name, value in saved.items() if value is not None} | given
+    if given and "gateway" not in settings:
         raise BadArgument("the options of a gateway need its port: add --gateway 8088")
     if settings.get("gateway") != saved.get("gateway"):
         from noria.rpc.http.server import check_address
 
         check_address(settings.get("gateway_host", config.gateway_host), settings["gateway"])
-    return settings
+    return given

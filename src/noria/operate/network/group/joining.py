@@ -20,6 +20,7 @@ from noria.operate.network.group.folder import (
     load_member,
     missed_genesis_advice,
     require_unused,
+    without_consents,
 )
 from noria.operate.network.group.public import check_founder, report_founders
 from noria.operate.network.group.using import replace_invitation
@@ -44,7 +45,7 @@ def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -
             require_unused(folder, saved)
         elif member != saved:
             replace_invitation(member)
-    return member or Member("", invited.code)
+    return member or Member("", invited.code, settings=without_consents(saved))
 
 
 def join_member(

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass, replace
+from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import structlog
 
+from noria.node.config_file import write_settings
 from noria.node.devnet.processes import write_pid_file
 from noria.node.full import FullNode
 from noria.node.group.issued import IssuedInvitations
@@ -21,22 +22,22 @@ from noria.node.group.ports import listen
 from noria.node.group.reception import Reception
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.events import WARNING_EVENT, Event, EventReporter
-from noria.operate.miner.folder import PID, MineFolder, write_private
+from noria.operate.miner.folder import CONFIG, PID, MineFolder, write_private
 from noria.operate.miner.network import NetworkTarget
-from noria.operate.miner.node import MinerNode, node_config
-from noria.operate.miner.options import MiningOptions, usable_cores
-from noria.operate.miner.settings import relay_settings
-from noria.operate.network.group.folder import STATE, Member, NodeState
-from noria.operate.network.group.public import founder_config
+from noria.operate.miner.node import MinerNode
+from noria.operate.miner.options import MiningOptions
+from noria.operate.network.group.folder import STATE, Member, NodeState, save_member
+from noria.operate.network.group.public import DEFAULTS
+from noria.operate.network.group.settings import member_config
 from noria.operate.network.group.using import select_own_network
-from noria.operate.servers.gateway import serving_gateway
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.error_text import describe
 from noria.primitives.errors import OperationError
+from noria.primitives.keys import PrivateKey
 from noria.primitives.system import require_linux
+from noria.rpc.methods import registry_for
 from noria.rpc.methods.group import group_registry
 from noria.rpc.registry import Registry
-from noria.rpc.server import RpcServer
 
 SUMMARY_SECONDS: Final = 300.0
 
@@ -70,44 +71,26 @@ class _StateRecorder:
             self.record(NodeState(step, event.text, is_funded))
 
 
-@dataclass
-class _MemberNode(MinerNode):
-    """A miner's node that also serves a gateway and, in a group, answers and pays invitations."""
-
-    member: Member
-    selects_network: bool
-
-    @asynccontextmanager
-    async def methods(self, full: FullNode) -> AsyncIterator[Registry]:
-        gateway = serving_gateway(full, lambda _, text: self.reporter.report("gateway", text))
-        async with gateway, super().methods(full) as methods, AsyncExitStack() as stack:
-            if not full.spec.is_public:
-                methods.include(await stack.enter_async_context(self._invitations(full)))
-            yield methods
-
-    @asynccontextmanager
-    async def _invitations(self, full: FullNode) -> AsyncIterator[Registry]:
-        issued = IssuedInvitations(self.home.path)
-        fund = self.target.fund
-        reception = Reception(
-            full, self.member.group_keys(), self.member.port, issued, native=self.member.is_native
-        )
-        payer = Payer(full.access, issued, [*filter(None, [fund]), self.identity.account])
-        tasks = BackgroundTasks("group")
-        try:
-            if fund is not None:
-                tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
-            tasks.spawn(payer.admissions.keep_expelling())
-            yield group_registry(reception, payer)
-        finally:
-            await tasks.stop()
-            await payer.stop()
-
-    def started(self, full: FullNode, server: RpcServer) -> None:
-        if self.selects_network:
-            root = full.chain.rules.genesis_root
-            select_own_network(self.home.path, self.member, root, lambda _, text: self.reporter.warn(text))
-        super().started(full, server)
+@asynccontextmanager
+async def _group_methods(
+    folder: Path, member: Member, account: PrivateKey, full: FullNode
+) -> AsyncIterator[Registry]:
+    """Yield a node's RPC methods with those that answer and pay invitations."""
+    issued = IssuedInvitations(folder)
+    fund = member.old_fund(full.spec)
+    reception = Reception(full, member.group_keys(), member.port, issued, native=member.is_native)
+    payer = Payer(full.access, issued, [*filter(None, [fund]), account])
+    methods = registry_for(development=False, consensus=True)
+    methods.include(group_registry(reception, payer))
+    tasks = BackgroundTasks("group")
+    try:
+        if fund is not None:
+            tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
+        tasks.spawn(payer.admissions.keep_expelling())
+        yield methods
+    finally:
+        await tasks.stop()
+        await payer.stop()
 
 
 def run_member(folder: Path, member: Member, on_event: Callable[[Event], None] | None = None) -> None:
@@ -136,28 +119,22 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     target = NetworkTarget(
         None, spec, tuple(home.settings().bootstrap), None, member.old_fund(spec), sponsors
     )
-    options = MiningOptions(
-        cores=usable_cores(member.cores),
-        enclave=member.enclave,
-        pccs=member.pccs or None,
-        register_enclave=member.register_enclave,
-        no_bond=not member.bond,
-        oracle=member.oracle,
-        native=member.native,
-        fleet=member.fleet,
-        sharing=member.sharing,
-    )
-    listening = [f"/ip4/{member.host}/tcp/{member.port}"]
-    config = node_config(home, target, identity, options, listening, None, member.rpc_port, "info")
-    config = replace(config, checkpoint=member.checkpoint or None, full=member.full, hosting=member.hosting)
-    config = replace(config, rpc_host=member.host, **relay_settings(member.relay))
-    gateway: dict[str, Any] = {
-        name: tuple(value) if isinstance(value, list) else value for name, value in member.gateway.items()
-    }
-    config = replace(config, **gateway)
-    if spec.is_public:
-        config = founder_config(home.path, config)
+    config, _ = member_config(home.path, member, target.bootstrap)
     listen(config.rpc_host, config.rpc_port, "--rpc-port").close()
-    return _MemberNode(
-        home, target, identity, options, config, reporter, SUMMARY_SECONDS, member, selects_network
-    )
+    # The file shows the owner what there is to change, also after an earlier release.
+    save_member(home.path, member)
+    if member.is_public and DEFAULTS.keys().isdisjoint(member.settings):
+        write_settings(home.path / CONFIG, DEFAULTS)
+
+    def select_network(full: FullNode) -> None:
+        select_own_network(
+            home.path, member, full.chain.rules.genesis_root, lambda _, text: reporter.warn(text)
+        )
+
+    options = MiningOptions(no_bond=not member.bond)
+    node = MinerNode(home, target, identity, options, config, reporter, SUMMARY_SECONDS)
+    if not spec.is_public:
+        node.methods = partial(_group_methods, home.path, member, identity.account)
+    if selects_network:
+        node.on_start = select_network
+    return node

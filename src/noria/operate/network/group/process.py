@@ -12,8 +12,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from msgspec.structs import replace
-
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
@@ -34,9 +32,8 @@ from noria.operate.network.group.folder import (
     running_pid,
     save_member,
 )
-from noria.operate.network.group.public import check_founder
 from noria.operate.network.group.service import Autostart
-from noria.operate.network.group.settings import check_sharing
+from noria.operate.network.group.settings import member_config, with_settings
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
 from noria.operate.network.reporter_programs import with_programs
 from noria.operate.reports import Progress, Report
@@ -128,43 +125,14 @@ def stop_for_restart(folder: Path, report: Report) -> None:
         stop(folder)
 
 
-def change_native(folder: Path, member: Member, native: dict[str, Any], report: Report) -> Member:
-    """Store a member's native settings, and stop its node if they differ from the saved ones."""
-    if native == member.native:
-        return member
-    if native["native"] and not member.bond:
-        raise OperationError(
-            "--native needs a bonded miner: repeat `noria network join` with --bond --native"
-        )
-    check_founder(member := replace(member, native=native))
-    stop_for_restart(folder, report)
-    save_member(folder, member)
-    return member
-
-
-def change_machines(
-    folder: Path, member: Member, fleet: dict[str, Any], sharing: dict[str, Any], report: Report
-) -> Member:
-    """Store a member's settings for agents and for sharing, and stop its node if they are new."""
-    changed = replace(member, fleet=fleet, sharing=sharing)
-    if not is_batch_edited(folder, fleet.get("batch")) and changed == member:
-        return member
-    check_sharing(changed)
-    if fleet and not member.bond:
-        raise OperationError("--agents needs a bonded miner: repeat `noria network join` with --bond")
-    if fleet.get("agents") in (member.port, member.rpc_port):
-        raise OperationError(f"--agents {fleet['agents']} is another port of this node: choose a free one")
-    stop_for_restart(folder, report)
-    save_member(folder, changed)
-    return changed
-
-
-def change_gateway(folder: Path, member: Member, gateway: dict[str, Any], report: Report) -> Member:
-    """Store a member's settings for its gateway, and stop its node if they differ from the saved ones."""
-    if gateway != member.gateway:
+def change_settings(folder: Path, member: Member, settings: dict[str, Any], report: Report) -> Member:
+    """Check and store the settings of a member's node, and stop the node if they are new."""
+    changed = with_settings(folder, member, settings)
+    member_config(folder, changed)
+    if is_batch_edited(folder, changed.settings.get("batch")) or changed != member:
         stop_for_restart(folder, report)
-        save_member(folder, member := replace(member, gateway=gateway))
-    return member
+        save_member(folder, changed)
+    return changed
 
 
 def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, report: Report) -> None:

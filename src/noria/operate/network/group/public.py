@@ -2,47 +2,28 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
 from typing import Any, Final
-
-import msgspec
 
 from noria.light.genesis import genesis_root_of
 from noria.node.config import NodeConfig
-from noria.node.config_sources import file_settings
-from noria.node.errors import InvalidConfiguration
-from noria.node.group.ports import EVERYWHERE
 from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.folder import MineFolder, write_private
+from noria.operate.miner.folder import MineFolder
 from noria.operate.network.group.folder import LOOPBACK, Member
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 
-SETTINGS_FILE: Final = "node.toml"
 DEFAULTS: Final[dict[str, Any]] = {
     "max_peers": 128,
     "rpc_host": LOOPBACK,
     "rpc_public": True,
-    "rpc_proxy": (LOOPBACK,),
-    "allowed_hosts": ("*",),
-    "cors_origins": ("*",),
+    "rpc_proxy": [LOOPBACK],
+    "allowed_hosts": ["*"],
+    "cors_origins": ["*"],
     "faucet": True,
     "faucet_bonds": NodeConfig().faucet_bonds,
 }
 """A founder serves strangers, through a proxy on its own machine."""
-CHANGEABLE: Final = (
-    *DEFAULTS,
-    "peers",
-    "external",
-    "trust_clock",
-    "keep_blocks_days",
-    "job_storage_mb",
-    "work_storage_mb",
-    "log_level",
-)
-"""The settings that the file may hold. The options of `create` and `join` give the others."""
 NO_INVITATIONS: Final = (
     "its one invitation ends at genesis, and strangers join with the file of `noria network publish`"
 )
@@ -65,7 +46,7 @@ def check_founder(member: Member) -> None:
     """Raise `BadArgument` if a public network's founder has options that suit only a group."""
     if not member.is_public:
         return
-    if member.runs_native and not member.native.get("native_for"):
+    if member.runs_native and not member.settings.get("native_for"):
         raise BadArgument(
             "a public network has no members for --native: name the accounts that you trust with "
             "--native-for, or pass --no-native"
@@ -90,27 +71,3 @@ def report_founders(home: MineFolder, own: bytes, report: Report) -> None:
     )
     if warning := spec.rehearsal_warning:
         report("warning", warning)
-
-
-def founder_config(folder: Path, config: NodeConfig) -> NodeConfig:
-    """Apply the settings in a founder's file, which the first call creates. Raise `InvalidConfiguration`."""
-    path = folder / SETTINGS_FILE
-    if not path.exists():
-        write_private(path, _first_file().encode())
-    given = file_settings(path)
-    if others := [name for name in given if name not in CHANGEABLE]:
-        raise InvalidConfiguration(f"{path}: remove {others[0]}; the file takes only {', '.join(CHANGEABLE)}")
-    settings = DEFAULTS | given
-    # This machine's own commands ask the node on loopback.
-    if settings["rpc_host"] not in (LOOPBACK, EVERYWHERE):
-        raise InvalidConfiguration(f"{path}: rpc_host must be {LOOPBACK} or {EVERYWHERE}")
-    try:
-        return replace(config, **settings)
-    except InvalidConfiguration as error:
-        raise InvalidConfiguration(f"{path}: {error}") from error
-
-
-def _first_file() -> str:
-    lines = ["# The settings of this founder's node. After a change, run `noria network down` and `up`."]
-    lines += [f"{name} = {msgspec.json.encode(value).decode()}" for name, value in DEFAULTS.items()]
-    return "\n".join(lines) + "\n"

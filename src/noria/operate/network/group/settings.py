@@ -3,26 +3,34 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
 from noria.enclave.machine import plan_launch
 from noria.enclave.notices import PPID_NOTICE
-from noria.node.config import check_rest
-from noria.node.errors import InvalidSetting
+from noria.node.config import NodeConfig
+from noria.node.config_file import changes_to
+from noria.node.config_sources import Setting
 from noria.node.group.invitation import HOST, PEER_PORT, RPC_PORT
-from noria.operate.miner.options import usable_cores
-from noria.operate.miner.settings import check_enclave_options, relay_settings
-from noria.operate.network.group.folder import Member
-from noria.operate.network.group.public import check_founder
+from noria.node.group.ports import EVERYWHERE
+from noria.operate.miner.config import mine_config, miner_config, saved_options
+from noria.operate.miner.folder import CONFIG, KEY, saved_settings
+from noria.operate.miner.network import find_target
+from noria.operate.miner.options import MiningOptions
+from noria.operate.network.group.folder import LOOPBACK, Member, has_chain, load_member
+from noria.operate.network.group.public import DEFAULTS, check_founder
 from noria.operate.reports import Report
 from noria.primitives.errors import BadArgument
-from noria.primitives.machine.hours import ALWAYS
 
 
-def with_options(member: Member, report: Report, **options: object) -> Member:
-    """Return a member's settings with these fields, or raise `BadArgument`. None keeps a saved value."""
+def with_options(
+    folder: Path, member: Member, settings: Mapping[str, Any], report: Report, **options: object
+) -> Member:
+    """Return `with_settings` with these fields too, or raise `BadArgument`. None keeps a field's value."""
     given = {name: value for name, value in options.items() if value is not None}
     for name, default in (("port", PEER_PORT), ("rpc_port", RPC_PORT)):
         # Other machines know the port that an earlier run has picked.
@@ -35,39 +43,54 @@ def with_options(member: Member, report: Report, **options: object) -> Member:
         raise BadArgument(f"--host {member.host!r:.80} is not an IPv4 address such as 192.0.2.1") from None
     if member.address and not re.fullmatch(HOST, member.address.lower()):
         raise BadArgument(f"--address {member.address!r:.80} is neither an IPv4 address nor a host name")
-    if given.get("enclave") is False and "pccs" not in given:
-        member = replace(member, pccs="")
-    if member.oracle.get("oracle") and not member.bond:
-        raise BadArgument("--oracle needs a bonded miner: pass --bond or --no-oracle")
-    if member.runs_native and not member.bond:
-        raise BadArgument("--native needs a bonded miner: pass --bond or --no-native")
-    if member.hosting and not member.bond:
-        raise BadArgument("--hosting needs a bonded miner: pass --bond or --no-hosting")
-    check_founder(member)
-    relay_settings(member.relay)
-    check_sharing(member)
-    _check_enclave(member, report)
+    member = with_settings(folder, member, settings)
+    config, _ = member_config(folder, member)
+    # Check the machine and warn now, because the node runs in the background.
+    if config.enclave:
+        plan_launch(config.job_workers)
+        if config.register_enclave:
+            report("warning", PPID_NOTICE)
     return member
 
 
-def check_sharing(member: Member) -> None:
-    """Raise `BadArgument` if a member's hours or idleness contradict its agents."""
-    sharing = member.sharing
-    try:
-        check_rest(sharing.get("hours", ALWAYS), sharing.get("when_idle", False), member.fleet.get("agents"))
-    except InvalidSetting as error:
-        raise BadArgument(error.for_flag()) from None
+def with_settings(folder: Path, member: Member, settings: Mapping[str, Any]) -> Member:
+    """Return a member with other settings for its node. An empty value resets one."""
+    saved = saved_options(folder) | member.settings
+    return replace(member, settings=saved | changes_to(saved, settings))
 
 
-def _check_enclave(member: Member, report: Report) -> None:
-    """Check the machine and warn now, because the node runs in the background."""
-    check_enclave_options(
-        enclave=member.enclave,
-        pccs=member.pccs or None,
-        registers=member.register_enclave,
-        has_bond=member.bond,
+def member_config(
+    folder: Path, member: Member, peers: Sequence[str] = ()
+) -> tuple[NodeConfig, list[Setting]]:
+    """Return `miner_config` for a member or a founder, or raise `BadArgument`."""
+    check_founder(member)
+    defaults: dict[str, Any] = {"checkpoint": member.checkpoint or None, "full": member.full}
+    # Invitations and other machines name these ports.
+    fixed = {
+        "listen": [f"/ip4/{member.host}/tcp/{member.port}"],
+        "rpc_port": member.rpc_port,
+        "bootstrap": peers,
+    }
+    if member.is_public:
+        defaults |= DEFAULTS
+    else:
+        fixed["rpc_host"] = member.host
+    config, settings = miner_config(
+        folder, member.settings, defaults=defaults, fixed=fixed, has_bond=member.bond
     )
-    if member.enclave:
-        plan_launch(usable_cores(member.cores))
-        if member.register_enclave:
-            report("warning", PPID_NOTICE)
+    # This machine's own commands ask a founder's node on loopback.
+    if member.is_public and config.rpc_host not in (LOOPBACK, EVERYWHERE):
+        raise BadArgument(f"{folder / CONFIG}: rpc_host must be {LOOPBACK} or {EVERYWHERE}")
+    if config.agents and config.agents in (member.port, member.rpc_port):
+        raise BadArgument(f"--agents {config.agents} is another port of this node: choose a free one")
+    return config, settings
+
+
+def folder_settings(folder: Path) -> list[Setting]:
+    """Return the settings that a start without options gives a member's or any other miner's folder."""
+    if (member := load_member(folder)) is not None:
+        return member_config(folder, member, saved_settings(folder).bootstrap)[1]
+    if not (folder / KEY).exists() and not (folder / CONFIG).exists():
+        raise BadArgument(f"{folder} contains no miner: for any other node, pass its file with --config")
+    target = find_target(folder, None, None, None) if has_chain(folder) else None
+    return mine_config(folder, MiningOptions(), target)[1]
