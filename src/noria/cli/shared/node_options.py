@@ -21,6 +21,10 @@ ConfigOption = Annotated[
 DataDirOption = Annotated[
     Path | None, typer.Option(help="The node's data folder; created if missing.", show_default="noria-data")
 ]
+ExternalOption = Annotated[
+    list[str] | None,
+    typer.Option(metavar="ADDRESS", help="Public address, if it differs from --listen. May be repeated."),
+]
 RelayOption = Annotated[
     list[str] | None,
     typer.Option(
@@ -50,10 +54,7 @@ FullOption = Annotated[bool | None, typer.Option("--full", help="Replay the chai
 class StartOptions:
     """The options that `noria node` and `noria mine` share, named like the settings of `NodeConfig`."""
 
-    external: Annotated[
-        list[str] | None,
-        typer.Option(metavar="ADDRESS", help="Public address to advertise. May be repeated."),
-    ] = None
+    external: ExternalOption = None
     mdns: Annotated[
         bool | None,
         typer.Option("--mdns/--no-mdns", help="Discover peers on the LAN with mDNS.", show_default="no"),
