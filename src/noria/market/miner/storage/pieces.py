@@ -120,7 +120,8 @@ class PartialUploads:
             raise Declined("busy", "this miner has no room for another incomplete upload: try again later")
 
     def _of(self, assignment_id: int) -> list[Path]:
-        return list(self.folder.glob(f"{assignment_id}-*"))
+        # A pattern for each assignment would stay compiled in `fnmatch`'s cache, which holds 32,768.
+        return [path for path in self.folder.glob("*") if path.name.startswith(f"{assignment_id}-")]
 
     def remove(self, assignment_id: int) -> None:
         """Delete an assignment's partials."""
