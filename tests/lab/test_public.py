@@ -16,7 +16,7 @@ from noria.node.group.public_genesis import REHEARSAL
 from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import NOR
 from tests.deploy.nginx_site import NEEDS_NGINX
-from tests.lab.group import FOLDER, invitation_of, miner_of, wait_for_final
+from tests.lab.group import invitation_of, miner_of, wait_for_final
 from tests.lab.machines import wait_for
 from tests.lab.public_crowd import CLIENTS, NEWCOMERS, WALLETS
 from tests.lab.public_network import (
@@ -153,8 +153,7 @@ def bond_by_hand(network: PublicLab) -> None:
     request = command.line_with("waiting for funds")
     assert CONTACT in request
     amount, receiver = re.search(r"send (\S+) NOR to (0x\w+)", request).groups()
-    keys = f"--from {miner_of(founder)} --keystore {FOLDER}/account --password-file {FOLDER}/password"
-    founder.noria(f"send --to {receiver} --value {amount}NOR {keys}").finish()
+    founder.noria(f"send --to {receiver} --value {amount}NOR --from {miner_of(founder)}").finish()
     command.line_with("registered with a bond")
 
 

@@ -298,6 +298,20 @@ def test_jobs_that_cannot_run(run: Run, tmp_path: Path, arguments: list[str], co
     assert_one_line_error(run("job", "run", script, "--map", lines, *arguments), code, words)
 
 
+def check_general_commands(user: User, data: Path, miner: str, url: str) -> None:
+    """A user with only a running miner, and neither a wallet nor a default network, needs no options."""
+    bare = user.environment | {"NORIA_NODE": "", "NORIA_WALLET": "", "XDG_DATA_HOME": str(data)}
+    balance = json_of(noria("wallet", "balance", "--json", environment=bare))
+    assert (balance["address"], int(balance["wei"]) > 0) == (miner, True)
+    assert f"The node at {url} is connected" in noria("network", "status", environment=bare).stdout
+    sent = noria("send", "--from", miner, "--to", miner, "--wait", "0", environment=bare)
+    assert (sent.returncode, url in sent.stderr) == (0, True), sent
+    assert not (data / "noria" / "wallet").exists()
+    assert f"noria wallet balance {miner}" in noria("wallet", "balance", environment=user.environment).stderr
+    unknown = noria("send", "--from", "0x" + "77" * 20, "--to", miner, environment=user.environment)
+    assert_one_line_error(unknown, 1, "pass --keystore")
+
+
 def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Run, tmp_path: Path) -> None:
     folder = tmp_path / "miner"
     options: list[str | Path] = ["--dir", folder, "--network", user.network.folder, "--cores", "1", "--json"]
@@ -316,11 +330,14 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         ledger = json_of(run("miner", "earnings", "--json"))
         assert (ledger["totals"]["paidWei"], ledger["jobs"]) == ("0", [])
         assert address in run("price", "--no-ask").stdout
+        check_general_commands(user, tmp_path / "data", address, node["rpc"])
         process.send_signal(signal.SIGINT)
         rest, err = process.communicate(timeout=LIMIT_SECONDS)
     assert process.returncode == 0, err
     assert json.loads(rest.splitlines()[-1])["event"] == "ended"
     assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner is running in")
+
+    assert "start it with `noria mine" in run("network", "status", "--dir", folder).stderr
 
     (folder / "node" / "paused").write_text("two runs differ")
     # Without --network or a discoverable local network, the miner uses its saved settings.

@@ -1,5 +1,8 @@
 """The founders of a public network: their commands, their settings, and what they refuse."""
 
+import os
+import re
+import signal
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,16 +17,19 @@ from noria.node.config import NodeConfig
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.public_genesis import REHEARSAL
 from noria.node.services.native import start_native
-from noria.operate.miner.folder import CONFIG
+from noria.node.storage.data_dir import save_spec
+from noria.operate.miner.folder import CONFIG, read_account
 from noria.operate.network.group.creating import find_creator
 from noria.operate.network.group.folder import Member, load_member, save_member
 from noria.operate.network.group.settings import member_config, with_options
+from noria.operate.network.group.status import absent_founders
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
 from tests.cli.network.computers import LOCAL, Computers, computer, line_with  # noqa: F401
 from tests.cli.network.strangers import mine, stranger  # noqa: F401
+from tests.network.public_files import public_chain
 from tests.node.networks import wait_for
 
 ACCOUNT = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"
@@ -134,6 +140,18 @@ def test_a_stranger_is_told_that_a_network_is_a_rehearsal(stranger) -> None:  # 
         assert "is a rehearsal" in done.stdout + done.stderr
 
 
+def test_the_status_names_the_founders_that_do_not_vote(tmp_path: Path) -> None:
+    spec = save_spec(tmp_path / "node", public_chain()[0])
+    voting = {"bondWei": "1", "missedVotes": 0, "active": True, "lastActiveEpoch": 7}
+    founders = [checksum_address(miner.address) for miner in spec.miners]
+    rows = [voting, voting | {"missedVotes": 1}, voting | {"bondWei": "0"}, None]
+    node = SimpleNamespace(call=lambda _, address: rows[founders.index(address)])
+    away, slashed, gone = absent_founders(tmp_path, node)
+    assert f"no vote of the founder {founders[1]} after epoch 7" in away
+    assert f"{founders[2]} has no bond" in slashed
+    assert f"{founders[3]} has no bond" in gone
+
+
 @pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(computer: Computers) -> None:  # noqa: F811
@@ -168,3 +186,12 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     assert "Members" not in last.output("status")
     assert noria("wallet", "faucet", environment=first.environment).returncode == 0
     assert "right to sign" in last.run("down", "--remove", "--dir", last.folder).stderr
+
+    def absent() -> list[str]:
+        return re.findall(r"no vote of the founder (\w+)", first.run("status").stderr)
+
+    wait_for("all founders vote", lambda: not absent(), LIMIT_SECONDS, pause=5)
+    os.kill(last.status()["pid"], signal.SIGSEGV)
+    crashed = checksum_address(read_account(last.folder).address)
+    wait_for("a warning", lambda: absent() == [crashed], 2 * LIMIT_SECONDS, pause=5)
+    assert "Segmentation fault" in (last.folder / "crash.log").read_text()

@@ -122,10 +122,20 @@ def test_a_founder_signs_one_text_for_each_serial_even_across_a_crash(founders, 
     assert "cannot tell what it has signed" in founders.run(1, "sign", "--yes").stderr
 
 
+def test_three_founders_remove_the_seed_of_a_lost_one(founders):
+    assert "seeds" not in founders.publish_first().stderr
+    founders.complete()
+    done = founders.run(2, "publish", *(word for seed in SEEDS[:3] for word in ("--seed", seed)))
+    assert "only 3 seeds" in done.stderr
+    for number in (0, 1):
+        founders.run(number, "sign", "--yes")
+    assert parse_network_file(founders.file.read_bytes(), None).seeds == tuple(SEEDS[:3])
+
+
 def test_a_founder_signs_nothing_that_is_harmful_or_hidden(founders):
     for fields, reason in [
         ({"serial": 2**31 - 1}, "serial jumps"),
-        ({"seeds": SEEDS[:3]}, "at least 4 nodes"),
+        ({"seeds": SEEDS[:2]}, "at least 3 nodes"),
         ({"upgrades": [Upgrade(2**39, ("future",), bytes(32))]}, "lacks the fork future"),
     ]:
         founders.offer(**fields)

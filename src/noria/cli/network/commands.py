@@ -30,10 +30,10 @@ from noria.node.config import FLEET_SETTINGS
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import kill_node as kill
 from noria.node.devnet.processes import stop_nodes
-from noria.operate.miner.folder import LOG
+from noria.operate.miner.folder import LOG, chosen_folder
 from noria.operate.miner.log import last_lines
 from noria.operate.network.disk import disk_line, disk_use
-from noria.operate.network.group.folder import Member
+from noria.operate.network.group.folder import Member, has_chain
 from noria.operate.network.group.gateway import gateway_settings
 from noria.operate.network.local import (
     LocalOptions,
@@ -170,25 +170,24 @@ def up(
 @command(app, "status", examples=["noria network status", "noria network status --json"])
 def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
     """Show each node's head, finality and peer count, and the disk in use."""
+    from noria.cli.network import public_use
+    from noria.cli.network.group.operating import print_status
+    from noria.operate.network.group.status import member_status, miner_status, user_status
+
     folder, member = find_folder(given)
     if member is not None:
-        from noria.cli.network.group import operating
-        from noria.operate.network.group.status import member_status
+        print_status(member_status(folder, member), as_json=json_output)
+    elif (used := _used_group(given)) is not None and used.source:
+        public_use.print_status(used, as_json=json_output)
+    elif used is not None:
+        print_status(user_status(used, printer()), as_json=json_output)
+    elif not has_network(folder := local_folder(given)) and has_chain(chosen_folder(given)):
+        print_status(miner_status(chosen_folder(given)), as_json=json_output)
+    else:
+        _print_local_status(_load(folder), json_output)
 
-        operating.print_status(member_status(folder, member), as_json=json_output)
-        return
-    if (used := _used_group(given)) is not None:
-        if used.source:
-            from noria.cli.network.public_use import print_status
 
-            print_status(used, as_json=json_output)
-            return
-        from noria.cli.network.group import operating
-        from noria.operate.network.group.status import user_status
-
-        operating.print_status(user_status(used, printer()), as_json=json_output)
-        return
-    network = _load(local_folder(given))
+def _print_local_status(network: Network, json_output: bool) -> None:
     rows = [node_status(network, node) for node in network.nodes]
     for row in rows:
         row["disk"] = None if row["problem"] else disk_use(row["rpc"])

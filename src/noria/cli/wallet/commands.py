@@ -68,10 +68,17 @@ async def balance(
     """Print an account's balance.
 
     The balance excludes the unspent budgets of jobs. Standard error lists them, and says when they return.
+    On a machine with a miner and no wallet, the default is the miner's account.
     """
     from noria.cli.wallet.funds import read_balance, read_child_balance
+    from noria.operate.miner.folder import known_folders
 
-    holder = open_wallet(report=note).address if owner is None else address_option(owner, "ADDRESS")
+    holder = None if owner is None else address_option(owner, "ADDRESS")
+    if child is None and known_folders():
+        from noria.cli.wallet.own_miner import find_holder
+
+        holder, node = await find_holder(holder, node)
+    holder = holder or open_wallet(report=note).address
     if child is None:
         wei, jobs = await read_balance(node, holder)
     else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -17,6 +18,7 @@ from noria.cli.shared.output import json_text, note
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption
 from noria.client.providers.endpoint import Endpoint, parse_quantity
 from noria.client.providers.endpoint_sending import Payment, await_receipt, send_signed, send_unlocked
+from noria.client.providers.local_network import NODE_VARIABLE
 from noria.client.providers.node_url import DEFAULT_URL
 from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
@@ -51,7 +53,7 @@ def send(
         typer.Option(
             "--from",
             metavar="ADDRESS",
-            help="An account in the keystore, or one unlocked by `noria dev`.",
+            help="This machine's miner, an account in the keystore, or one unlocked by `noria dev`.",
             show_default="the wallet",
         ),
     ] = None,
@@ -103,7 +105,7 @@ def send(
     elif max_fee != MAX_FEE:
         raise BadArgument("--max-fee applies to a child chain: name it with --child")
     else:
-        signer = asyncio.run(_signer(keys, expected))
+        signer, rpc = asyncio.run(_signer_and_node(keys, expected, rpc))
         node = Endpoint(rpc_url(rpc, pays=True))
         if isinstance(signer, PrivateKey):
             transaction_hash = send_signed(node, signer, payment)
@@ -118,12 +120,20 @@ def send(
         raise OperationError(f"the transaction {transaction_hash} was included in a block but reverted")
 
 
-async def _signer(keys: KeyOptions, sender: Address | None) -> PrivateKey | Address:
-    """Return the sender's key. If this machine lacks it, return the address, which the node may hold."""
+async def _signer_and_node(
+    keys: KeyOptions, sender: Address | None, rpc: str | None
+) -> tuple[PrivateKey | Address, str | None]:
+    """Return the sender's key, or else its address, which the node may hold, and the node to use."""
     if sender is None:
-        return await keys.key()
-    secret = await private_key_of(sender, keys.private_key_file, keys.keystore, keys.password_file)
-    return sender if secret is None else PrivateKey(secret)
+        return await keys.key(), rpc
+    if secret := await private_key_of(sender, keys.private_key_file, keys.keystore, keys.password_file):
+        return PrivateKey(secret), rpc
+    from noria.cli.wallet.own_miner import miner_node
+    from noria.operate.miner.local_miner import miner_with
+
+    if (miner := miner_with(sender)) is None:
+        return sender, rpc
+    return miner.account(), rpc or os.environ.get(NODE_VARIABLE) or await miner_node(miner)
 
 
 def _summary(receipt: dict[str, Any], transaction_hash: str) -> str:

@@ -43,11 +43,14 @@ class Payment:
 def send_unlocked(node: Endpoint, sender: bytes, payment: Payment) -> str:
     """Have the node sign for an account that it holds; return the transaction's hash."""
     account = "0x" + sender.hex()
-    held = node.call("eth_accounts")
+    try:
+        held = node.call("eth_accounts")
+    except RpcRefused:
+        held = []  # Only a development chain has this method.
     if not isinstance(held, list) or account not in [str(each).lower() for each in held]:
         raise OperationError(
             f"{account} is neither in the keystore nor unlocked by the node: "
-            "run `noria account import`, or pass --private-key-file"
+            "run `noria account import`, or pass --keystore or --private-key-file"
         )
     return _hash_of(node.call("eth_sendTransaction", payment.to_json(account)))
 

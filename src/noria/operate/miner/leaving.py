@@ -14,7 +14,7 @@ from noria.bindings.sending import send_transaction
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.parameters import unbonding_epochs
 from noria.market.standing import MinerStanding
-from noria.operate.miner.folder import ACCOUNT, PASSWORD
+from noria.operate.miner.folder import ACCOUNT, PASSWORD, known_folders
 from noria.operate.miner.registration import (
     Agree,
     NotRegistered,
@@ -171,10 +171,9 @@ def describe_payout(wei: int, miner: Address) -> str:
 
 def send_command(folder: Path, address: str) -> str:
     """Return the command that moves money from the account in a miner's folder."""
-    return (
-        f"`noria send --from {address} --keystore {folder / ACCOUNT} --password-file {folder / PASSWORD} "
-        "--to ADDRESS --value AMOUNT`"
-    )
+    is_found = folder.resolve() in [known.resolve() for known in known_folders()]
+    options = f" --keystore {folder / ACCOUNT} --password-file {folder / PASSWORD} --node NODE"
+    return f"`noria send --from {address}{'' if is_found else options} --to ADDRESS --value AMOUNT`"
 
 
 def describe_wait(standing: MinerStanding, command: str = "`noria miner withdraw`") -> str:

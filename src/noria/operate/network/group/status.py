@@ -18,6 +18,7 @@ from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
+from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.network.disk import disk_use
 from noria.operate.network.group import process, service
 from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
@@ -46,6 +47,8 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
             found["disk"] = disk_use(member.url)
             if member.is_public:
                 found["members"] = None
+                if found["head_seconds"] is not None:
+                    found["problems"] += absent_founders(folder, Endpoint(member.url))
         except OperationError as error:
             found["problems"] = [str(error)]
         if state.event != "registered":
@@ -66,6 +69,17 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
     return found
 
 
+def miner_status(folder: Path) -> dict[str, Any]:
+    """Return the state of the network on which `noria mine` runs, as its node sees it."""
+    miner = LocalMiner(folder)
+    name = str(folder) if miner.chain is None else miner.chain.name
+    url = asyncio.run(miner.own_url())
+    found: dict[str, Any] = {"name": name, "running": url is not None, "pid": None}
+    if url is None:
+        return found | {"problems": [f"if the miner has stopped, start it with {miner.start_command}"]}
+    return found | _ask(url) | {"disk": disk_use(url), "members": None}
+
+
 def user_status(network: GroupNetwork, report: Report) -> dict[str, Any]:
     """Return the group's state on a machine that has saved it, but has no node."""
     found: dict[str, Any] = {"name": network.name, "running": False, "pid": None}
@@ -73,6 +87,26 @@ def user_status(network: GroupNetwork, report: Report) -> dict[str, Any]:
     command = "`noria network upgrade` on each member"
     found["problems"] += fork_problems(found["forks"], found["head_seconds"], command)
     return found
+
+
+def absent_founders(folder: Path, node: Endpoint) -> list[str]:
+    """Name the founders that do not vote. Peers prove nothing: two founders need not be connected."""
+    try:
+        founders = NodeFolder(folder / NODE).specification(None).miners
+    except SpecError as error:
+        return [f"the founders' votes are unknown: {error}"]
+    problems = []
+    for founder in founders:
+        address = checksum_address(founder.address)
+        row = node.call("noria_minerTerms", address)
+        if row is None or not int(row["bondWei"]):
+            problems.append(f"the founder {address} has no bond, so finality depends on the others")
+        elif row["missedVotes"] or not row["active"]:
+            problems.append(
+                f"this node has seen no vote of the founder {address} after epoch {row['lastActiveEpoch']}: "
+                "have its node checked, and keep the other founders running, or finality may stop"
+            )
+    return problems
 
 
 async def _answering_url(report: Report) -> str:

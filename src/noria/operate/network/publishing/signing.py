@@ -43,8 +43,8 @@ from noria.primitives.keys import PrivateKey
 
 RECORD: Final = "signed-network-file.json"
 """The serial and the digest of the last text that this founder has signed."""
-SEEDS_MIN: Final = 4
-"""With fewer seeds, one or two machines could mislead or shut out every newcomer."""
+SEEDS_MIN: Final = 3
+"""With fewer, two machines could mislead or shut out every newcomer. Four founders can drop a lost seed."""
 SERIAL_STEP_MAX: Final = 1_000
 """A file with the highest serial could never be replaced, so nobody may jump there."""
 
@@ -138,7 +138,7 @@ class FileSigner:
             )
         if self.key.address not in draft.signatures:
             self._check_serial(draft)
-            self._check_content(draft)
+            self._check_content(draft, report)
             self._check_notice(draft, is_halted)
             report("block", "\n".join(_review(None if is_published else self.current, draft, self.key)))
             confirm()
@@ -172,7 +172,7 @@ class FileSigner:
                 " a lower one"
             )
 
-    def _check_content(self, draft: NetworkFile) -> None:
+    def _check_content(self, draft: NetworkFile, report: Report) -> None:
         if draft.unsupported is not None:
             raise SigningRefused(
                 f"this Noria lacks {draft.unsupported}, or defines it differently: install the version with"
@@ -197,6 +197,8 @@ class FileSigner:
                 f"a file needs a --url and a --seed for each of at least {SEEDS_MIN} nodes, but this one"
                 f" has {len(draft.urls)} and {count}: publish it again"
             )
+        if count == SEEDS_MIN:
+            report("warning", f"newcomers depend on only {count} seeds: add a node with --seed MULTIADDRESS")
 
 
 @contextmanager
