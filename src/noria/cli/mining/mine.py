@@ -19,7 +19,7 @@ from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.sharing import SharingOptions
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import amount_option
-from noria.cli.shared.node_options import BootstrapOption, RelayOption, SpecOption, StartOptions
+from noria.cli.shared.node_options import BootstrapOption, NodeStartOptions, RelayOption, SpecOption
 from noria.cli.shared.quantities import parse_fuel
 from noria.node.config_sources import is_unset
 from noria.operate.miner.config import keep_limits, mine_config, saved_options
@@ -143,7 +143,7 @@ def mine(
         ),
     ] = None,
     relay: RelayOption = None,
-    start: StartOptions,
+    start: NodeStartOptions,
     rpc_port: Annotated[
         int | None, typer.Option(min=0, max=65_535, help="JSON-RPC port.", show_default="a free port")
     ] = None,

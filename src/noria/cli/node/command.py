@@ -22,9 +22,9 @@ from noria.cli.shared.node_options import (
     BootstrapOption,
     ConfigOption,
     DataDirOption,
+    NodeStartOptions,
     RelayOption,
     SpecOption,
-    StartOptions,
     load_settings,
 )
 from noria.node.config import NodeConfig
@@ -60,7 +60,7 @@ def node(
         ),
     ] = None,
     relay: RelayOption = None,
-    start: StartOptions,
+    start: NodeStartOptions,
     rpc_port: Annotated[
         int | None, typer.Option(help="JSON-RPC port; 0 picks a free port.", show_default="8545")
     ] = None,

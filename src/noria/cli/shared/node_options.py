@@ -51,7 +51,7 @@ FullOption = Annotated[bool | None, typer.Option("--full", help="Replay the chai
 
 
 @dataclass(frozen=True, slots=True)
-class StartOptions:
+class NodeStartOptions:
     """The options that `noria node` and `noria mine` share, named like the settings of `NodeConfig`."""
 
     external: ExternalOption = None

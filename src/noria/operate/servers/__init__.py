@@ -3,7 +3,7 @@
 Each module is the process behind one command. It joins parts from the lower layers, listens, reports that it
 is ready, and stops the parts in the right order. The protocols themselves live in those layers.
 
-- `full_node` runs a node with its RPC server. `dev` runs a development chain, whose dumps `dev_state_files`
+- `full_node` is the run loop of every node. `dev` runs a development chain, whose dumps `dev_state_files`
   loads and writes.
 - `agent` lends this machine to a miner, and `relay` forwards connections to miners behind routers.
 - `child_server` runs the node of a *child*, a chain whose money the main chain holds. `child_roles` makes it

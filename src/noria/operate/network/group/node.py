@@ -14,6 +14,7 @@ import structlog
 
 from noria.node.config_file import write_settings
 from noria.node.devnet.processes import write_pid_file
+from noria.node.errors import InvalidConfiguration
 from noria.node.full import FullNode
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.old_fund import keep_fund_moved
@@ -121,10 +122,11 @@ def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_
     )
     config, _ = member_config(home.path, member, target.bootstrap)
     listen(config.rpc_host, config.rpc_port, "--rpc-port").close()
-    # The file shows the owner what there is to change, also after an earlier release.
-    save_member(home.path, member)
-    if member.is_public and DEFAULTS.keys().isdisjoint(member.settings):
-        write_settings(home.path / CONFIG, DEFAULTS)
+    # The file shows what there is to change, also after an earlier release. A read-only one stops nothing.
+    with suppress(InvalidConfiguration):
+        save_member(home.path, member)
+        if member.is_public and DEFAULTS.keys().isdisjoint(member.settings):
+            write_settings(home.path / CONFIG, DEFAULTS)
 
     def select_network(full: FullNode) -> None:
         select_own_network(
