@@ -1,4 +1,4 @@
-"""Running ``noria run`` on a terminal."""
+"""Running a command, by default ``noria run``, on a terminal."""
 
 import os
 import pty
@@ -11,7 +11,7 @@ from tests.cli.command import LIMIT_SECONDS, NORIA
 
 
 def on_a_terminal(
-    *arguments: str, environment: Mapping[str, str], stdout: Path | None = None
+    *arguments: str, environment: Mapping[str, str], stdout: Path | None = None, command: str = "run"
 ) -> tuple[int, str]:
     """Run with a terminal as standard error, and as standard output if there is no file for that.
 
@@ -32,7 +32,7 @@ def on_a_terminal(
 
     with (stdout or Path(os.devnull)).open("wb") as file:
         process = subprocess.Popen(
-            [*NORIA, "run", *arguments],
+            [*NORIA, command, *arguments],
             stdin=subprocess.DEVNULL,
             stdout=slave if stdout is None else file,
             stderr=slave,

@@ -28,6 +28,7 @@ from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
 
 if TYPE_CHECKING:
+    from noria.market.standing import MinerStanding
     from noria.node.faucet import Faucet
     from noria.oracle.panel.view import PanelView
 
@@ -222,11 +223,16 @@ class NodeView:
             "slotsLost": status.lost,
             "lastReason": status.last_reason,
             "held": status.held,
-            "standing": self._standing(),
+            "standing": self._standing_json(),
         }
 
-    def _standing(self) -> dict[str, Any] | None:
-        return None if self._node.standing is None else self._node.standing.to_json()
+    @property
+    def standing(self) -> MinerStanding | None:
+        """The local miner's standing, if it is known."""
+        return self._node.standing
+
+    def _standing_json(self) -> dict[str, Any] | None:
+        return None if self.standing is None else self.standing.to_json()
 
     # ------------------------------------------------------------ weights and miners
 
@@ -419,7 +425,7 @@ class NodeView:
         return not problems, {
             "healthy": not problems,
             "problems": problems,
-            "standing": self._standing(),
+            "standing": self._standing_json(),
             "uptimeSeconds": round(time.time() - node.started_seconds, 1),
         }
 

@@ -20,11 +20,13 @@ from noria.client.providers.saved_network import GroupNetwork, save_network
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.node.devnet.processes import running
+from noria.operate.miner.events import HEALTH_EVENTS
 from noria.operate.miner.folder import KEY
 from noria.work.runtimes import installed
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria, noria_here, rpc
 from tests.cli.job.market_events import WAIT_SECONDS, command, events_until
 from tests.cli.market_network import User, running_network
+from tests.cli.terminal import on_a_terminal
 from tests.client.runtime import python_runtime
 from tests.examples.small_render import SMALL_FUEL, SMALL_SHA256
 from tests.work.modules import ECHO
@@ -320,7 +322,8 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         address = events[0]["address"]
         assert events[0]["new"] is True
         # In the last quarter of an epoch, the registration is postponed.
-        assert [event["event"] for event in events if event["event"] not in ("starting", "postponed")] == [
+        untimed = ("starting", "postponed", *HEALTH_EVENTS)
+        assert [event["event"] for event in events if event["event"] not in untimed] == [
             "miner", "network", "node", *waits(events), "synced", "faucet", "sending", "registered",
         ]  # fmt: skip
         node = next(event for event in events if event["event"] == "node")
@@ -336,6 +339,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
     assert process.returncode == 0, err
     assert json.loads(rest.splitlines()[-1])["event"] == "ended"
     assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner is running in")
+    assert "does not answer" in json_of(run("miner", "status", "--dir", folder))["problems"][0]
 
     assert "start it with `noria mine" in run("network", "status", "--dir", folder).stderr
 
@@ -362,9 +366,14 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
         assert (left["address"], left["paid_out"]) == (address, False)
         assert left["unbonding_wei"] == str(DEVNET.bond_min_wei * 102 // 100)
         assert "can be withdrawn from epoch" in left["text"]
+        while events_until(process, "standing")[-1]["standing"]["state"] != "leaving":
+            pass
         process.send_signal(signal.SIGTERM)
         process.communicate(timeout=LIMIT_SECONDS)
     assert process.returncode == 0
+    code, table = on_a_terminal("status", "--dir", str(folder), environment=user.environment, command="miner")
+    assert code == 0, table
+    assert "Standing   this miner is leaving; 4080 NOR can be withdrawn" in table
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from noria.operate.miner.config import mine_config
-from noria.operate.miner.events import EventReporter, report_signing
+from noria.operate.miner.events import EventReporter, HealthEvents
 from noria.operate.miner.options import MiningOptions
 from noria.operate.miner.settings import unread_variables
 from noria.primitives.errors import BadArgument
@@ -26,10 +26,24 @@ def test_a_miner_reads_trust_clock_from_its_environment(tmp_path, monkeypatch) -
         trusts_clock()
 
 
-def test_a_miner_reports_a_hold_and_its_end_once() -> None:
-    events, last = [], ""
-    for held in ("", "wrong clock", "wrong clock", "", ""):
-        miner = SimpleNamespace(status=SimpleNamespace(held=held))
-        last = report_signing(EventReporter(events.append), miner, last)
-    assert [event.name for event in events] == ["warning", "signing"]
-    assert events[0].text == "wrong clock"
+def test_each_problem_and_standing_is_reported_once() -> None:
+    events = []
+    health = HealthEvents(EventReporter(events.append), has_onboarding=True)
+    for faults, held, state in (
+        ([], "", "syncing"),
+        (["full disk"], "wrong clock", "active"),
+        ([], "", "slashed"),
+    ):
+        standing = SimpleNamespace(state=state, line=state, to_json=dict)
+        view = SimpleNamespace(storage_faults=faults.copy, own_miner={"held": held}.copy, standing=standing)
+        health.report(view)
+        health.report(view)
+    assert [event.name for event in events] == [
+        "warning",
+        "warning",
+        "standing",
+        "storage",
+        "signing",
+        "standing",
+    ]
+    assert [event.text for event in events[:3]] == ["full disk", "wrong clock", "active"]

@@ -195,6 +195,7 @@ def test_a_bond_goes_in_and_comes_out(tmp_path: Path) -> None:
         own = json_of("status", "--json")
         assert own["address"] == shown(0).lower()
         assert own["node"].keys() >= {"blocks", "votes"}
+        assert (own["standing"]["state"], own["standing"]["bondWei"]) == ("active", own["bondWei"])
         (tmp_path / "mine/node").mkdir(parents=True)
         file_with(tmp_path / "mine/node/address.json", json.dumps({"rpc": url}))
         in_folder = noria("miner", "status", "--dir", tmp_path / "mine")

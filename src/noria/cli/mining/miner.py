@@ -11,20 +11,18 @@ import typer
 
 from noria.bindings.market.calls import update_call, wake_call
 from noria.bindings.market.views import read_floor_price, read_miner_terms
-from noria.cli.mining import batch, seat, ticket
+from noria.cli.mining import batch, seat, status, ticket
 from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.node_access import (
-    address_option,
     amount_option,
 )
 from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import parse_fuel
 from noria.cli.shared.secrets import PasswordFileOption, read_password
 from noria.node.storage.bls_keystore import read_keystore, write_keystore
-from noria.operate.miner.agents import fleet_status
 from noria.operate.miner.bonding import raise_bond, usual_capacity
 from noria.operate.miner.leaving import (
     RegistryExit,
@@ -54,11 +52,12 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import count_of, short_amount
-from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.hexes import format_data
 from noria.primitives.keys import BlsSecretKey
 
 app = typer.Typer(help="Manage a miner's key, registration and bond.", no_args_is_help=True)
 app.add_typer(seat.app, name="oracle")
+app.add_typer(status.app)
 app.add_typer(ticket.app)
 app.add_typer(batch.app)
 
@@ -292,45 +291,6 @@ async def wake(signer: MinerSigner) -> CliOutput:
         await send_to_registry(access, account, wake_call(), report=printer())
     address = checksum_address(account.address)
     return CliOutput(f"{address} is active", {"address": address, "active": True})
-
-
-@command(
-    app,
-    "status",
-    examples=[
-        "noria miner status 0x…",
-        "noria miner status --dir ./my-miner",
-        "noria miner status --node http://127.0.0.1:8545",
-    ],
-)
-def status(
-    address: Annotated[
-        str | None,
-        typer.Argument(help="Miner address. Defaults to the node's own miner."),
-    ] = None,
-    *,
-    choice: MinerChoice,
-    json_output: JsonOption = False,
-) -> None:
-    """Show a miner's registration.
-
-    If the node runs this miner, the output also includes its activity. The miner's owner also sees
-    its agents and batch jobs. NORIA_NODE applies only with ADDRESS, because it may name another's node.
-    """
-    url, account = choice.locate(None if address is None else address_option(address, "ADDRESS"))
-    registry = RegistryClient(url, printer())
-    own = registry.own_activity()
-    if account is None and own is not None:
-        account = address_option(own["address"], "ADDRESS")
-    if account is None:
-        raise BadArgument("this node runs no miner: pass the miner's address")
-    found = registry.status(account)
-    if own is not None and parse_data(own["address"]) == account:
-        found["node"] = own
-        if (fleet := fleet_status(choice.folder, account)) is not None:
-            found["fleet"] = fleet
-    _print_json(found)
-    registry.compare_price(account)
 
 
 @command(app, "earnings", examples=["noria miner earnings", "noria miner earnings --dir ./my-miner --json"])

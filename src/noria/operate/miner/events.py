@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -14,13 +16,16 @@ from noria.primitives.text import one_line
 from noria.primitives.types import Wei
 
 if TYPE_CHECKING:
-    from noria.chain.validator_duties import ValidatorDuties
     from noria.market.miner.assignment import Assignment
     from noria.market.miner.payment.earnings import AssignmentEarnings, Totals
+    from noria.node.view import NodeView
     from noria.oracle.panel.reporter import Reporter
 
 
 WARNING_EVENT: Final = "warning"
+HEALTH_EVENTS: Final = ("standing", "signing", "storage")
+"""The events of `HealthEvents`, which can come at any step of a start."""
+HEALTH_SECONDS: Final = 1.0
 
 
 class Event(NamedTuple):
@@ -51,6 +56,43 @@ class EventReporter:
     def warn(self, text: str) -> None:
         """Report a problem that does not stop the miner."""
         self.report(WARNING_EVENT, text)
+
+
+class HealthEvents:
+    """Reports each change of a node's storage faults, and of its miner's standing and signing hold.
+
+    With `has_onboarding`, it leaves the states before the registration to that, which gives more detail.
+    """
+
+    def __init__(self, events: EventReporter, *, has_onboarding: bool) -> None:
+        self._events = events
+        self._skipped = ("syncing", "unregistered") if has_onboarding else ()
+        self._last = dict.fromkeys(HEALTH_EVENTS, "")
+
+    async def run(self, view: NodeView) -> None:
+        """Report until cancelled."""
+        while True:
+            await asyncio.sleep(HEALTH_SECONDS)
+            # The output may be a file on the full disk, and the reports must go on afterwards.
+            with suppress(OSError):
+                self.report(view)
+
+    def report(self, view: NodeView) -> None:
+        """Report what is new since the last call."""
+        self._problem("storage", "; ".join(view.storage_faults()), "the node can use its files again")
+        if miner := view.own_miner():
+            self._problem("signing", miner["held"], "this miner no longer holds its votes and blocks")
+        standing = view.standing
+        if standing and standing.state not in self._skipped and standing.line != self._last["standing"]:
+            self._last["standing"] = standing.line
+            self._events.report("standing", standing.line, standing=standing.to_json())
+
+    def _problem(self, event: str, problem: str, relief: str) -> None:
+        if problem and problem != self._last[event]:
+            self._events.warn(problem)
+        elif self._last[event] and not problem:
+            self._events.report(event, relief)
+        self._last[event] = problem
 
 
 class OracleEvents:
@@ -218,13 +260,3 @@ def report_reachability(reporter: EventReporter, status: dict[str, Any], last: s
         return last
     reporter.report("reachability", status["summary"], state=status["state"], relays=status["relays"])
     return str(status["summary"])
-
-
-def report_signing(reporter: EventReporter, miner: ValidatorDuties | None, last: str) -> str:
-    """Report a new reason why a miner holds its votes or blocks, or its end. Return the current reason."""
-    held = "" if miner is None else miner.status.held
-    if held and held != last:
-        reporter.warn(held)
-    elif last and not held:
-        reporter.report("signing", "this miner no longer holds its votes and blocks")
-    return held

@@ -58,6 +58,7 @@ class MinerNode:
                 capacity=self.options.capacity,
                 folder=self.home.path,
                 log=log,
+                has_onboarding=True,
                 ends_with_terminal=True,
             )
             try:

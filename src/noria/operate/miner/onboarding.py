@@ -301,12 +301,6 @@ class MinerOnboarding:
 
     async def _resume(self, terms: MinerTerms) -> None:
         """Resume a registered miner, and update its terms if necessary. The node itself reactivates it."""
-        if terms.bond < self._parameters.bond_min_wei:
-            self._reporter.warn(
-                f"the bond of {exact_amount(terms.bond)} is below the minimum of "
-                f"{exact_amount(self._parameters.bond_min_wei)}: this miner gets no jobs and may produce no "
-                "blocks; `noria miner resume` refills it"
-            )
         options = self._options
         if options.bond is not None and options.bond != terms.bond:
             self._reporter.warn(

@@ -15,10 +15,12 @@ from noria.bindings.market.views import read_miner_terms
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import CallFailed, RpcAccess
 from noria.execution.contract import Consensus
+from noria.market.standing import MinerStanding, read_standing
+from noria.node.services.standing import is_outdated
 from noria.operate.miner.ask_price import price_warning, read_market_prices
 from noria.operate.miner.settings import SIMULATED_NETWORK
 from noria.operate.reports import Report
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import HASH_BYTES, Address, Hash32
 
@@ -40,27 +42,24 @@ class RegistryClient:
         """Return a miner's terms, or None if it is not registered."""
         return self._ask(read_miner_terms, miner)
 
-    def registration(self, miner: Address) -> dict[str, Any] | None:
-        """Return what `read_registration` does."""
-        return self._ask(read_registration, miner)
-
-    def status(self, miner: Address) -> dict[str, Any]:
-        """Return a miner's `registration` with its enclave, or raise `OperationError` if it has neither."""
-        found = self.registration(miner)
+    def status(self, miner: Address | None) -> tuple[MinerStanding, dict[str, Any]]:
+        """Return a miner's standing, and all that the node knows of it as JSON. None means the node's own."""
+        node = self._node.call("noria_status")
+        own = Address(parse_data(node["miner"]["address"])) if node.get("miner") else None
+        miner = miner or own
+        if miner is None:
+            raise BadArgument("this node runs no miner: pass the miner's address")
+        is_syncing = is_outdated(node["slot"] - node["headSlot"], is_syncing=node["syncing"])
+        standing, found = self._ask(_read_status, miner, is_syncing=is_syncing)
         self._report_simulation()
-        if enclave := self._ask(_registered_enclave, miner):
-            found = (found or {"address": format_data(miner), "bondWei": "0"}) | {"enclave": enclave}
-        if found is None:
-            raise OperationError(f"0x{miner.hex()} is not registered as a miner: run `noria miner register`")
-        return found
-
-    def own_activity(self) -> dict[str, Any] | None:
-        """Return the address and the activity of the node's own miner, or None if it runs none."""
-        status = self._node.call("noria_status")
-        if status.get("miner") is None:
-            return None
-        roles = {name: status[name] for name in ("enclave", "jury", "hosting", "paused") if status.get(name)}
-        return {**status["miner"], **roles}
+        found |= {"chain": node["chain"], "standing": standing.to_json(), "problems": []}
+        if miner == own:
+            roles = ("enclave", "jury", "hosting", "paused", "resting")
+            found["node"] = node["miner"] | {name: node[name] for name in roles if node.get(name)}
+            # The node's own copy may be a block older.
+            found["node"].pop("standing", None)
+            found["problems"] = node.get("problems", [])
+        return standing, found
 
     def own_earnings(self, jobs: int) -> dict[str, Any]:
         """Return the totals of the node's own miner, and its last `jobs` jobs, or raise `OperationError`."""
@@ -129,6 +128,16 @@ async def warn_of_price(access: RpcAccess, miner: Address, report: Report) -> No
         terms = await read_miner_terms(access, miner)
         if terms and (text := price_warning(terms.ask_price, await read_market_prices(access, miner))):
             report("warning", text)
+
+
+async def _read_status(
+    access: RpcAccess, miner: Address, *, is_syncing: bool
+) -> tuple[MinerStanding, dict[str, Any]]:
+    standing = await read_standing(access, access.facts.parameters, miner, is_syncing=is_syncing)
+    found = await read_registration(access, miner) or {"address": format_data(miner), "bondWei": "0"}
+    if enclave := await _registered_enclave(access, miner):
+        found["enclave"] = enclave
+    return standing, found
 
 
 async def _registered_enclave(access: RpcAccess, miner: Address) -> dict[str, Any] | None:

@@ -7,6 +7,7 @@ from typing import Final
 
 from noria.market.miner.payment.earnings import MarketStatus, Totals
 from noria.market.miner.service import MinerService
+from noria.market.standing import StandingState
 from noria.node.full import FullNode
 from noria.operate.miner.events import (
     CourtEvents,
@@ -16,7 +17,6 @@ from noria.operate.miner.events import (
     OracleEvents,
     changes,
     report_reachability,
-    report_signing,
 )
 from noria.operate.miner.onboarding import POLL_SECONDS, MinerOnboarding
 from noria.primitives.formatting import count_of, short_amount
@@ -58,7 +58,7 @@ class MiningRun:
         before = await self._snapshot()
         self._first = before.totals
         last_summary = loop.time()
-        problem = route = held = ""
+        problem = route = ""
         court = CourtEvents(self._reporter)
         jury = self._full.jury
         pause = self._market.pause
@@ -74,7 +74,6 @@ class MiningRun:
                 self._reporter.report(event, text, **values)
             before = after
             court.report(jury.status() if jury else None, pause.notice or pause.rest if pause else None)
-            held = report_signing(self._reporter, self._full.miner, held)
             await self._onboarding.change_terms()
             route = report_reachability(self._reporter, self._full.discovery.status(), route)
             self._onboarding.report_enclave()
@@ -99,13 +98,18 @@ class MiningRun:
             if native is None
             else f"; native calls reserve {native['reservedCores']} of {status.workers} cores"
         )
+        state = self._full.standing.state if self._full.standing else "unknown"
+        is_active = state == StandingState.ACTIVE
+        prefix = "" if is_active else f"{state}; "
         self._reporter.report(
             "summary",
-            f"{count_of(len(status.assignments), 'job')} now, {count_of(status.running, 'unit')} running and "
-            f"{status.queued:,} queued{calls}; {short_amount(totals.earned)} earned, "
-            f"{short_amount(totals.paid)} paid, {short_amount(totals.gas)} gas; "
+            f"{prefix}{count_of(len(status.assignments), 'job')} now, "
+            f"{count_of(status.running, 'unit')} running and {status.queued:,} queued{calls}; "
+            f"{short_amount(totals.earned)} earned, {short_amount(totals.paid)} paid, "
+            f"{short_amount(totals.gas)} gas; "
             f"{count_of(now.blocks, 'block')}, {count_of(now.votes, 'vote')}; "
             f"balance {short_amount(balance)}; height {at.head_height}, {count_of(peers, 'peer')}",
+            state=state,
             jobs=len(status.assignments),
             running=status.running,
             queued=status.queued,
@@ -121,7 +125,7 @@ class MiningRun:
             finalised_epoch=at.finalised.epoch,
             peers=peers,
         )
-        if not status.assignments and status.ask_price is not None:
+        if is_active and not status.assignments and status.ask_price is not None:
             await self._onboarding.compare_price(status.ask_price)
 
     async def _snapshot(self) -> MinerSnapshot:

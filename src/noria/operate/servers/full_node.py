@@ -21,7 +21,7 @@ from noria.node.errors import KeyInUse
 from noria.node.full import FullNode
 from noria.node.logs import configure_logging, record_crashes
 from noria.node.view import NodeView
-from noria.operate.miner.events import EventReporter
+from noria.operate.miner.events import EventReporter, HealthEvents
 from noria.operate.miner.folder import MustStayStopped
 from noria.operate.miner.settings import SIMULATED_NETWORK
 from noria.operate.reports import Report
@@ -53,6 +53,8 @@ class NodeRole:
         The capacity that the miner's owner has chosen.
     folder, log
         The place of ``crash.log`` and the log's stream, instead of the data folder and standard error.
+    has_onboarding
+        Whether `work` reports the miner's sync and registration.
     ends_with_terminal
         Whether the node stops when the terminal of its output closes.
     """
@@ -64,6 +66,7 @@ class NodeRole:
     capacity: int | None = None
     folder: Path | None = None
     log: TextIO | None = None
+    has_onboarding: bool = False
     ends_with_terminal: bool = False
 
 
@@ -142,7 +145,8 @@ async def _run(full: FullNode, rpc: RpcConfig, role: NodeRole) -> None:
             serving_gateway(full, lambda _, text: role.reporter.report("gateway", text))
         )
         methods = None if role.methods is None else await stack.enter_async_context(role.methods(full))
-        backend = Backend(full.execution, full.version, consensus=NodeView(full))
+        view = NodeView(full)
+        backend = Backend(full.execution, full.version, consensus=view)
         server = await stack.enter_async_context(RpcServer(backend, rpc, methods))
         transport = full.transport
         full.folder.write_address(
@@ -153,6 +157,7 @@ async def _run(full: FullNode, rpc: RpcConfig, role: NodeRole) -> None:
         tasks = BackgroundTasks("role", expected=(OperationError, NodeError))
         stack.push_async_callback(tasks.stop)
         work = tasks.spawn(role.work(full, server))
+        tasks.spawn(HealthEvents(role.reporter, has_onboarding=role.has_onboarding).run(view))
         fatal = tasks.spawn(full.fatal_problem())
         await asyncio.wait((work, fatal), return_when=asyncio.FIRST_COMPLETED)
         if not fatal.done():

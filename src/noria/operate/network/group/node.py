@@ -22,7 +22,7 @@ from noria.node.group.payer import Payer
 from noria.node.group.ports import listen
 from noria.node.group.reception import Reception
 from noria.node.storage.node_folder import NodeFolder
-from noria.operate.miner.events import WARNING_EVENT, Event, EventReporter
+from noria.operate.miner.events import HEALTH_EVENTS, WARNING_EVENT, Event, EventReporter
 from noria.operate.miner.folder import CONFIG, PID, MineFolder, write_private
 from noria.operate.miner.network import NetworkTarget
 from noria.operate.miner.node import MinerNode
@@ -64,7 +64,7 @@ class _StateRecorder:
         log(f"miner_{event.name}", text=event.text)
         if self._on_event is not None:
             self._on_event(event)
-        if not is_warning and self._state.event != "registered":
+        if not is_warning and event.name not in HEALTH_EVENTS and self._state.event != "registered":
             step = "alone" if event.name == "peers" and event.values["registered"] else event.name
             step = "registered" if step == "left" else step  # Both end the start.
             self._was_paid |= event.name == "faucet"

@@ -1,0 +1,102 @@
+"""``noria miner status``: a miner's standing, as a table in a terminal and as JSON elsewhere."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any
+
+import typer
+
+from noria.cli.mining.account import MinerChoice, named_folder
+from noria.cli.network.output import printer
+from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.node_access import address_option
+from noria.cli.shared.output import json_text
+from noria.cli.shared.render import fields
+from noria.market.standing import MinerStanding, StandingState
+from noria.operate.miner.agents import fleet_status
+from noria.operate.miner.events import enclave_line
+from noria.operate.miner.registration import NotRegistered
+from noria.operate.miner.registry_client import RegistryClient
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
+from noria.primitives.errors import OperationError
+from noria.primitives.formatting import count_of, per_core_hour
+from noria.primitives.text import one_line
+
+app = typer.Typer()
+
+
+@command(
+    app, examples=["noria miner status", "noria miner status --dir ./my-miner", "noria miner status 0x…"]
+)
+def status(
+    address: Annotated[str | None, typer.Argument(help="Miner address. Defaults to this machine's.")] = None,
+    *,
+    choice: MinerChoice,
+    json_output: JsonOption = False,
+) -> None:
+    """Show a miner's standing, its money and the next step.
+
+    A running miner's own node adds its activity and its problems. A pipe gets JSON, which also details the
+    agents and batch jobs. NORIA_NODE applies only with ADDRESS, because it may name another's node.
+    """
+    url, account = choice.locate(None if address is None else address_option(address, "ADDRESS"))
+    registry = RegistryClient(url, printer())
+    standing, found = registry.status(account)
+    if address is not None and standing.state is StandingState.UNREGISTERED and "enclave" not in found:
+        raise NotRegistered(standing)
+    if "node" in found:
+        if fleet := fleet_status(named_folder(choice.folder, choice.config), standing.address):
+            found["fleet"] = fleet
+    elif address is None and choice.node is None and (standing.bond or standing.has_enclave):
+        found["problems"].append(
+            f"the miner's node does not answer: {choice.miner().start_command} starts it"
+        )
+    if json_output or not sys.stdout.isatty():
+        print(json_text(found, indent=2), flush=True)
+        # Programs tell by the exit code whether a miner is registered.
+        if not standing.is_registered and "enclave" not in found:
+            raise OperationError(standing.line) if standing.is_syncing else NotRegistered(standing)
+    else:
+        print(fields((name, one_line(text)) for name, text in _rows(standing, found) if text), flush=True)
+    if standing.state is StandingState.ACTIVE:
+        registry.compare_price(standing.address)
+
+
+def _rows(standing: MinerStanding, found: Mapping[str, Any]) -> Iterator[tuple[str, str | None]]:
+    yield "Miner", f"{checksum_address(standing.address)} on {found['chain']}"
+    yield "Standing", standing.summary
+    yield "Next step", standing.next_step
+    # The amounts of a node that syncs may be weeks old.
+    if not standing.is_syncing:
+        yield "Bond", exact_amount(standing.bond)
+        yield "Balance", exact_amount(standing.balance)
+        if standing.bond or standing.has_enclave:
+            yield "Price", per_core_hour(standing.ask_price)
+            yield "Capacity", f"{standing.capacity:,} fuel per epoch"
+            yield "Weight", f"{found.get('weight', 0):,} fuel"
+    if node := found.get("node"):
+        counts = map(
+            count_of, (node["blocks"], node["votes"], node["slotsLost"]), ("block", "vote", "lost slot")
+        )
+        yield "Node", f"{', '.join(counts)} since its start"
+        yield from _role_rows(node)
+    if fleet := found.get("fleet"):
+        yield "Agents", f"{len(fleet['agents'])} connected; --json details them and the batch jobs"
+    for problem in found["problems"]:
+        if problem != standing.line:
+            yield "Problem", problem
+
+
+def _role_rows(node: Mapping[str, Any]) -> Iterator[tuple[str, str | None]]:
+    yield "Resting", node.get("resting")
+    if enclave := node.get("enclave"):
+        yield "Enclave", enclave_line(enclave, enclave["registeredUntil"])
+    if jury := node.get("jury"):
+        yield "Jury", jury["problem"]
+    if hosting := node.get("hosting"):
+        yield "Hosting", hosting["problem"]
+        for hosted in hosting["apps"]:
+            yield "Hosting", ", ".join(filter(None, (hosted["name"], hosted["role"], hosted["problem"])))
