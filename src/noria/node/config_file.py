@@ -53,7 +53,7 @@ def changes_to(saved: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str
         if is_unset(value) or given == defaults[name]:
             value = None
         elif name in DENY_LISTS:
-            value = list(dict.fromkeys([*(saved.get(name) or ()), *value]))
+            value = list(dict.fromkeys([*(saved.get(name) or ()), *given]))
         if value != saved.get(name):
             changes[name] = value
     return changes

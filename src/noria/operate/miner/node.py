@@ -63,10 +63,13 @@ class MinerNode:
             )
             try:
                 run_node(self.config, role)
-                text, values = ("stopped", {}) if self._mining is None else self._mining.final_summary()
-                self.reporter.report("ended", text, **values)
             finally:
                 configure_logging("error")
+        self._report_end()
+
+    def _report_end(self) -> None:
+        text, values = ("stopped", {}) if self._mining is None else self._mining.final_summary()
+        self.reporter.report("ended", text, **values)
 
     def _announce(self, full: FullNode, server: RpcServer) -> None:
         url = server.http_url
