@@ -148,9 +148,7 @@ def up(
 
         serving = gateway_settings(saved, asdict(gateway), is_off=no_gateway)
         settings = native.settings(folder, saved, agents) | agents | sharing.settings() | serving
-        programs = install_programs(reporter_program)
-        member = process.change_settings(folder, member, settings, report)
-        process.change_reporter_programs(folder, programs, report)
+        member = process.change_settings(folder, member, settings, report, install_programs(reporter_program))
         return operating.up(folder, member, foreground=foreground, as_json=json_output)
     _check_for_local(folder, gateway, no_gateway=no_gateway, foreground=foreground)
     options = LocalOptions(

@@ -125,10 +125,17 @@ def stop_for_restart(folder: Path, report: Report) -> None:
         stop(folder)
 
 
-def change_settings(folder: Path, member: Member, settings: dict[str, Any], report: Report) -> Member:
-    """Check and store the settings of a member's node, and stop the node if they are new."""
+def change_settings(
+    folder: Path,
+    member: Member,
+    settings: dict[str, Any],
+    report: Report,
+    programs: tuple[Hash32, ...] | None = None,
+) -> Member:
+    """Check and store a member's settings and reporters' programs, and stop its node if they are new."""
     changed = with_settings(folder, member, settings)
     member_config(folder, changed)
+    change_reporter_programs(folder, programs, report)
     if is_batch_edited(folder, changed.settings.get("batch")) or changed != member:
         stop_for_restart(folder, report)
         save_member(folder, changed)
