@@ -13,6 +13,7 @@ from noria._core import Engine, Sandbox
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.genesis_work import GenesisBatch
 from noria.chain.operation_pool import OperationPool
+from noria.chain.owner_word import word_file
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.chain.slashing_protection import SlashingProtection
@@ -309,6 +310,10 @@ class Node:
             task.cancel()
         self.chain.store.close()
         self.engine.close()
+
+    def give_word(self) -> None:
+        """Do what `noria miner resume-signing` does, by this node's clock."""
+        word_file(self.journal.path).write_text(str(self.wall()))
 
     # ------------------------------------------------------------ messages and requests
 

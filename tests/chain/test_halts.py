@@ -173,6 +173,9 @@ def test_after_any_absences_a_bonded_majority_makes_final_blocks(grants, fork_ep
         keeper = group.network.nodes[0].chain
         returned = group.epoch
         while group.epoch < returned + RECOVERY_EPOCHS and keeper.tree.final_slot <= returned * EPOCH:
+            # Most bonds can have too little weight to be each other's witnesses.
+            for node in group.miners.values():
+                node.give_word()
             await group.run(majority, 1)
         return keeper.tree.final_slot > returned * EPOCH
 

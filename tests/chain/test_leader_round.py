@@ -22,17 +22,15 @@ DEADLINE = leader_deadline(SHORT, EPOCH)
 
 @pytest.fixture
 def stalled(tmp_path):
-    """Runs a story on four miners that return from an outage just before the first epoch with a leader."""
+    """Runs a story on four miners that are held until just before the first epoch with a leader."""
 
     def run(story):
         async def play():
             network = fast_network(tmp_path, 4, parameters=SHORT)
             await running(network)
             for node in network.nodes:
-                await node.stop()
+                node.miner.holds.add_wait(lambda slot: slot < EPOCH * SHORT.epoch_slots - 1)
             await network.run_to(EPOCH * SHORT.epoch_slots - 2)
-            for node in network.nodes:
-                await node.start()
             chain = network.nodes[0].chain
             assert await find_leader(chain, EPOCH - 1) is None
             drawn = await find_leader(chain, EPOCH)
@@ -75,12 +73,12 @@ def test_without_the_leader_miners_vote_at_the_deadline_and_finality_returns(sta
     stalled(story)
 
 
-def test_a_miner_that_restarts_and_misses_the_leaders_vote_votes_at_the_deadline(stalled):
+def test_a_miner_that_misses_the_leaders_vote_votes_at_the_deadline(stalled):
     async def story(network, leader, others):
         await network.run_to(VOTE - 1)
-        await others[0].stop()
+        network.partition([others[0].number], range(4))
         await network.run_to(VOTE)
-        await others[0].start()
+        network.partition()
         await network.run_to(DEADLINE - 1)
         assert not votes_of(others[:1])
         await network.run_to(DEADLINE)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
+from noria.consensus.absence import MinerAbsence
 from noria.consensus.alarms import (
     Alarm,
     AlarmRecord,
@@ -105,6 +106,8 @@ class Node:
         self.headers: dict[tuple[Address, int], SignedHeader] = {}
         self.evidence: list[Evidence] = []
         self.voted_epoch = 0
+        self.absence = MinerAbsence(self.world.parameters, address(self.number))
+        self.absence.notice(self.simulation.slot)
         self.heard: set[bytes] = set()
         self.alarm_record = AlarmRecord()
         self.alarms: set[tuple[Address, Hash32]] = set()
@@ -127,6 +130,7 @@ class Node:
         if not self.running:
             return
         slot = self.simulation.slot
+        self.absence.notice(slot)
         if slot % self.world.parameters.epoch_slots == 0:
             # Another chain's justification may now be old enough to change the head.
             self._choose()
@@ -138,13 +142,14 @@ class Node:
         self._vote(slot)
 
     def _propose(self, parent: Link, slot: int) -> None:
-        if self._jailed(parent, self.number, slot):
+        if slot <= self.absence.last_slot or self._jailed(parent, self.number, slot):
             return
         try:
             record = record_proposal(self.record, slot)
         except WouldBeSlashable:
             return
         self.record = record
+        self.simulation.signed_blocks[self.number, slot] += 1
         self.behaviour.propose(self, self.make_block(parent, slot))
 
     def make_block(self, parent: Link, slot: int, extra: bytes = b"") -> Block:
@@ -193,9 +198,15 @@ class Node:
     def _vote(self, slot: int) -> None:
         parameters = self.world.parameters
         epoch = epoch_of(parameters, slot)
-        if epoch <= self.voted_epoch:
+        if epoch <= self.voted_epoch or epoch < self.absence.first_epoch:
             return
         tally = self.tally(epoch)
+        record = self.record
+        if self.absence.may_hide_votes(record):
+            voting_set = self.links[self.head].taken(tally.voting_epoch)
+            if not self.absence.allows_source(tally.source.epoch, voting_set):
+                return
+            record = self.absence.cautious_record(record, self.tree, self.final)
         decision = decide_vote(
             parameters,
             slot=slot,
@@ -205,7 +216,7 @@ class Node:
             final=self.final,
             refuted=self.refuted,
             unchecked=self.unchecked,
-            record=self.record,
+            record=record,
         )
         if isinstance(decision, Wait):
             return
@@ -303,6 +314,8 @@ class Node:
         self.links[root] = link
         self.tree[root] = link.node
         assert link.envelope is not None
+        epoch = epoch_of(self.world.parameters, link.node.slot)
+        self.absence.hear(link.envelope.header.proposer, epoch, link.node.justified.epoch)
         if link.envelope.certificate is not None and self.simulation.drawn():
             self.unchecked.add(root)
             self.simulation.after(
@@ -399,9 +412,11 @@ class Node:
         message = vote_message(self.world.genesis_root, vote.vote)
         if record is None or not FAKE.verify(record.bls_key, message, vote.signature):
             raise VoteError("a vote that is not its miner's")
+        self._note_heard(vote.vote, [vote.miner])
         now = epoch_of(self.world.parameters, self.simulation.slot)
         if not now - VOTES_KEPT_EPOCHS <= vote.vote.target.epoch <= now + 1:
             return
+        self.absence.hear(vote.miner, vote.vote.target.epoch, vote.vote.source.epoch)
         known = self.last_votes.setdefault(vote.miner, {})
         for other in known.values():
             if slashable(other.vote, vote.vote):
@@ -411,6 +426,10 @@ class Node:
         self.votes.setdefault(vote.vote, {})[vote.miner] = vote
         for old in [kept for kept in self.votes if kept.target.epoch < now - VOTES_KEPT_EPOCHS]:
             del self.votes[old]
+
+    def _note_heard(self, vote: Vote, signers: Iterable[Address]) -> None:
+        for signer in set(signers) - {address(self.number)}:
+            self.simulation.heard_votes[signer].add(vote)
 
     def _note_header(self, signed: SignedHeader) -> None:
         key = (signed.header.proposer, signed.header.slot)
@@ -424,6 +443,7 @@ class Node:
         for aggregate in block.votes:
             tally = next(tally for tally in link.block.finality.tallies if tally.vote == aggregate.vote)
             signers = voters(link.parent.taken(tally.voting_epoch), aggregate)
+            self._note_heard(aggregate.vote, signers)
             noted = AttributedVote(aggregate.vote, signers, aggregate.signature)
             for vote, others in self.included.items():
                 if slashable(vote, noted.vote):

@@ -11,7 +11,7 @@ node that knows its parent gets the same outcome.
 from __future__ import annotations
 
 import heapq
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
@@ -24,7 +24,7 @@ from noria.consensus.parameters import DEVNET, ChainParameters
 from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slashing import Evidence, decode_evidence
 from noria.consensus.validity import Accepted, Rejected, check_before_forwarding, outcome_of
-from noria.consensus.votes import Checkpoint, SignedVote, decode_signed_vote
+from noria.consensus.votes import Checkpoint, SignedVote, Vote, decode_signed_vote
 from noria.primitives.types import Address, Hash32
 from tests.consensus.world import GENESIS_SECONDS, Link, World, address
 
@@ -117,6 +117,10 @@ class Simulation:
         self.alarm_runs: list[tuple[int, Address, int]] = []
         """Re-executions that alarms triggered on honest nodes: (node, signer, epoch)."""
         self.evidence_seen: Counter[str] = Counter()
+        self.heard_votes: defaultdict[Address, set[Vote]] = defaultdict(set)
+        """Each miner's votes that have reached another node. A restore erases the rest without a trace."""
+        self.signed_blocks: Counter[tuple[int, int]] = Counter()
+        """The number of signed blocks, by node and slot."""
         self.deepest_reorganisation = 0
         self.final = Checkpoint(0, self.world.genesis_root)
         """The highest final checkpoint of any honest node."""
@@ -137,8 +141,8 @@ class Simulation:
         self._count += 1
         heapq.heappush(self._queue, (self.now + milliseconds, self._count, action))
 
-    def run(self) -> None:
-        """Run the plan to its end."""
+    def run(self, until: Callable[[], bool] = lambda: False) -> None:
+        """Run the plan to its end, or until a condition holds."""
         for slot in range(1, self.last_slot + 1):
             for node in self.nodes:
                 # Add clock skew.
@@ -147,7 +151,7 @@ class Simulation:
             self.after(stop * SLOT_MILLISECONDS, self.nodes[number].stop)
             self.after(start * SLOT_MILLISECONDS, self.nodes[number].start)
         end = self.now + self.last_slot * SLOT_MILLISECONDS
-        while self._queue and self._queue[0][0] <= end:
+        while self._queue and self._queue[0][0] <= end and not until():
             self.now, _, action = heapq.heappop(self._queue)
             action()
 

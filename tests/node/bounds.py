@@ -140,6 +140,8 @@ BOUNDS: Final[Mapping[str, Bound]] = {
     "Slasher._votes": of(slasher, "VOTERS_MAX"),
     "Slasher._votes[]": of(slasher, "VOTES_PER_VOTER"),
     "OperationPool.vote_listeners": at_most(1),
+    "OperationPool.own_miners": at_most(1),
+    "MinerAbsence._witnesses": at_most(MINERS),
     "LeaderRound._views": at_most(FREEZE_SLOTS + 1),
     "OperationPool._alarms": of(operation_pool, "ALARMS_MAX"),
     "AlarmRecord.outstanding": of(alarms, "ALARM_SIGNERS_MAX"),

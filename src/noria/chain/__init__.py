@@ -18,6 +18,7 @@ way:
 
 ``operation_pool.py`` takes the votes, evidence and alarms from peers. On a miner, ``validator_duties.py``
 votes and proposes, with the receipts in ``work_archive.py`` and the record in ``slashing_protection.py``.
+``absence_guard.py`` and ``own_offence.py`` hold it while signing could cost the bond.
 
 Invariants:
 

@@ -44,6 +44,7 @@ from noria.consensus.slashing import (
     check_evidence,
     decode_evidence,
     encode_evidence,
+    epoch_of_offence,
 )
 from noria.consensus.slots import epoch_of
 from noria.consensus.validity import Accepted, NotYet, Postponed, Rejected, snapshot_of
@@ -131,6 +132,9 @@ class OperationPool:
         Broadcasts the messages that this node creates.
     alarm_signer
         The address and key that sign alarms about false certificates; `None` if the node has no miner.
+    own_miners
+        For each miner of this node, a function that is called with the epoch of its offence. The pool neither
+        keeps nor sends evidence against these miners.
     vote_listeners
         Each is called with every vote that the pool accepts.
     """
@@ -141,6 +145,7 @@ class OperationPool:
         self.evidence = EvidencePool()
         self.publisher: GossipPublisher = NullPublisher()
         self.alarm_signer: tuple[Address, Signer] | None = None
+        self.own_miners: dict[Address, Callable[[int], None]] = {}
         self.vote_listeners: list[Callable[[SignedVote], None]] = []
         self._slasher = Slasher(chain.rules.genesis_root)
         self._alarm_record = AlarmRecord()
@@ -246,13 +251,24 @@ class OperationPool:
             return Rejected(type(error).__name__, str(error), False)
         if self.evidence.has(evidence):
             return AlreadyKnown()
+        if self._stop_own_miners(evidence):
+            return Ignored("the evidence accuses this node's miner")
         if not self.evidence.add(rules.parameters, evidence):
             return Ignored("the pool has enough evidence against the accused miners")
         return Accepted()
 
+    def _stop_own_miners(self, evidence: Evidence) -> bool:
+        """Stop this node's miners that verified evidence accuses, and return whether there are any."""
+        own = self.own_miners.keys() & accused(evidence)
+        for miner in own:
+            self.own_miners[miner](epoch_of_offence(self._chain.rules.parameters, evidence))
+        return bool(own)
+
     def _report_offences(self, found: Sequence[Evidence]) -> None:
         parameters = self._chain.rules.parameters
         for evidence in found:
+            if self._stop_own_miners(evidence):
+                continue
             if self.evidence.has(evidence) or not self.evidence.add(parameters, evidence):
                 continue
             _log.warning(

@@ -24,6 +24,11 @@ class SigningHolds:
     chain, protection
         The miner's chain and signing record. If they are ahead of the clock, they forbid signatures by their
         own rules. This class only explains that.
+
+    Attributes
+    ----------
+    explain_votes
+        Returns why the miner makes blocks but casts no votes, or `None`. This too is only reported.
     """
 
     def __init__(self, chain: ConsensusChain, protection: SlashingProtection) -> None:
@@ -32,6 +37,7 @@ class SigningHolds:
         self._checks: list[Callable[[int], str | None]] = []
         self._waits: list[Callable[[int], bool]] = []
         self._logged = ""
+        self.explain_votes: Callable[[], str | None] = lambda: None
 
     def add(self, check: Callable[[int], str | None]) -> None:
         """Add a check, which returns why the miner must not sign in a slot, with the remedy, or `None`.
@@ -58,7 +64,7 @@ class SigningHolds:
         return next(filter(None, (check(slot) for check in self._checks)), "")
 
     def _report(self, held: str) -> str:
-        reason = held or self._explain_future()
+        reason = held or self._explain_future() or self.explain_votes() or ""
         if reason and reason != self._logged:
             _log.error("signing_held", reason=reason)
         elif self._logged and not reason:

@@ -70,7 +70,7 @@ class SlashingProtection:
     def __init__(
         self, path: Path, genesis_root: Hash32, miner: Address, *, new_from: tuple[int, int] | None = (0, 0)
     ) -> None:
-        self._path = path
+        self.path = path
         self._genesis_root = genesis_root
         self._miner = miner
         self.record = SigningRecord()
@@ -140,12 +140,12 @@ class SlashingProtection:
             reader.close()
             last = decode_signed_vote(vote) if vote else None
         except InvalidMessage as error:
-            raise SigningRecordDamaged(f"{self._path} is damaged ({error}): {_ADVICE}") from error
+            raise SigningRecordDamaged(f"{self.path} is damaged ({error}): {_ADVICE}") from error
         if tag != JOURNAL_TAG or check != blake3(data[:-HASH_BYTES]):
-            raise SigningRecordDamaged(f"{self._path} is damaged: {_ADVICE}")
+            raise SigningRecordDamaged(f"{self.path} is damaged: {_ADVICE}")
         if root != self._genesis_root or miner != self._miner:
             raise SigningRecordForeign(
-                f"{self._path} is the journal of miner 0x{miner.hex()} on chain 0x{root.hex()}, not of"
+                f"{self.path} is the journal of miner 0x{miner.hex()} on chain 0x{root.hex()}, not of"
                 f" 0x{self._miner.hex()} on 0x{self._genesis_root.hex()}: use another folder"
             )
         self.record = SigningRecord(last.vote if last else None, source, proposed)
@@ -165,10 +165,10 @@ class SlashingProtection:
         # The checksum covers all preceding bytes, including the list prefix.
         unchecked = rlp.encode([*fields, bytes(HASH_BYTES)])[:-HASH_BYTES]
         try:
-            write_atomically(self._path, unchecked + blake3(unchecked), sync="folder")
+            write_atomically(self.path, unchecked + blake3(unchecked), sync="folder")
         except OSError as error:
             raise SlashingProtectionError(
-                f"{self._path} cannot be written: {error.strerror}; the miner will not sign"
+                f"{self.path} cannot be written: {error.strerror}; the miner will not sign"
             ) from error
         self.record = record
         self.last_vote = vote

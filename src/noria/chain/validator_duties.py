@@ -13,18 +13,21 @@ from typing import Final
 import structlog
 
 from noria._core import BlockAttributes
+from noria.chain.absence_guard import AbsenceGuard
 from noria.chain.blocks.store import BlockBody
 from noria.chain.blocks.tree import BlockView, KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.leader_round import LeaderRound, find_leader
 from noria.chain.operation_pool import OperationPool, Signer
+from noria.chain.own_offence import KEY_CONFLICT, OwnOffence
+from noria.chain.owner_word import take_word
 from noria.chain.signing_holds import SigningHolds
 from noria.chain.slashing_protection import SlashingProtection, SlashingProtectionError
 from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
 from noria.consensus.blocks import Block, encode_block, make_block, signed
 from noria.consensus.certificate import Certificate, CertificateError, PaidBatch, WrongInput, selected_work
-from noria.consensus.finality import Tally, enter_epoch
+from noria.consensus.finality import enter_epoch
 from noria.consensus.large_inputs import check_chunks, split_input
 from noria.consensus.lottery import after_block, draw, eta_for, tie_break, vrf_message, wins
 from noria.consensus.parameters import ChainParameters
@@ -35,16 +38,7 @@ from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.state import MinerRecord
 from noria.consensus.validity import BlockState, NotYet, snapshot_of
 from noria.consensus.votes import AggregatedVote, SignedVote, encode_signed_vote, vote_message
-from noria.consensus.voting import (
-    Abstain,
-    Cast,
-    SigningRecord,
-    WouldBeSlashable,
-    decide_vote,
-    due_tally,
-    fallback_record,
-    latest_source,
-)
+from noria.consensus.voting import Abstain, Cast, WouldBeSlashable, decide_vote, due_tally
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
 from noria.execution.gas_limit import next_gas_limit
@@ -53,9 +47,7 @@ from noria.work.units.ids import blob_id
 
 BUILD_SHARE: Final = 0.3
 """Fraction of a slot during which the miner adds transactions to its block."""
-NOT_SYNCED: Final = "earlier votes are unknown until this node is in sync with its peers"
-BRANCH_WAIT_EPOCHS: Final = 2
-"""Epochs that a miner with a new signing record waits for other branches if justification has stalled."""
+NOT_SYNCED: Final = "earlier votes are unknown until this node has heard from the other miners"
 _NO_SIGNATURE: Final = BlsSignature(bytes(96))
 
 _log = structlog.get_logger(__name__)
@@ -134,9 +126,8 @@ class ValidatorDuties:
     extra_data
         The ``extraData`` of the miner's payloads, at most 32 bytes.
     is_synced
-        Returns whether the node has the head of every peer. If the signing record is newer than the chain and
-        no recent checkpoint is justified, the first vote waits for this, because only blocks then reveal the
-        sources of earlier votes.
+        Returns whether the node has the head of every peer. After an absence, a chain's only miner waits
+        for this, because it can have no witnesses.
 
     Attributes
     ----------
@@ -159,7 +150,6 @@ class ValidatorDuties:
     ) -> None:
         self._chain = chain
         self._operations = operations
-        self._is_synced = is_synced
         self._address = address
         self._key = key
         self._protection = protection
@@ -167,13 +157,18 @@ class ValidatorDuties:
         self._fee_recipient = fee_recipient or address
         self._extra_data = extra_data
         self._voted_epoch = self._abstained_epoch = 0
+        self._guard = AbsenceGuard(chain, address, protection, is_synced)
+        self._offence = OwnOffence(protection.path)
         self.holds = SigningHolds(chain, protection)
+        self.holds.add(lambda slot: KEY_CONFLICT if self._offence.stops_signing else None)
+        self.holds.explain_votes = self._guard.problem
         self._voting = asyncio.Lock()
         self._round: LeaderRound | None = None
         self._blocks = self._votes = self._lost = 0
         self._reason = ""
         self._running = self._is_warned = False
         operations.alarm_signer = (address, key)
+        operations.own_miners[address] = self._offence.note
         chain.check_listeners.append(lambda root, state: self._retry_vote())
         operations.vote_listeners.append(self._hear_vote)
 
@@ -185,13 +180,30 @@ class ValidatorDuties:
 
     async def run(self) -> None:
         """Vote and propose until cancelled."""
+        self._guard.start()
         await self._repeat_last_vote()
         self._running = True
         slot = self._chain.slot
         while True:
             slot = await self._chain.clock.next_slot(slot)
+            self._follow_owner()
             for duty in (self.vote, self.propose):
                 await self._perform(duty, slot)
+
+    def _follow_owner(self) -> None:
+        """Take the owner's word, if the miner has a use for it. One word ends one hold."""
+        absence = self._guard.absence()
+        if not (self._offence.stops_signing or self._guard.is_in_doubt()):
+            return
+        rules = self._chain.rules
+        returned = slot_start_seconds(rules.parameters, rules.genesis_seconds, absence.last_slot)
+        if not take_word(self._protection.path, returned, self._chain.clock.milliseconds() / 1000):
+            return
+        _log.warning("owner_word_taken")
+        if self._offence.stops_signing:
+            self._offence.resume()
+        else:
+            absence.is_vouched_for = True
 
     async def _perform(self, duty: Callable[[int], Awaitable[object]], slot: int) -> None:
         """Run a duty, and log its failure. The next slot brings another attempt."""
@@ -217,21 +229,17 @@ class ValidatorDuties:
         chain = self._chain
         parameters = self._chain.rules.parameters
         epoch = epoch_of(parameters, slot)
-        if epoch <= self._voted_epoch or epoch < self._protection.first_vote_epoch:
+        if epoch <= self._voted_epoch or epoch < self._guard.absence().first_epoch:
             return None
         leader = await find_leader(chain, epoch)
         head = await self._block_to_vote_on(slot, leader)
         if head is None or head.node.slot > slot:
             return None
         tally = due_tally(parameters, head.root, head.node.slot, head.state.finality, epoch)
-        if tally is not None and self._may_surround(tally):
-            self._reason = NOT_SYNCED
-            return None
-        position = None
-        if tally is not None:
-            view = chain.tree.view(head.root)
-            assert view is not None
-            position = await chain.importer.thread(self._voting_position, view, tally.voting_epoch, epoch)
+        view = chain.tree.view(head.root)
+        assert tally is not None, "only epoch 0 has no tally"
+        assert view is not None
+        position = await chain.importer.thread(self._voting_position, view, tally.voting_epoch, epoch)
         decision = decide_vote(
             parameters,
             slot=slot,
@@ -241,7 +249,7 @@ class ValidatorDuties:
             final=chain.tree.final,
             refuted=chain.flagged - chain.selector.pardoned,
             unchecked=chain.checker.unchecked - chain.selector.pardoned,
-            record=self._record(),
+            record=self._guard.record(),
             position=0 if leader == self._address else position or 0,
         )
         # An abstention does not settle the epoch: a verdict or a late block can still bring another head.
@@ -250,6 +258,10 @@ class ValidatorDuties:
             self._reason = decision.reason.value
             _log.info("vote_withheld", epoch=epoch, reason=decision.reason.value)
         if not isinstance(decision, Cast):
+            return None
+        # The vote is now fixed, so a snapshot from after this check can only repeat it.
+        if not await self._guard.allows(tally, view):
+            self._reason = NOT_SYNCED
             return None
         message = vote_message(chain.rules.genesis_root, decision.vote)
         signature = await chain.importer.thread(self._key.sign, message)
@@ -269,9 +281,10 @@ class ValidatorDuties:
             return self._chain.head
         if self._round is None or (self._round.epoch, self._round.leader) != (epoch, leader):
             self._round = LeaderRound(self._chain, epoch, leader)
-        return await self._round.block_to_vote_on(slot, self._record().source_epoch)
+        return await self._round.block_to_vote_on(slot, self._guard.record().source_epoch)
 
     def _hear_vote(self, vote: SignedVote) -> None:
+        self._guard.hear(vote)
         if self._round is not None and self._round.hear(vote):
             self._operations.votes.protect(vote.vote)
             self._retry_vote()
@@ -282,28 +295,16 @@ class ValidatorDuties:
         if self._chain.running and self._running:
             self._chain.spawn(self._perform(self.vote, self._chain.slot))
 
-    def _may_surround(self, tally: Tally) -> bool:
-        """Return whether this vote could surround one that neither the record nor known blocks reveal.
-
-        Branches other than the longest take some time to arrive.
-        """
-        protection = self._protection
-        first = protection.first_vote_epoch
-        if not protection.is_new or tally.source.epoch >= latest_source(first):
-            return False
-        return tally.target.epoch < first + BRANCH_WAIT_EPOCHS or not self._is_synced()
-
-    def _record(self) -> SigningRecord:
-        """Return the signing record or, before a new record's first vote, a conservative estimate."""
-        protection = self._protection
-        tree = self._chain.tree
-        if not protection.is_new:
-            return protection.record
-        return fallback_record(tree.nodes, tree.final, protection.first_vote_epoch)
-
     async def _send_vote(self, vote: SignedVote) -> None:
-        await self._operations.import_vote(vote)
-        self._operations.publisher.publish_vote(encode_signed_vote(vote))
+        """Pool and publish a vote, unless it may be one half of the evidence against this miner."""
+        if not self._may_incriminate(vote):
+            await self._operations.import_vote(vote)
+        # The import has compared the vote with all that the node knows of this key.
+        if not self._may_incriminate(vote):
+            self._operations.publisher.publish_vote(encode_signed_vote(vote))
+
+    def _may_incriminate(self, vote: SignedVote) -> bool:
+        return self._offence.stops_signing or vote.vote.target.epoch <= self._offence.epoch
 
     async def _repeat_last_vote(self) -> None:
         """Resend the last vote, which a crash may have left unsent. An identical vote is not slashable."""
@@ -401,16 +402,24 @@ class ValidatorDuties:
         if Hash32(built.header.parent_hash) != head.payload_hash:
             self._lose(plan.slot, "the head has changed")
             return None
+        # The block is now fixed, so a snapshot from after this check can only repeat it.
+        if plan.slot <= self._guard.absence().last_slot:
+            self._lose(plan.slot, "the miner was away when the slot began")
+            return None
         try:
             await chain.importer.thread(self._protection.propose, plan.slot)
         except WouldBeSlashable as error:
             self._lose(plan.slot, str(error))
             return None
         block, state = await chain.importer.thread(self._signed, plan, built.rlp())
+        # The slasher sees the block first, because peers can fetch it once it is stored.
+        self._operations.forwardable(block)
+        if self._offence.stops_signing:
+            self._lose(plan.slot, KEY_CONFLICT)
+            return None
         await chain.execution.store(built)
         body = BlockBody(encode_block(block), plan.input, plan.chunks)
         known = await chain.importer.store_block(block, state, body, durable=True)
-        self._operations.forwardable(block)
         await chain.adopt(block, known)
         self._blocks += 1
         self._reason = ""

@@ -552,7 +552,8 @@ class FullNode:
             protection,
             work=work,
             fee_recipient=recipient,
-            is_synced=self._is_synced,
+            # A chain's only miner may never get a peer, so it insists on one only without a record.
+            is_synced=lambda: self._is_synced() if protection.is_new else self.sync.has_all_heads,
         )
 
     def _is_synced(self) -> bool:

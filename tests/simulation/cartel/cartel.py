@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 
 from noria._core import BlockAttributes
 from noria.chain.blocks.tree import KnownBlock
+from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validator_duties import ValidatorDuties
 from noria.chain.vote_pool import VotePool
 from noria.chain.work_archive import WorkArchive
@@ -91,9 +92,10 @@ class Cartel(harness.Node):
         for number, key in zip(members_of(self._founders), self._keys, strict=True):
             work = WorkArchive(self.folder / f"work{number}", durable=False)
             self.network.batches[number].keep(work)
-            duties = ValidatorDuties(
-                self.chain, self.operations, harness.address(number), key, None, work=work
-            )
+            miner = harness.address(number)
+            journal = self.folder / f"journal{number}"
+            unused = SlashingProtection(journal, self.chain.rules.genesis_root, miner, new_from=None)
+            duties = ValidatorDuties(self.chain, self.operations, miner, key, unused, work=work)
             self._members.append(Member(number, key, duties))
 
     async def hear(self, kind: str, data: bytes, source: harness.Node) -> None:

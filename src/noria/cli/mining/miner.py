@@ -11,7 +11,7 @@ import typer
 
 from noria.bindings.market.calls import update_call, wake_call
 from noria.bindings.market.views import read_floor_price, read_miner_terms
-from noria.cli.mining import batch, seat, status, ticket
+from noria.cli.mining import batch, seat, signing, status, ticket
 from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
@@ -60,6 +60,7 @@ app.add_typer(seat.app, name="oracle")
 app.add_typer(status.app)
 app.add_typer(ticket.app)
 app.add_typer(batch.app)
+app.add_typer(signing.app)
 
 _CAPACITY_HELP: Final = "Fuel offered per epoch, such as 2e11."
 YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask in a terminal.")]

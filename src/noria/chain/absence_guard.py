@@ -1,0 +1,132 @@
+"""Applies the rules of `noria.consensus.absence` to a running miner (protocol 4.7)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from noria.chain.blocks.tree import BlockView, KnownBlock
+from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.owner_word import WORD_COMMAND
+from noria.chain.slashing_protection import SlashingProtection
+from noria.consensus.absence import MinerAbsence
+from noria.consensus.blocks import Block
+from noria.consensus.finality import Tally
+from noria.consensus.slots import epoch_of
+from noria.consensus.validity import snapshot_of
+from noria.consensus.votes import SignedVote
+from noria.consensus.voting import SigningRecord
+from noria.primitives.types import Address
+
+BRANCH_WAIT_EPOCHS: Final = 2
+"""Epochs that a chain's only miner waits for other branches if its signing record is new."""
+NO_WITNESSES: Final = (
+    "this miner was away and has not heard from most other miners since, so it does not vote: start or"
+    " reconnect them, and it resumes by itself; if they stay away, and it was not restored from a backup or"
+    f" a snapshot, run {WORD_COMMAND}"
+)
+
+
+class AbsenceGuard:
+    """The guard that keeps a miner from contradicting votes that its record may lack.
+
+    It belongs to the chain's event loop. It holds only votes: blocks make miners each other's witnesses.
+
+    Parameters
+    ----------
+    chain, miner, protection
+        The miner's chain, account and signing record.
+    is_synced
+        Returns whether the node has the head of every peer.
+    """
+
+    def __init__(
+        self,
+        chain: ConsensusChain,
+        miner: Address,
+        protection: SlashingProtection,
+        is_synced: Callable[[], bool],
+    ) -> None:
+        self._chain = chain
+        self._protection = protection
+        self._is_synced = is_synced
+        self._absence = MinerAbsence(chain.rules.parameters, miner)
+        self._is_started = False
+        self._refused_epoch: int | None = None
+        chain.listeners.append(self)
+
+    def start(self) -> None:
+        """End the absence before the node's start. From now on, call `absence` in every slot."""
+        self._is_started = True
+        self.absence()
+
+    def absence(self) -> MinerAbsence:
+        """Read the clock, and return the latest absence. A machine can be restored during any ``await``."""
+        slot = self._chain.slot if self._is_started else 0
+        self._absence.notice(slot, self._protection.first_vote_epoch)
+        return self._absence
+
+    def is_in_doubt(self) -> bool:
+        """Return whether the key may have voted after the record's last vote."""
+        return self.absence().may_hide_votes(self._protection.record)
+
+    def record(self) -> SigningRecord:
+        """Return the signing record or, while it may lack votes, a cautious estimate."""
+        chain = self._chain
+        if not self.is_in_doubt():
+            return self._protection.record
+        # Deserted branches are left out, or a minority's private justification would silence the miner.
+        blocks = chain.selector.view(()).blocks
+        return self._absence.cautious_record(self._protection.record, blocks, chain.tree.final)
+
+    async def allows(self, tally: Tally, view: BlockView) -> bool:
+        """Return whether the miner may cast a vote that `record` permits."""
+        epoch = tally.target.epoch
+        if self.is_in_doubt() and not await self._allows_source(tally, view):
+            self._refused_epoch = self._refused_epoch or epoch
+            return False
+        self._refused_epoch = None
+        return epoch >= self.absence().first_epoch
+
+    async def _allows_source(self, tally: Tally, view: BlockView) -> bool:
+        chain = self._chain
+        absence = self._absence
+        voting_set = await chain.importer.thread(snapshot_of, view, tally.voting_epoch)
+        if absence.allows_source(tally.source.epoch, voting_set):
+            return True
+        # A miner that stays cut off becomes the only voter of its own branch, but not of the final epoch.
+        final_set = await chain.importer.thread(snapshot_of, view, chain.tree.final.epoch)
+        if absence.weight_of_others(voting_set) or absence.weight_of_others(final_set):
+            return False
+        protection = self._protection
+        if protection.is_new and tally.target.epoch < protection.first_vote_epoch + BRANCH_WAIT_EPOCHS:
+            return False
+        return self._is_synced()
+
+    def problem(self) -> str | None:
+        """Explain the wait for witnesses once it has cost a vote. A shorter wait follows every halt."""
+        if self._refused_epoch is None or self._absence.is_vouched_for:
+            return None
+        epoch = epoch_of(self._chain.rules.parameters, self._chain.slot)
+        return NO_WITNESSES if epoch > self._refused_epoch else None
+
+    # ------------------------------------------------------------ listeners
+
+    def hear(self, vote: SignedVote) -> None:
+        """Count the signer of a verified vote as a witness."""
+        if self._is_started and self.is_in_doubt():
+            self._absence.hear(vote.miner, vote.vote.target.epoch, vote.vote.source.epoch)
+
+    def imported(self, block: Block, known: KnownBlock) -> None:
+        """Count a block's proposer as a witness."""
+        if self.is_in_doubt():
+            epoch = epoch_of(self._chain.rules.parameters, known.node.slot)
+            self._absence.hear(known.proposer, epoch, known.node.justified.epoch)
+
+    def forwardable(self, block: Block) -> None:
+        """Do nothing: only imported blocks count."""
+
+    def finalised(self, final: KnownBlock) -> None:
+        """Start afresh, so that a miner that never votes neither collects witnesses nor stays reported."""
+        self._absence.forget_witnesses()
+        self._refused_epoch = None
