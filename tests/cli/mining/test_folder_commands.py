@@ -147,8 +147,11 @@ def test_a_miner_raises_its_bond_leaves_and_returns_on_its_old_terms(run, miner,
     for added in (920 * NOR, 0):
         assert json.loads(run("bond", "--total", "5000 NOR", "--json").stdout)["added_wei"] == str(added)
     assert run("exit").stdout.startswith("5000 NOR can be withdrawn")
+    assert run("wake").stdout.startswith("this miner is leaving")
     skip_epochs(dev, DEVNET.unbonding_epochs)
-    assert run("exit").stdout.startswith("5000 NOR paid out")
+    paid = run("exit")
+    assert paid.stdout.startswith("5000 NOR paid out")
+    assert "move the money: `noria send" in paid.stderr
     assert_one_line_error(run("exit"), 1, "it has left, nothing remains to withdraw")
     assert run("bond").stdout == "added 4080 NOR to the bond; this miner is active with a bond of 4080 NOR\n"
     after = terms_of(miner, dev)

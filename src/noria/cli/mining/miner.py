@@ -290,8 +290,11 @@ async def wake(signer: MinerSigner) -> CliOutput:
     """Reactivate an inactive miner. A node with the miner's account key does this by itself."""
     async with signer.paying() as (access, account):
         await send_to_registry(access, account, wake_call(), report=printer())
+        standing = await standing_of(access, account.address)
     address = checksum_address(account.address)
-    return CliOutput(f"{address} is active", {"address": address, "active": True})
+    is_active = bool(standing.bond) and standing.epoch >= standing.jailed_until_epoch
+    text = f"{address} is active" if is_active else standing.line
+    return CliOutput(text, {"address": address, "active": is_active})
 
 
 @command(app, "earnings", examples=["noria miner earnings", "noria miner earnings --dir ./my-miner --json"])
