@@ -103,35 +103,24 @@ def run(
         refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
     if local:
         check_local(files, terms, budget=budget, developer=developer)
-    is_default = budget is None
-    if budget is None:
-        budget = NATIVE_BUDGET if native.native else BUDGET
-    wei = amount_option(budget, "--budget")
+    wei = None if budget is None else amount_option(budget, "--budget")
     options = terms.options(seed=seed, private=private, logs=logs)
     input_format = formats.parse(files.map_file)
     if native.native:
         from noria.cli.native.running import run_command
 
-        run_command(
-            files,
-            native,
-            wei,
-            options,
-            formats.encoding,
-            is_local=local,
-            has_default_budget=is_default,
-            as_json=json_output,
-        )
+        run_command(files, native, wei, options, formats.encoding, is_local=local, as_json=json_output)
         return
     for_programs = files.check(has_rule=terms.confidential is not None, has_developer=developer is not None)
     if local:
         run_here(files, options, input_format, for_programs=for_programs, as_json=json_output)
         return
+    wei = amount_option(BUDGET, "--budget") if wei is None else wei
     try:
         run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
     except BudgetSpent:
         advice = _after_spent_budget(has_output=files.output is not None, for_programs=for_programs)
-        raise OperationError(f"the budget of {budget} is used up: {advice}") from None
+        raise OperationError(f"the budget of {budget or BUDGET} is used up: {advice}") from None
 
 
 def _sandbox_options(

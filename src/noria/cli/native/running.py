@@ -18,9 +18,10 @@ from noria.batch.native.running import NativeCommand, run_lines
 from noria.batch.program import output_fields
 from noria.cli.job.files import Files
 from noria.cli.job.running import print_costs, terminal_job
-from noria.cli.native.options import CallOptions
+from noria.cli.native.options import NATIVE_BUDGET, CallOptions
 from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
 from noria.cli.shared.errors import show_warning
+from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
 from noria.native.client.limits import NativeCallOptions
@@ -34,12 +35,11 @@ NO_INPUT: Final = (
 def run_command(
     files: Files,
     native: CallOptions,
-    budget: int,
+    budget: int | None,
     options: JobOptions,
     encoding: str | None,
     *,
     is_local: bool = False,
-    has_default_budget: bool = False,
     as_json: bool,
 ) -> None:
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
@@ -66,8 +66,8 @@ def run_command(
         ),
         is_local=is_local,
     )
-    job = terminal_job(budget, options)
-    job.has_default_budget = has_default_budget
+    job = terminal_job(amount_option(NATIVE_BUDGET, "--budget") if budget is None else budget, options)
+    job.has_default_budget = budget is None
     if has_input := _has_unread_input():
         show_warning(NO_INPUT)
 
