@@ -51,6 +51,15 @@ def test_a_restart_keeps_and_prints_the_limits_but_no_consent(capsys):
     )
 
 
+def test_a_restart_keeps_the_proxy_of_a_variable_until_that_changes(monkeypatch):
+    line = "mine --native --native-connect a.test"
+    for proxy in (PROXY, "http://127.0.0.1:2"):
+        monkeypatch.setenv("NORIA_NATIVE_PROXY", proxy)
+        built_config(line)
+        monkeypatch.delenv("NORIA_NATIVE_PROXY")
+        assert built_config(line).native_proxy == proxy
+
+
 def test_an_option_lifts_a_limit_or_withdraws_a_consent_for_good():
     FILE.write_text('job_workers = 3\nhours = "18-8"\nhosting = true\noracle = false\njury = false\n')
     assert built_config("mine").hosting

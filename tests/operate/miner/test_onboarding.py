@@ -9,7 +9,9 @@ import pytest
 from noria.execution.contract import MinerRegistry
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.operate.miner.events import EventReporter
+from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.onboarding import MinerOnboarding
+from noria.operate.miner.options import MiningOptions
 from noria.primitives.types import NOR
 from tests.contracts.market import Market, key_of, market_spec
 from tests.contracts.network import address, bls_key, possession
@@ -50,7 +52,7 @@ def market(tmp_path):
         yield market
 
 
-def restarted(market, number, events):
+def restarted(market, number, events, options=None):
     """A miner that knows nothing of its past, and whose service passes --bond."""
     node = SimpleNamespace(
         access=EngineAccess(market),
@@ -61,7 +63,7 @@ def restarted(market, number, events):
         jury=None,
     )
     identity = SimpleNamespace(account=key_of(number), key=bls_key(number))
-    options = SimpleNamespace(bond=5 * NOR, capacity=1, ask=1)
+    options = options or MiningOptions(bond=5 * NOR, capacity=1, ask=1)
     return MinerOnboarding(node, identity, options, None, EventReporter(events.append))
 
 
@@ -86,6 +88,16 @@ async def test_a_start_never_pays_a_second_bond(market, fate):
     (event,) = events
     assert event.text.startswith(f"this miner {fate}")
     assert "noria miner bond" in event.text
+
+
+async def test_a_restart_without_no_bond_pays_no_bond(market, tmp_path):
+    events = []
+    with MineFolder(tmp_path / "miner") as home:
+        assert not home.keep_no_bond(False)
+        assert home.keep_no_bond(True)
+        options = MiningOptions(had_no_bond=home.keep_no_bond(False))
+    await restarted(market, 5, events, options).register()
+    assert (events[-1].name, market.network.miner(5)["place"]) == ("unregistered", 0)
 
 
 async def test_a_node_that_learns_of_the_exit_only_while_it_waits_for_funds_pays_no_bond(market):

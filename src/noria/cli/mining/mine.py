@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+import os
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -93,6 +94,9 @@ class TermOptions:
         given = self.native.settings(folder, saved, fleet) | fleet | self.oracle.settings()
         given |= self.sharing.settings() | asdict(self.enclave) | others
         given |= {"job_workers": self.cores, "jury": self.jury, "hosting": self.hosting}
+        if given.get("native_connect") and not self.native.native_proxy:
+            # As an option, the variable is saved, so a restart from another shell does not bypass the proxy.
+            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY")
         return MiningOptions(
             ask=None if self.ask is None else amount_option(self.ask, "--ask-price"),
             capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),
@@ -183,6 +187,7 @@ def mine(
         from noria.operate.miner.node import MinerNode
 
         config, _ = mine_config(home.path, options, target)
+        options = replace(options, had_no_bond=home.keep_no_bond(options.no_bond))
         _print_banner(home, target, identity, reporter)
         for line in keep_limits(home.path, options.settings, reporter.warn):
             if not json_output:

@@ -33,6 +33,7 @@ LOG: Final = "node.log"
 SETTINGS: Final = "mine.json"
 CONFIG: Final = "node.toml"
 GROUP_SETTINGS: Final = "group.json"
+NO_BOND: Final = "no-bond"
 LOCK: Final = "lock"
 PID: Final = "node.pid"
 SETTINGS_BYTES_MAX: Final = 1 << 16
@@ -144,6 +145,12 @@ class MineFolder:
     def settings(self) -> SavedNetwork:
         """Return the saved network settings, or empty settings if there are none."""
         return saved_settings(self.path)
+
+    def keep_no_bond(self, no_bond: bool) -> bool:
+        """Save this run's ``--no-bond``, and return whether any run has had it."""
+        if no_bond:
+            write_private(self.path / NO_BOND, b"")
+        return (self.path / NO_BOND).exists()
 
     def remember(self, settings: SavedNetwork) -> None:
         """Save the network settings for the next run."""

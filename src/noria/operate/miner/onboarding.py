@@ -171,7 +171,8 @@ class MinerOnboarding:
         A miner that has ever been registered pays no bond here, whatever its options say, because a service
         repeats them at each start. The chain decides this and not the folder, which may be an old backup.
         """
-        if not (await self._standing()).was_registered:
+        may_pay = self._options.bond is not None or not self._options.had_no_bond
+        if may_pay and not (await self._standing()).was_registered:
             try:
                 await self._register_new()
             except (ChainAccessError, _RegisteredBefore):
@@ -204,7 +205,7 @@ class MinerOnboarding:
         self._awaits_bond = True
         standing = await self._standing()
         self._reporter.report(
-            "registered" if standing.is_registered else "left",
+            "registered" if standing.is_registered or standing.has_enclave else standing.state.value,
             f"{standing.summary}. It bonds again only if you run `noria miner bond`",
             bond_wei="0",
             ask_price_wei=str(standing.ask_price),

@@ -27,6 +27,8 @@ class MiningOptions:
         Bond to deposit at registration, in wei.
     no_bond
         Whether the miner registers only its enclave.
+    had_no_bond
+        Whether an earlier run had `no_bond`. The miner then pays a bond only if `bond` names it.
     settings
         The settings of `noria.node.config.NodeConfig` that the user has given as options.
     """
@@ -35,6 +37,7 @@ class MiningOptions:
     capacity: int | None = None
     bond: int | None = None
     no_bond: bool = False
+    had_no_bond: bool = False
     settings: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
