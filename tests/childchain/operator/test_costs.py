@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -140,13 +141,13 @@ async def test_an_operator_without_gas_money_resigns_and_keeps_its_bond(shop):
 
 
 async def test_the_bond_of_a_resigned_operator_counts_among_its_keys_holdings(shop, monkeypatch):
-    async def nothing(*_, **__):
-        return None
+    async def no_bond(*_):
+        return SimpleNamespace(bond=0, unbonding=0)
 
     async def no_jobs(*_, **__):
         return AccountJobs([], 0)
 
-    monkeypatch.setattr(leaving, "read_bond", nothing)
+    monkeypatch.setattr(leaving, "standing_of", no_bond)
     monkeypatch.setattr(leaving, "find_jobs", no_jobs)
     await shop.parent.transact(OWNER, calls.halt_call(1))
     found = await leaving.holdings(shop.parent.access, OWNER.address)

@@ -16,6 +16,8 @@ from typing import Any
 
 import pytest
 
+from noria.bindings.market.views import read_miner_terms
+from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import Keystore, dev_accounts
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import MINER_REGISTRY
@@ -25,7 +27,6 @@ from noria.node.storage.data_dir import save_spec, store_path
 from noria.operate.miner import registration
 from noria.operate.miner.folder import MineFolder
 from noria.operate.miner.registration import register_call, unbond_call
-from noria.operate.miner.registry_client import RegistryClient
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.types import NOR
@@ -153,10 +154,14 @@ def test_on_a_development_chain_a_late_change_waits_for_the_next_epoch(
 
         keys = ["--miner-keystore", tmp_path / "key.json", "--miner-password-file", password]
         assert late(1, "register", *keys, "--peer-id", "a peer", "--bond", "4001 NOR") == str(4_001 * NOR)
-        registry, account = RegistryClient(dev.url, print), address(NEW)
-        assert registry.terms(account).capacity == 0
+
+        async def capacity():
+            async with RpcAccess(dev.url) as access:
+                return (await read_miner_terms(access, address(NEW))).capacity
+
+        assert asyncio.run(capacity()) == 0
         assert late(2, "update", "--capacity", "7e3", "--json") == str(4_001 * NOR)
-        assert registry.terms(account).capacity == 7_000
+        assert asyncio.run(capacity()) == 7_000
         assert late(3, "unbond", "--amount", "1 NOR") == str(4_000 * NOR)
         monkeypatch.setattr(registration, "send_change", send_change)
         assert run("miner", "wake", *signing, "--rpc", dev.url).stdout == f"{shown(NEW)} is active\n"

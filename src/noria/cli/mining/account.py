@@ -89,14 +89,9 @@ class MinerChoice:
         address = address or miner.address
         if address is None and self.node is None:
             return self.own_url(), None
-        return asyncio.run(self._reading_url(miner)), address
-
-    async def _reading_url(self, miner: LocalMiner) -> str:
         # The miner's own node comes first even while it syncs, because only it knows its problems.
-        if self.node is None and (url := await miner.own_url()):
-            return url
-        async with await connect_miner(miner, self.node) as access:
-            return access.url
+        own = asyncio.run(miner.own_url()) if self.node is None else None
+        return own or asyncio.run(miner_node(miner, self.node)), address
 
     @asynccontextmanager
     async def paying(self, miner: LocalMiner | None = None) -> AsyncIterator[tuple[RpcAccess, PrivateKey]]:
@@ -159,6 +154,12 @@ def named_folder(folder: Path | None, config: Path | None) -> Path | None:
     """Return `--dir`, or the data directory of `--config`."""
     miner = MinerChoice(folder, config).named()
     return folder if miner is None or config is None else miner.node.path
+
+
+async def miner_node(miner: LocalMiner, node: str | None = None) -> str:
+    """Return the URL of a node on a miner's chain, or raise `NoServer`."""
+    async with await connect_miner(miner, node) as access:
+        return access.url
 
 
 async def connect_miner(miner: LocalMiner, node: str | None) -> RpcAccess:

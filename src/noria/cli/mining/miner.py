@@ -16,9 +16,7 @@ from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import confirm
-from noria.cli.shared.node_access import (
-    amount_option,
-)
+from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import parse_fuel
 from noria.cli.shared.secrets import PasswordFileOption, read_password
@@ -42,7 +40,8 @@ from noria.operate.miner.registration import (
     standing_of,
 )
 from noria.operate.miner.registry_client import (
-    RegistryClient,
+    has_registered_miner,
+    read_earnings,
     read_identity,
     read_registration,
     warn_of_price,
@@ -304,9 +303,9 @@ def earnings(
     json_output: JsonOption = False,
 ) -> CliOutput:
     """Show a miner's total earnings and its recent jobs."""
-    registry = RegistryClient(choice.own_url(), printer())
-    found = registry.own_earnings(jobs)
-    text = "" if json_output else describe_earnings(found, has_bond=registry.own_terms() is not None)
+    url = choice.own_url()
+    found = read_earnings(url, jobs, printer())
+    text = "" if json_output else describe_earnings(found, has_bond=has_registered_miner(url))
     return CliOutput(text, found, indent=2)
 
 

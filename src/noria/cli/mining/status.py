@@ -18,7 +18,7 @@ from noria.market.standing import MinerStanding, StandingState
 from noria.operate.miner.agents import fleet_status
 from noria.operate.miner.events import enclave_line
 from noria.operate.miner.registration import NotRegistered
-from noria.operate.miner.registry_client import RegistryClient
+from noria.operate.miner.registry_client import read_status
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import OperationError
@@ -43,8 +43,7 @@ def status(
     agents and batch jobs. NORIA_NODE applies only with ADDRESS, because it may name another's node.
     """
     url, account = choice.locate(None if address is None else address_option(address, "ADDRESS"))
-    registry = RegistryClient(url, printer())
-    standing, found = registry.status(account)
+    standing, found = read_status(url, account, printer())
     if address is not None and standing.state is StandingState.UNREGISTERED and "enclave" not in found:
         raise NotRegistered(standing)
     if "node" in found:
@@ -61,8 +60,6 @@ def status(
             raise OperationError(standing.line) if standing.is_syncing else NotRegistered(standing)
     else:
         print(fields((name, one_line(text)) for name, text in _rows(standing, found) if text), flush=True)
-    if standing.state is StandingState.ACTIVE:
-        registry.compare_price(standing.address)
 
 
 def _rows(standing: MinerStanding, found: Mapping[str, Any]) -> Iterator[tuple[str, str | None]]:

@@ -15,7 +15,6 @@ from noria.oracle.sources.errors import InvalidArguments
 from noria.oracle.sources.urls import encode_arguments
 from noria.primitives.errors import BadArgument, bad_argument
 
-SourceArgument = Annotated[Path, typer.Argument(help="The source's file.", metavar="FILE")]
 ArgOption = Annotated[
     list[str] | None,
     typer.Option("--arg", help="An argument of the source. Repeatable.", metavar="NAME=VALUE"),

@@ -8,11 +8,10 @@ import traceback
 from typing import Final
 
 from noria.primitives.error_text import DEBUG_VARIABLE, describe
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
 
 EXIT_FAILURE: Final = OperationError.exit_code
-EXIT_USAGE: Final = BadArgument.exit_code
 EXIT_INTERRUPTED: Final = 130
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from noria.cli.mining.account import connect_miner
+from noria.cli.mining.account import miner_node
 from noria.cli.shared.output import note, warn
 from noria.client.wallet import WALLET_VARIABLE, wallet_address
 from noria.operate.miner.folder import chosen_folder
@@ -30,9 +30,3 @@ async def find_holder(owner: Address | None, node: str | None) -> tuple[Address 
         return miner.address, node or await miner_node(miner)
     note(f"this is your wallet; for the miner's earnings, run `noria wallet balance {shown}`")
     return None, node
-
-
-async def miner_node(miner: LocalMiner) -> str:
-    """Return the URL of a node on a miner's chain, or raise `NoServer`."""
-    async with await connect_miner(miner, None) as access:
-        return access.url

@@ -128,7 +128,7 @@ async def _signer_and_node(
         return await keys.key(), rpc
     if secret := await private_key_of(sender, keys.private_key_file, keys.keystore, keys.password_file):
         return PrivateKey(secret), rpc
-    from noria.cli.wallet.own_miner import miner_node
+    from noria.cli.mining.account import miner_node
     from noria.operate.miner.local_miner import miner_with
 
     if (miner := miner_with(sender)) is None:

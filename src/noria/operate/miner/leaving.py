@@ -8,7 +8,7 @@ from typing import Final
 
 from noria.bindings.access import CallReverted
 from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, read_enclave, retire_call
-from noria.bindings.market.views import has_wages
+from noria.bindings.market.views import has_wages, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.bindings.sending import send_transaction
 from noria.client.providers.rpc_access import RpcAccess
@@ -18,7 +18,6 @@ from noria.operate.miner.folder import ACCOUNT, PASSWORD, known_folders
 from noria.operate.miner.registration import (
     Agree,
     NotRegistered,
-    read_bond,
     send_to_registry,
     standing_of,
     unbond_call,
@@ -149,19 +148,18 @@ async def is_last_miner(access: RpcAccess, miner: Address) -> bool:
 
 async def pay_out(access: RpcAccess, account: PrivateKey, report: Report) -> int:
     """Withdraw the unbonded amount and return it in wei, or raise `OperationError` if it is not free."""
-    bond = await read_bond(access, account.address)
-    if bond is None:
-        raise NotRegistered(await standing_of(access, account.address))
+    standing = await standing_of(access, account.address)
+    if not standing.is_registered:
+        raise NotRegistered(standing)
     try:
         await send_to_registry(access, account, withdraw_call(account.address), report=report)
     except CallReverted as error:
         if error.reason not in _NOT_FREE:
             raise
-        wait = describe_wait(await standing_of(access, account.address))
-        raise OperationError(f"nothing was withdrawn: {wait}") from error
+        raise OperationError(f"nothing was withdrawn: {describe_wait(standing)}") from error
     # A bond that has been too small for a vote is paid out too, and the miner has then left.
-    has_left = await read_bond(access, account.address) is None
-    return bond.unbonding + (bond.wei if has_left else 0)
+    has_left = await read_miner_terms(access, account.address) is None
+    return standing.unbonding + (standing.bond if has_left else 0)
 
 
 def describe_payout(wei: int, miner: Address) -> str:

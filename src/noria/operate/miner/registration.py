@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from noria.bindings.access import AccountAccess, ChainAccess
+from noria.bindings.access import AccountAccess
+from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import HEAD_SECONDS, SEND_SECONDS
-from noria.bindings.views import read_view
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.contract import MinerRegistry
 from noria.execution.spec.genesis import possession_message
@@ -44,34 +43,9 @@ class NotRegistered(OperationError):
         super().__init__(f"{checksum_address(standing.address)} is not registered as a miner: {reason}")
 
 
-@dataclass(frozen=True, slots=True)
-class Bond:
-    """A registered miner's bond.
-
-    Attributes
-    ----------
-    wei
-        The active bond, in wei.
-    unbonding
-        The amount being unbonded, in wei.
-    free_epoch
-        First epoch in which that amount can be withdrawn, or 0 if nothing is being unbonded.
-    """
-
-    wei: int
-    unbonding: int
-    free_epoch: int
-
-
 def with_reserve(minimum: int) -> int:
     """Return a bond that stays above the chain's minimum after one small penalty, in wei."""
     return minimum + minimum * BOND_RESERVE_PERCENT // 100
-
-
-async def read_bond(access: ChainAccess, miner: Address) -> Bond | None:
-    """Return a miner's bond, or None if the miner is not registered."""
-    fields = await read_view(access, MinerRegistry, "miner", miner)
-    return Bond(fields["bond"], fields["unbonding"], fields["free_epoch"]) if fields["place"] else None
 
 
 async def standing_of(access: RpcAccess, miner: Address) -> MinerStanding:
@@ -94,8 +68,8 @@ async def require_bond(access: AccountAccess, miner: Address, wei: int, nonce: i
             f"an earlier transaction of {checksum_address(miner)} is still pending, and may change the bond: "
             "check that the chain makes blocks, and see `noria miner status` before you repeat this"
         ) from error
-    bond = await read_bond(access, miner)
-    if (now := 0 if bond is None else bond.wei) != wei:
+    terms = await read_miner_terms(access, miner)
+    if (now := 0 if terms is None else terms.bond) != wei:
         raise BondHasChanged(
             f"the bond has just changed from {exact_amount(wei)} to {exact_amount(now)}, perhaps through an "
             "earlier run of this command, so this run has stopped: see `noria miner status`"

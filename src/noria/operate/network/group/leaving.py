@@ -22,7 +22,7 @@ from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account
 from noria.operate.miner.leaving import leave_registry, send_command
-from noria.operate.miner.registration import read_bond
+from noria.operate.miner.registration import standing_of
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid
 from noria.operate.reports import Progress, Report
@@ -95,9 +95,8 @@ async def _read(url: str, accounts: list[Address]) -> list[str]:
 
 async def holdings(access: RpcAccess, account: Address) -> list[str]:
     """Describe the money and the offices that only an account's key can recover."""
-    amounts = {}
-    if (bond := await read_bond(access, account)) is not None:
-        amounts["a bond of"] = bond.wei + bond.unbonding
+    standing = await standing_of(access, account)
+    amounts = {"a bond of": standing.bond + standing.unbonding}
     if await oracle.has_oracle(access):
         seat = await oracle.read_seat(access, account)
         amounts["a bond in the oracle of"] = 0 if seat is None else seat.bond
@@ -183,7 +182,7 @@ async def _leave(url: str, account: PrivateKey, report: Report, connect: Connect
         progress = Progress(report)
         if voters == {account.address}:
             return ""
-        if (bond := await read_bond(access, account.address)) is not None and bond.wei:
+        if (await standing_of(access, account.address)).bond:
             progress("unbonding this machine's miner")
             async with connect(url) as paying:
                 await leave_registry(paying, account, report)
