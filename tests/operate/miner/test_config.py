@@ -14,6 +14,7 @@ from noria.node.config_file import write_settings
 from noria.operate.miner.folder import MineFolder
 from noria.operate.network.group.creating import find_creator
 from noria.operate.network.group.folder import Member, load_member, save_member
+from noria.primitives.errors import BadArgument
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.compatibility.starters import ACCOUNT, MEMBER, built_config
 
@@ -58,6 +59,8 @@ def test_a_restart_keeps_the_proxy_of_a_variable_until_that_changes(monkeypatch)
         built_config(line)
         monkeypatch.delenv("NORIA_NATIVE_PROXY")
         assert built_config(line).native_proxy == proxy
+    monkeypatch.setenv("NORIA_NATIVE_PROXY", "")
+    assert built_config(line).native_proxy == proxy
 
 
 def test_an_option_lifts_a_limit_or_withdraws_a_consent_for_good():
@@ -132,6 +135,16 @@ def test_a_members_options_and_its_owner_change_the_same_file(folder, capsys, mo
     FILE.write_text("hours =")
     assert_one_line_error(noria_here(capsys, "network", "up", "--dir", folder), 2, "invalid TOML")
     assert noria_here(capsys, "network", "down", "--dir", folder).returncode == 0
+
+
+def test_a_released_member_that_turns_its_enclave_off_drops_its_pccs(folder, capsys, monkeypatch):
+    former = MEMBER | {"is_creator": True, "enclave": True, "pccs": "https://127.0.0.1:1"}
+    (folder / "group.json").write_text(json.dumps(former))
+    monkeypatch.setattr("noria.operate.network.group.process.start", Mock(side_effect=BadArgument("started")))
+    ports = ("--host", "127.0.0.1", "--port", "0", "--rpc-port", "0")
+    outcome = noria_here(capsys, "network", "create", MEMBER["name"], "--dir", folder, "--no-enclave", *ports)
+    assert_one_line_error(outcome, 2, "started")
+    assert load_member(folder).settings == {}
 
 
 def test_a_consent_for_an_unfinished_group_does_not_pass_to_another(tmp_path):

@@ -96,7 +96,7 @@ class TermOptions:
         given |= {"job_workers": self.cores, "jury": self.jury, "hosting": self.hosting}
         if given.get("native_connect") and not self.native.native_proxy:
             # As an option, the variable is saved, so a restart from another shell does not bypass the proxy.
-            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY")
+            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY") or None
         return MiningOptions(
             ask=None if self.ask is None else amount_option(self.ask, "--ask-price"),
             capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),

@@ -108,6 +108,8 @@ class MemberOptions:
         )
         settings |= gateway_settings(saved, asdict(self.gateway), is_off=self.no_gateway)
         settings |= {name: value for name, value in plain.items() if value is not None}
+        if self.enclave.enclave is False or self.enclave.pccs == "":
+            settings["pccs"] = self.enclave.pccs or None
         if self.relay:
             settings |= {"relay": None, "own_relays": None} | relay_settings(self.relay)
         fields = {name: getattr(self, name) for name in ("host", "port", "rpc_port", "address", "service")}

@@ -94,8 +94,7 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
     if member.is_native and state.event != "alone":
         asyncio.run(admit_own_accounts(folder, member, report))
     _report_relays(node, report)
-    for problem in node.call("noria_status").get("storageProblems", ()):
-        report("warning", problem)
+    _report_problems(node.call("noria_status"), report)
     miners = _report_start(folder, member, state, autostart, report)
     if gateway := status.get("gateway"):
         report("info", f"Gateway: {gateway.replace('{name}', 'NAME')}")
@@ -195,6 +194,15 @@ def _report_start(
         report("info", f"{member.name} is running here and has {count_of(miners, 'miner')}. {restart}")
     report("info", f"Pages: {member.url}/")
     return miners
+
+
+def _report_problems(status: dict[str, Any], report: Report) -> None:
+    """Warn of storage problems and of a miner that earns nothing, because the node has no console."""
+    for problem in status.get("storageProblems", ()):
+        report("warning", problem)
+    standing = (status.get("miner") or {}).get("standing")
+    if standing and (standing["fault"] or standing["state"] in ("leaving", "left")):
+        report("warning", f"{standing['summary']}: {standing['nextStep']}")
 
 
 def _report_relays(node: Endpoint, report: Report) -> None:
