@@ -41,6 +41,8 @@ def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_pa
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
     job = noria("job", "run", script, "--replicas", "1", environment=laptop.environment)
     assert (job.returncode, "7777" in job.stdout) == (0, True), job
+    assert noria("miner", "exit", environment=founder.environment).returncode == 0
+    wait_for("the warning", lambda: "this miner is leaving" in founder.run("up").stderr, LIMIT_SECONDS)
 
 
 @pytest.mark.soak
