@@ -54,6 +54,7 @@ def test_a_returning_majority_accepts_the_others_finality_only_if_it_finds_them_
         await network.run_until(lambda: stayed.chain.tree.final.epoch)
         network.partition([0], [1])
         returned = await network.add()
+        returned.give_word()
         await network.run_to(returned.chain.slot + epochs_apart * EPOCH)
         assert not returned.chain.tree.final.epoch
 

@@ -237,6 +237,8 @@ class Honest(NetworkedNode):
         self.transport.serve(BLOBS.name, self.blobs.answer)
         for number in HONEST_MINERS[1:]:
             self._mine(number)
+        # The strangers sign with this key too. Its miner shall go on, and its node shall report it.
+        del self.operations.own_miners[address(STOLEN)]
 
     def _mine(self, number: int) -> None:
         work = WorkArchive(self.folder / f"work{number}", durable=False)
