@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -94,9 +93,6 @@ class TermOptions:
         given = self.native.settings(folder, saved, fleet) | fleet | self.oracle.settings()
         given |= self.sharing.settings() | asdict(self.enclave) | others
         given |= {"job_workers": self.cores, "jury": self.jury, "hosting": self.hosting}
-        if given.get("native_connect") and not self.native.native_proxy:
-            # As an option, the variable is saved, so a restart from another shell does not bypass the proxy.
-            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY") or None
         return MiningOptions(
             ask=None if self.ask is None else amount_option(self.ask, "--ask-price"),
             capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),

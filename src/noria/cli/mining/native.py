@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -112,6 +113,9 @@ class NativeOptions:
             if any(given.values()):
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
             return dict(saved or {}) if self.native is None else {"native": False, **given}
+        if self.native_connect and not self.native_proxy:
+            # As an option, the variable is saved, so a restart from another shell does not bypass the proxy.
+            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY")
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
         from noria.native.machine import JailUnavailable
         from noria.operate.miner.machine import offered_gpus, try_jail
