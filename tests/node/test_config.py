@@ -59,6 +59,9 @@ def test_lists_come_from_flags_files_and_the_environment(tmp_path: Path) -> None
 @pytest.mark.parametrize(
     ("text", "environment", "flags", "words"),
     [
+        ("cores = 1", {}, {}, ["did you mean 'job_workers'"]),
+        ("worker = 1", {}, {}, ["did you mean 'job_workers'"]),
+        ("memory = 1", {}, {}, ["did you mean 'job_memory_mb'"]),
         ("rpc_prot = 1", {}, {}, ["node.toml", "rpc_prot", "did you mean 'rpc_port'"]),
         ("rpc_port = 'x'", {}, {}, ["node.toml", "rpc_port", "not an integer"]),
         ("rpc_port = 70000", {}, {}, ["node.toml", "rpc_port", "70000", "0 to 65535"]),

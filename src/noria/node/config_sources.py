@@ -27,6 +27,8 @@ CONFIG_BYTES_MAX: Final = 1 << 20
 DENY_LISTS: Final = ("oracle_deny", "gateway_block")
 """These lists add up, because a replaced one would silently lift a ban."""
 HIDDEN: Final = "(hidden)"
+_MEANT: Final = {"cores": "job_workers", "workers": "job_workers", "memory": "job_memory_mb"}
+"""What an owner means by the name of an option, or by ``workers``, which has no effect."""
 _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0")
 
@@ -170,8 +172,9 @@ def _check_variables(environment: Mapping[str, str], hints: Mapping[str, Any]) -
 
 
 def _similar(name: str, known: Mapping[str, Any]) -> str:
-    close = get_close_matches(name, known, 1)
-    return f"; did you mean {close[0]!r}?" if close else f"; valid settings: {', '.join(known)}"
+    if close := get_close_matches(name, [*known, *_MEANT], 1):
+        return f"; did you mean {_MEANT.get(close[0], close[0])!r}?"
+    return f"; valid settings: {', '.join(known)}"
 
 
 def _convert(name: str, kind: Any, value: Any, origin: str, file: Path | None) -> Any:

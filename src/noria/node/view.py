@@ -52,6 +52,8 @@ class NodeView:
         at = self._node.chain.status
         lag = max(0, at.epoch - at.finalised.epoch)
         stalled = f"no block has become final for {lag} epochs: start or reconnect the miners that are away"
+        if not node.sync.peers:
+            stalled += ", but check this node's own connection first, because it has no peers"
         storage = self.storage_problems()
         # A node that stores no blocks cannot tell whether the others finalise.
         problems = [

@@ -9,7 +9,7 @@ import re
 from typing import Final, Literal
 
 from noria.primitives.errors import Error
-from noria.primitives.types import UINT256_MAX, Wei
+from noria.primitives.types import NOR, UINT256_MAX, Wei
 
 Unit = Literal["wei", "gwei", "NOR"]
 
@@ -126,6 +126,6 @@ def exact_amount(wei: int) -> str:
 
 
 def short_amount(wei: int) -> str:
-    """Format a sum of money in NOR, rounded to four significant digits."""
-    unit = 10 ** max(0, len(str(wei)) - 4)
+    """Format a sum of money in NOR, rounded to four significant digits, but at most to whole NOR."""
+    unit = min(NOR, 10 ** max(0, len(str(wei)) - 4))
     return exact_amount((wei + unit // 2) // unit * unit)

@@ -4,6 +4,7 @@ import asyncio
 import json
 import sys
 from dataclasses import replace
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -142,7 +143,6 @@ def test_a_miner_raises_its_bond_leaves_and_returns_on_its_old_terms(run, miner,
     before = terms_of(miner, dev)
     assert (before.peer, before.capacity > 0) == (miner.peer_id(), True)
     assert_one_line_error(run("bond", "--total", "920 NOR"), 2, "not the amount to add")
-    assert_one_line_error(run("bond", "--total", "90000 NOR"), 1, "send money")
     assert_one_line_error(run("unbond", "--amount", "81 NOR"), 1, "minimum of 4000 NOR")
     for added in (920 * NOR, 0):
         assert json.loads(run("bond", "--total", "5000 NOR", "--json").stdout)["added_wei"] == str(added)
@@ -162,11 +162,16 @@ def test_in_a_terminal_no_money_moves_without_a_yes(run, miner, dev, monkeypatch
     monkeypatch.setattr("noria.cli.shared.confirmation.ask_yes_or_no", AsyncMock(return_value=False))
     for stream in (sys.stdin, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)
+    assert_one_line_error(run("bond", "--total", "90000 NOR"), 1, "send money")
     for words in (["bond", "--total", "5000 NOR"], ["unbond", "--amount", "1 NOR"], ["exit"]):
         declined = run(*words)
         assert_one_line_error(declined, 1, "nothing has changed")
     for fact in ("unbond 4080 NOR", "until about 20", "cannot be cancelled"):
         assert fact in declined.stderr
+    with monkeypatch.context() as patch:
+        # The node's head is far behind the clock, as after a restore.
+        patch.setattr("noria.operate.miner.leaving.time", SimpleNamespace(time=lambda: 4_102_444_800))
+        assert "until about 2100-01-01" in run("exit").stderr
     assert terms_of(miner, dev).bond == 4080 * NOR
     assert run("exit", "--yes").returncode == 0
 

@@ -76,7 +76,8 @@ def test_short_amounts_are_right_in_four_digits(wei: int) -> None:
     text = short_amount(wei)
     assert abs(int(parse_amount(text)) - wei) * 2000 <= wei
     digits = text.split()[0].replace(".", "").strip("0")
-    assert len(digits) <= 5
+    assert len(digits) <= 5 or "." not in text
+    assert abs(int(parse_amount(text)) - wei) * 2 <= 10**18
 
 
 def test_prices_and_counts() -> None:

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from dataclasses import asdict
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -26,7 +27,9 @@ def access(tmp_path):
         yield access
 
 
-async def test_the_announced_date_is_the_registrys_and_only_the_last_miner_is_warned(access):
+async def test_the_announced_date_is_the_registrys_and_only_the_last_miner_is_warned(access, monkeypatch):
+    head = await access.head()
+    monkeypatch.setattr("noria.operate.miner.leaving.time", SimpleNamespace(time=lambda: head.timestamp))
     reports, agree = [], AsyncMock()
     left = await leave_registry(access, key_of(0), lambda *each: reports.append(each), agree)
     assert left.standing.date_of(left.standing.free_epoch) in agree.call_args[0][0]

@@ -42,6 +42,15 @@ async def test_a_bond_that_differs_from_the_registered_one_brings_a_warning(bond
     assert warnings == ([f"{warning}: raise it with `noria miner bond --total`"] if is_warned else [])
 
 
+@pytest.mark.parametrize(("seconds", "words"), [(0, "connecting to"), (10, "no answer from")])
+async def test_peers_count_as_silent_only_after_the_time_for_a_handshake(seconds, words):
+    events = []
+    target = SimpleNamespace(peers=["/ip4/127.0.0.1/tcp/9"])
+    miner = MinerOnboarding(AsyncMock(), AsyncMock(), MiningOptions(), target, EventReporter(events.append))
+    await miner._report_no_peers(seconds)
+    assert [event.text for event in events] == [f"waiting for peers: {words} 127.0.0.1 port 9"]
+
+
 # ---------------------------------------------------------------- a miner without a bond
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from noria.bindings.access import AccountAccess
+from noria.bindings.access import AccountAccess, InsufficientFunds
 from noria.bindings.market.views import has_wages, read_floor_price
 from noria.bindings.sending import TransactionSender
 from noria.client.providers.rpc_access import RpcAccess
@@ -24,6 +24,7 @@ from noria.operate.miner.registration import (
 )
 from noria.operate.miner.registry_client import read_identity
 from noria.operate.reports import Report
+from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
@@ -50,6 +51,11 @@ async def raise_bond(
         )
     if total <= standing.bond:
         return 0
+    if total - standing.bond >= standing.balance:
+        raise InsufficientFunds(
+            f"{checksum_address(account.address)} has {exact_amount(standing.balance)}, and this bond needs "
+            f"{exact_amount(total - standing.bond)} and the gas: send money to the account"
+        )
     if standing.is_registered:
         await agree(_describe(standing, total))
         await add_bond(access, account, standing.bond, total)

@@ -32,7 +32,7 @@ def saved_options(folder: Path) -> dict[str, Any]:
 def describe_saved(folder: Path, values: Mapping[str, Any]) -> str:
     """Tell the owner what a folder's ``node.toml`` holds. The text is empty if it holds nothing."""
     saved = describe_settings({name: value for name, value in values.items() if value is not None})
-    return saved and f"{folder / CONFIG} keeps {saved}; to lift a limit, delete its line and restart"
+    return saved and f"{folder / CONFIG} keeps {saved}; to change that, edit the file and restart"
 
 
 def miner_config(

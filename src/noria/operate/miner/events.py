@@ -81,7 +81,7 @@ class HealthEvents:
         """Report what is new since the last call."""
         self._problem("storage", "; ".join(view.storage_faults()), "the node can use its files again")
         if miner := view.own_miner():
-            self._problem("signing", miner["held"], "this miner no longer holds its votes and blocks")
+            self._problem("signing", miner["held"], "this miner signs again once it is in sync")
         standing = view.standing
         if standing and standing.state not in self._skipped and standing.line != self._last["standing"]:
             self._last["standing"] = standing.line

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -27,7 +28,7 @@ from noria.operate.miner.seat import leave_oracle
 from noria.operate.miner.settings import SIMULATED_NETWORK
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import format_amount
+from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_untrusted_time
@@ -102,8 +103,8 @@ async def start_unbonding(
     wei = standing.bond if wei is None else wei
     if wei != standing.bond and not 0 < wei <= standing.bond - standing.bond_min:
         raise OperationError(
-            f"cannot unbond {format_amount(wei)} of {format_amount(standing.bond)}: take a part that leaves "
-            f"the minimum of {format_amount(standing.bond_min)}, or pass --all"
+            f"cannot unbond {exact_amount(wei)} of {exact_amount(standing.bond)}: take a part that leaves "
+            f"the minimum of {exact_amount(standing.bond_min)}, or pass --all"
         )
     await _announce(access, standing, wei, agree, report)
     await send_to_registry(access, account, unbond_call(wei), report=report, bond=standing.bond)
@@ -116,7 +117,9 @@ async def _announce(
     """Say what an unbonding will do, and return if the owner agrees."""
     is_all = wei == standing.bond
     is_last = is_all and await is_last_miner(access, standing.address)
-    free = standing.date_of(standing.epoch + unbonding_epochs(access.facts.number("window_epochs")))
+    # The wait begins with the transaction's block, however old this node's head is.
+    epoch = max(standing.epoch, int(time.time() - standing.genesis_seconds) // standing.epoch_seconds)
+    free = standing.date_of(epoch + unbonding_epochs(access.facts.number("window_epochs")))
     rest = "ends its jobs and blocks" if is_all else f"leaves a bond of {format_amount(standing.bond - wei)}"
     text = (
         f"this will unbond {format_amount(wei)} of {checksum_address(standing.address)}, which {rest}. "

@@ -42,6 +42,8 @@ GAS_RESERVE: Final = Wei(2 * NOR)
 POLL_SECONDS: Final = 1.0
 ASK_AGAIN_SECONDS: Final = 60.0
 """Pause after all of a public network's faucets have refused. They may be down, busy or out of bonds."""
+DIAL_SECONDS: Final = 3.0
+"""Time for a handshake on a slow line. Only after it do the peers count as silent."""
 PEERS_SECONDS: Final = 30.0
 """Longest wait of a new miner for its first peer. A registered miner keeps dialling."""
 ENCLAVE_SECONDS: Final = 3_600.0
@@ -155,7 +157,8 @@ class MinerOnboarding:
                 f"no peer answered within {PEERS_SECONDS:g} s at {where}: check that a node of this chain "
                 "runs there, listens beyond 127.0.0.1 and has its port open"
             )
-        text = f"waiting for peers: no answer from {where}"
+        state = "connecting to" if waited_seconds < DIAL_SECONDS else "no answer from"
+        text = f"waiting for peers: {state} {where}"
         self._reporter.wait("peers", text, peers=asked, registered=registered)
 
     def report_enclave(self) -> None:

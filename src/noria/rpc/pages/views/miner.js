@@ -162,8 +162,8 @@ async function jobs({ status }) {
   return listing("Latest jobs", [...rows.values()], {
     key,
     empty: isActive(status)
-      ? "No job has drawn this miner yet. Compare its price with the others on the Network page."
-      : "No job has drawn this miner.",
+      ? "This node has recorded no job yet. Compare its price with the others on the Network page."
+      : "This node has recorded no job.",
     columns: [
       ["Job", (each) => jobLink(each.job)],
       ["State", (each) => badge(each.state)],
