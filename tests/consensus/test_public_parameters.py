@@ -19,7 +19,9 @@ from noria.light.checkpoints import CURRENT_EPOCHS, trust_epochs
 from noria.market.miner.payment.batching import COMMIT_GAS, covers
 from noria.market.miner.payment.settlement import APPROVE_BLOCKS
 from noria.market.requester.lifecycle.unlocking import CLOSE_BLOCKS_MAX
-from noria.node.config import KEEP_DAYS_MIN
+from noria.market.requester.verification.policy import LIARS
+from noria.node.config import KEEP_DAYS_MIN, NodeConfig
+from noria.node.faucet_ledger import BUCKET_WEI
 from noria.node.group.public_genesis import (
     FOUNDER_BOND,
     PUBLIC,
@@ -39,6 +41,7 @@ EPOCH_SECONDS = PUBLIC.epoch_slots * PUBLIC.slot_seconds
 CORE_WEIGHT = CORE_FUEL_PER_SECOND * EPOCH_SECONDS * PUBLIC.window_epochs
 """The credit that a busy core earns in a window, at the floor price."""
 FAUCET_BOND = with_reserve(PUBLIC.bond_min_wei)
+FREE_BONDS = 4 * NodeConfig().faucet_bonds
 FULL, FADED = PUBLIC.grant_epochs, 2 * PUBLIC.grant_epochs
 DRAW_BLOCKS = 128
 """``DRAW_WITHIN`` of the court's contract."""
@@ -172,7 +175,7 @@ def test_what_a_minimum_bond_covers_and_a_core_costs() -> None:
     assert covered * PUBLIC.floor_min_wei * PUBLIC.fee_basis_points // BASIS_POINTS == 25 * NOR
 
 
-def capacity_share(strangers: int) -> float:
+def capacity_share(strangers: float) -> float:
     """Return the share of strangers that each declare all that a faucet's bond covers."""
     theirs = strangers * (FAUCET_BOND // PUBLIC.bond_per_capacity_wei)
     return theirs / (theirs + 4 * founder_stake(PUBLIC).capacity)
@@ -228,10 +231,22 @@ def test_how_many_hostile_bonds_stop_finality_and_how_much_work_outweighs_them()
     assert cores == [5, 76]
 
 
-def test_the_faucets_bonds_hold_a_fifth_of_the_seats_and_earn_another_bond_in_weeks() -> None:
-    assert [round(100 * capacity_share(bonds)) for bonds in (12, 15)] == [20, 24]
-    income_wei = 40 * capacity_share(12) * CORE_FUEL_PER_SECOND * DAY_SECONDS * PUBLIC.floor_min_wei
-    assert round(FAUCET_BOND / (income_wei * (1 - PUBLIC.fee_basis_points / BASIS_POINTS))) == 38
+def test_the_faucets_bonds_alone_keep_the_assumptions_of_clients() -> None:
+    assert capacity_share(FREE_BONDS) < LIARS
+    assert can_finalise(FADED, 4, FREE_BONDS)
+
+
+def test_the_faucets_coins_for_wallets_break_those_assumptions_in_weeks() -> None:
+    def first_day(bonds: float) -> int:
+        # The buckets are full at genesis, and a miner can add any amount to its bond.
+        return round((bonds - FREE_BONDS) * FAUCET_BOND / (4 * BUCKET_WEI)) - 1
+
+    bonds = (5.25, 9.8, 15)
+    assert [round(100 * capacity_share(each)) for each in (FREE_BONDS, *bonds)] == [8, 10, 17, 24]
+    assert [first_day(each) for each in bonds] == [15, 73, 139]
+    faded_grants = 4 * grant_at(PUBLIC, founder_stake(PUBLIC).grant, FADED)
+    weight = bond_weight_limit(PUBLIC, int(bonds[1] * FAUCET_BOND))
+    assert round(weight / (weight + faded_grants), 3) == 0.333
 
 
 @pytest.mark.long
@@ -245,8 +260,6 @@ def test_with_a_third_of_the_weight_framing_pays_from_fifteen_bonds_on() -> None
         return gain > (1 - share) * late_blocks.SEATS * 4 * PUBLIC.unit_fuel_max * PUBLIC.floor_min_wei
 
     assert [pays(capacity_share(bonds)) for bonds in (12, 14, 15)] == [False, False, True]
-    # Founders that declared the capacity of eight bonds would leave the faucets' twelve this share.
-    assert pays(12 * FAUCET_BOND / (12 * FAUCET_BOND + 4 * 8 * PUBLIC.bond_min_wei))
 
 
 def test_bought_juries_take_a_strangers_vote_in_three_periods_and_a_founders_in_years() -> None:

@@ -138,8 +138,8 @@ def flood_faucets(network: PublicLab) -> None:
     assert {each["status"] for group in answers.values() for each in group} == {"paid", "refused"}
     assert len(paid["one"]) == 5
     assert len(paid["many"]) == WALLETS
-    # Each faucet has three bonds.
-    assert len(paid["bonds"]) == 3 * len(network.founders) - len(network.mining)
+    # Each faucet has one bond.
+    assert len(paid["bonds"]) == len(network.founders) - len(network.mining)
     amounts = {each["receiver"]: int(each["wei"]) for each in paid["one"] + paid["many"]}
     # Each of the 65 payments takes a hundredth of the bucket, so about half of it stays.
     assert 4 * NOR < min(amounts.values()) < 6 * NOR < max(amounts.values()) <= 10 * NOR

@@ -269,7 +269,7 @@ class NodeConfig:
     network: str | None = None
     max_peers: int = 64
     faucet: bool = False
-    faucet_bonds: int = 3
+    faucet_bonds: int = 1
     rpc_proxy: tuple[str, ...] = ()
     rpc_public: bool = False
     trust_clock: bool = False

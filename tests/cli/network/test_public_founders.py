@@ -105,7 +105,7 @@ def test_a_founders_jobs_trust_only_its_own_node_and_no_sponsor(tmp_path: Path, 
 
 def test_a_founder_gets_the_public_settings_and_changes_them_in_a_file(tmp_path: Path) -> None:
     first = member_config(tmp_path, FOUNDER)[0]
-    assert (first.max_peers, first.rpc_host, first.faucet, first.faucet_bonds) == (128, "127.0.0.1", True, 3)
+    assert (first.max_peers, first.rpc_host, first.faucet, first.faucet_bonds) == (128, "127.0.0.1", True, 1)
     assert (first.rpc_public, first.rpc_proxy, first.cors_origins) == (True, ("127.0.0.1",), ("*",))
     (tmp_path / CONFIG).write_text('faucet_bonds = 5\nallowed_hosts = ["rpc.example.org"]\n')
     changed = member_config(tmp_path, FOUNDER)[0]

@@ -25,7 +25,7 @@ GRANT_BONDS: Final = 40
 """A founder's grant equals the weight that so many minimum bonds cover."""
 CAPACITY_BONDS: Final = 12
 """A founder declares the capacity of so many minimum bonds. More would leave strangers hardly any work, and
-with eight, the faucets' bonds would hold enough of a jury's seats to profit from framing miners."""
+with eight, the faucets' bonds would get more than the tenth of the draws that clients assume to lie."""
 WORK_UNITS_MAX: Final = 4
 """A founder's genesis work counts as at most so many of the largest units."""
 
