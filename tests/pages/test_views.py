@@ -182,6 +182,10 @@ def check_a_slashed_founder(tab, scene):
     assert tab.facts()["State"] == "slashed"
     assert "Paid for jobs" in tab.facts()
     assert not any(advice in tab.text() for advice in ("clock", "Compare its price"))
+    # A miner that has left has no terms, but still has money.
+    edit(tab, "noria_minerTerms", "message", result=None)
+    tab.until("!document.querySelector('main').innerText.includes('Blocks and votes')")
+    assert {"Balance", "Address"} <= tab.facts().keys()
     edit(tab, "noria_status", rehearsal="demo is a rehearsal")
     tab.run("import('./data.js').then(data => data.forget())")
     tab.run("import('./menu.js').then(menu => menu.loadMenu())")

@@ -178,22 +178,22 @@ async function jobs({ status }) {
 
 async function duties({ status: { miner: own, enclave } }) {
   const terms = await read("noria_minerTerms", own.address);
-  return (
-    terms &&
-    section(
-      "Blocks and votes",
-      minerFacts(
-        terms,
-        ["Since the node started", `${countOf(own.blocks, "block")}, ${countOf(own.votes, "vote")}`],
-        own.slotsLost > 0 && ["Lost slots", count(own.slotsLost), own.lastReason && untrusted(own.lastReason)],
-        enclave && [
-          "Enclave",
-          `${enclave.ready ? "ready" : "not ready"}${enclave.simulated ? "; simulated: nothing is secret here" : ""}`,
-        ],
-        own.standing && ["Balance", amount(own.standing.balanceWei)],
-        ["Address", copyable(terms.address)],
-      ),
-    )
+  const isKnown = own.standing && own.standing.state !== "syncing";
+  const balance = isKnown && ["Balance", amount(own.standing.balanceWei)];
+  if (!terms) return section("Account", facts(balance, ["Address", copyable(own.address)]));
+  return section(
+    "Blocks and votes",
+    minerFacts(
+      terms,
+      ["Since the node started", `${countOf(own.blocks, "block")}, ${countOf(own.votes, "vote")}`],
+      own.slotsLost > 0 && ["Lost slots", count(own.slotsLost), own.lastReason && untrusted(own.lastReason)],
+      enclave && [
+        "Enclave",
+        `${enclave.ready ? "ready" : "not ready"}${enclave.simulated ? "; simulated: nothing is secret here" : ""}`,
+      ],
+      balance,
+      ["Address", copyable(terms.address)],
+    ),
   );
 }
 
