@@ -9,11 +9,9 @@
      because a recipient that calls the hub when it is paid could then never receive its money.
 """
 
-# fork applications
 interface Portal:
     def arrive(child: uint256, hash: bytes32): payable
 
-# end fork
 struct Batch:
     child: uint256
     n: uint256
@@ -74,7 +72,6 @@ struct Challenge:
     number: uint256
     seconds: uint256
 
-# fork safeguards
 struct Limits:
     rate: uint256
     # The greatest age of a batch's first block.
@@ -82,7 +79,6 @@ struct Limits:
     # For each byte of its entries' room, so much of a batch's work does not count.
     work_per_room: uint256
 
-# end fork
 # The outputs of the two precompiles.
 struct Executed:
     block_hash: bytes32
@@ -209,7 +205,6 @@ WORK_PER_BLOCK: constant(uint256) = 200_000
 DEPOSIT: constant(uint256) = 0
 FORCED: constant(uint256) = 1
 LOW_48: constant(uint256) = 2**48 - 1
-# fork safeguards
 DEPOSIT_ROOM: constant(uint256) = 8_000
 # A thousand full blocks of entries. Each takes one `escape`.
 ROOM_STEP: constant(uint256) = 1_000 * ROOM_MAX
@@ -222,14 +217,11 @@ WORK_PER_ROOM: constant(uint256) = 24
 RATED_LAG_SECONDS: constant(uint256) = 3_600
 # The first genesis, with WrongChain at the addresses of the main chain's contracts.
 GUARDED_GENESIS: constant(bytes32) = 0x9e267d608e791557e7652add2a7b348406ac724cbd748404a1a09a48c4cd4229
-# end fork
-# fork applications
 PORTAL: constant(address) = 0x4E6f726961000000000000000000000000000010
 LETTER: constant(uint256) = 2
 LETTER_ROOM: constant(uint256) = 16_000
 # The guarded genesis, with ChildPortal, PortalToken, the CREATE2 deployer and Multicall3.
 PORTAL_GENESIS: constant(bytes32) = 0xe025f87a10b65239b303b9e5e91b98e5040607aff671debf9f56d612760e5db9
-# end fork
 
 FORCE_SECONDS: immutable(uint256)
 WINDOW_SECONDS: immutable(uint256)
@@ -259,20 +251,14 @@ _stamps: HashMap[uint256, HashMap[uint256, uint256]]
 _claimed: HashMap[uint256, HashMap[uint256, uint256]]
 # By child: the time at which a follower has checked all commits, multiplied by WORK_PER_SECOND.
 _load: HashMap[uint256, uint256]
-# fork safeguards
 # By child: the rate that replaces WORK_PER_SECOND, also in `_load`. Zero for a child from `create()`.
 _rates: HashMap[uint256, uint256]
-# By child and number of entries: the sum of their room. Entries from before this fork count as 0.
+# By child and number of entries: the sum of their room. Entries from before the fork `safeguards` count as 0.
 _rooms: HashMap[uint256, HashMap[uint256, uint256]]
-# end fork
-# fork applications
 # By child: whether its genesis holds Portal.
 has_portal: public(HashMap[uint256, bool])
-# end fork
-# fork defences
-# By batch hash: whether the batch was challenged in its own block, and has no challenge from before this fork.
+# By batch hash: whether the batch was challenged in its own block, and has no challenge from before `defences`.
 challenged_at_once: public(HashMap[bytes32, bool])
-# end fork
 
 @deploy
 def __init__(values: uint256[7]):
@@ -288,29 +274,12 @@ def __init__(values: uint256[7]):
 
 @external
 @payable
-# until safeguards
-def create() -> uint256:
-    """
-    @notice Start a child with the call's value as the bond, and return its number.
-    """
-# end until
-# fork safeguards
-# until applications
-def create(rate: uint256 = 0) -> uint256:
-    """
-    @notice Start a child with the call's value as the bond, and return its number.
-    @param rate The work per second that the child may commit. `create()` gives the first limits and genesis.
-    """
-# end until
-# end fork
-# fork applications
 def create(rate: uint256 = 0, portal: bool = False) -> uint256:
     """
     @notice Start a child with the call's value as the bond, and return its number.
     @param rate The work per second that the child may commit. `create()` gives the first limits and genesis.
     @param portal Whether the child's genesis holds Portal.
     """
-# end fork
     child: uint256 = self.count + 1
     assert child < CHILD_IDS, "ChainHub: too many children"
     # Without anchors or proofs, deposits could never leave. Only a gas estimate runs in block 0.
@@ -319,19 +288,11 @@ def create(rate: uint256 = 0, portal: bool = False) -> uint256:
     self.count = child
     self._appoint(child, msg.value)
     self.children[child].created = block.number
-    # fork applications
     self.has_portal[child] = portal
-    # end fork
-    # until safeguards
-    genesis: Bytes[32] = raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True)
-    self.children[child].last_hash = abi_decode(genesis, bytes32)
-    # end until
-    # fork safeguards
     if slice(msg.data, 0, 4) != method_id("create()"):
         assert rate >= RATE_MIN and rate <= WORK_PER_SECOND, "ChainHub: the rate is out of bounds"
         self._rates[child] = rate
     self.children[child].last_hash = self._genesis(child)
-    # end fork
     log Created(child=child, operator=msg.sender, bond=msg.value)
     return child
 
@@ -395,7 +356,6 @@ def _is_settled(child: uint256) -> bool:
 def _exists(child: uint256) -> bool:
     return child != 0 and child <= self.count
 
-# fork applications
 @internal
 @view
 def _genesis(child: uint256) -> bytes32:
@@ -403,17 +363,6 @@ def _genesis(child: uint256) -> bytes32:
         return PORTAL_GENESIS if self.has_portal[child] else GUARDED_GENESIS
     return abi_decode(raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True), bytes32)
 
-# end fork
-# fork safeguards
-# until applications
-@internal
-@view
-def _genesis(child: uint256) -> bytes32:
-    if self._rates[child] != 0:
-        return GUARDED_GENESIS
-    return abi_decode(raw_call(EXECUTE, b"", max_outsize=32, is_static_call=True), bytes32)
-
-# end until
 @internal
 @view
 def _limits(child: uint256) -> Limits:
@@ -422,7 +371,6 @@ def _limits(child: uint256) -> Limits:
         return Limits(rate=WORK_PER_SECOND, lag_seconds=FORCE_SECONDS // 2, work_per_room=0)
     return Limits(rate=rate, lag_seconds=min(RATED_LAG_SECONDS, FORCE_SECONDS // 2), work_per_room=WORK_PER_ROOM)
 
-# end fork
 # ---------------------------------------------------------------- batches
 
 @external
@@ -436,18 +384,12 @@ def commit(proposed: Batch, blocks: Bytes[BLOCKS_BYTES_MAX]):
     batch.time = block.timestamp
     batch.number = block.number
     inbox_before: uint256 = self.children[batch.child].inbox
-    # until safeguards
-    self._append(batch, FORCE_SECONDS // 2)
-    assert not self._has_waited(batch.child, FORCE_SECONDS), "ChainHub: an entry is overdue"
-    # end until
-    # fork safeguards
     limits: Limits = self._limits(batch.child)
     self._append(batch, limits.lag_seconds)
     # The overdue entries may not fit into one batch. `halt` limits the time for working them off.
     assert batch.inbox > inbox_before or not self._has_waited(batch.child, FORCE_SECONDS), "ChainHub: an entry is overdue"
     # A leaver may have to finalise them all.
     assert batch.n - self.children[batch.child].finalized <= PENDING_MAX, "ChainHub: too many batches are pending"
-    # end fork
 
     ok: bool = False
     output: Bytes[192] = b""
@@ -462,18 +404,11 @@ def commit(proposed: Batch, blocks: Bytes[BLOCKS_BYTES_MAX]):
         and inbox_before + posted.taken == batch.inbox
     ), "ChainHub: the blocks do not match the batch"
     # Without a limit, an operator could hide a false batch behind more true ones than anyone checks in time.
-    # until safeguards
-    work: uint256 = posted.work + WORK_PER_BLOCK * posted.count
-    assert work <= self._work_left(batch.child), "ChainHub: more work than followers can check"
-    self._load[batch.child] = max(self._load[batch.child], block.timestamp * WORK_PER_SECOND) + work
-    # end until
-    # fork safeguards
     # Strangers must not use up a small allowance with entries. Their price bounds that work.
     exempt: uint256 = limits.work_per_room * (self._rooms[batch.child][batch.inbox] - self._rooms[batch.child][inbox_before])
     work: uint256 = posted.work - min(exempt, posted.work) + WORK_PER_BLOCK * posted.count
     assert work <= self._work_left(batch.child), "ChainHub: more work than followers can check"
     self._load[batch.child] = max(self._load[batch.child], block.timestamp * limits.rate) + work
-    # end fork
     log Committed(child=batch.child, batch=batch, blocks=blocks)
 
 @external
@@ -541,16 +476,11 @@ def _append(batch: Batch, lag_seconds: uint256):
     self._check_inbox(child, batch.inbox, batch.inbox_hash)
     assert max(batch.first_time, batch.last_time) <= block.timestamp, "ChainHub: a block is in the future"
     assert batch.first_time + lag_seconds >= block.timestamp, "ChainHub: a block is too old"
-    # until defences
-    self._batches[child][batch.n] = keccak256(abi_encode(batch))
-    # end until
-    # fork defences
     # A batch that `slash` has removed in this block could return with its hash, and so with its closed
     # challenges. Its hash is still here: no second `slash` can free this position in the same block.
     batch_hash: bytes32 = keccak256(abi_encode(batch))
     assert batch_hash != self._batches[child][batch.n], "ChainHub: the batch was removed"
     self._batches[child][batch.n] = batch_hash
-    # end fork
     self._set_last(child, batch)
 
 @internal
@@ -574,15 +504,9 @@ def _finalize(batch: Batch, batch_hash: bytes32):
 @internal
 @view
 def _work_left(child: uint256) -> uint256:
-    # until safeguards
-    burst: uint256 = min(max(WINDOW_SECONDS // 4, 600), 86_400) * WORK_PER_SECOND
-    checked: uint256 = block.timestamp * WORK_PER_SECOND
-    # end until
-    # fork safeguards
     rate: uint256 = self._limits(child).rate
     burst: uint256 = min(max(WINDOW_SECONDS // 4, 600), 86_400) * rate
     checked: uint256 = block.timestamp * rate
-    # end fork
     return burst + checked - max(self._load[child], checked)
 
 @internal
@@ -635,18 +559,13 @@ def challenge(batch: Batch, index: uint256):
     batch_hash: bytes32 = self._pending(batch)
     assert not self._has_passed(batch.time, batch.number, WINDOW_SECONDS), "ChainHub: the window has closed"
     assert index <= batch.last - batch.first, "ChainHub: no such block"
-    # until defences
-    assert self.challenges[batch_hash][index].time == 0, "ChainHub: already challenged"
-    # end until
-    # fork defences
     if block.number == batch.number:
         self.challenged_at_once[batch_hash] = True
-    # Before this fork, a closed challenge from the batch's own block may be that of a removed batch with the
+    # Before `defences`, a closed challenge from the batch's own block may be that of a removed batch with the
     # same hash. It must not shield a false block that is still pending.
     earlier: Challenge = self.challenges[batch_hash][index]
     may_be_inherited: bool = earlier.number == batch.number and not self.challenged_at_once[batch_hash]
     assert earlier.time == 0 or (may_be_inherited and earlier.deposit == 0), "ChainHub: already challenged"
-    # end fork
     deposit: uint256 = PROOF_GAS * max(100 * GAS_PRICE_MIN, 8 * block.basefee)
     assert msg.value >= deposit, "ChainHub: the deposit is too small"
     self.busy = max(block.timestamp, self.busy) + PROOF_SECONDS
@@ -701,12 +620,7 @@ def prove(
     # At first, copying the operator's proof from the mempool earns nothing.
     is_late: bool = self._has_passed(closed.time, closed.number, closed.seconds // 2)
     payee: address = msg.sender if is_late else batch.operator
-    # until safeguards
-    amount: uint256 = min(PROOF_GAS * block.basefee, closed.deposit // 2)
-    # end until
-    # fork safeguards
     amount: uint256 = closed.deposit // 2
-    # end fork
     self.owed[payee] += amount
     log Proven(child=batch.child, n=batch.n, batch_hash=batch_hash, index=index, payee=payee, amount=amount)
     self._pay(BURNED, closed.deposit - amount)
@@ -793,22 +707,6 @@ def _parent(node: bytes32, sibling: bytes32, position: uint256) -> bytes32:
 
 @external
 @payable
-# until safeguards
-def deposit(child: uint256, to: address):
-    """
-    @notice Move the call's value to an account on a child.
-    """
-    assert self._exists(child), "ChainHub: no such child"
-    assert self.children[child].operator != empty(address), "ChainHub: the child has no operator"
-    assert msg.value > 0, "ChainHub: the amount is zero"
-    assert to != empty(address), "ChainHub: the recipient is the zero address"
-    self._lock(child, msg.sender, to, msg.value)
-    covered: uint256 = LOCKED_PER_BOND * self.children[child].bond
-    assert self.children[child].locked <= covered, "ChainHub: more than the bond covers"
-    assert self.total_locked <= CAP_WEI, "ChainHub: more than the hub may hold"
-
-# end until
-# fork safeguards
 def deposit(child: uint256, to: address, amount: uint256 = 0):
     """
     @notice Move `amount` to an account on a child, and pay the entry's price. Value above both is sent back.
@@ -830,7 +728,6 @@ def deposit(child: uint256, to: address, amount: uint256 = 0):
         assert self.total_locked <= CAP_WEI, "ChainHub: more than the hub may hold"
     self._pay(msg.sender, change)
 
-# end fork
 @external
 @payable
 def force(child: uint256, raw: Bytes[RAW_BYTES_MAX], room: uint256):
@@ -839,24 +736,12 @@ def force(child: uint256, raw: Bytes[RAW_BYTES_MAX], room: uint256):
     """
     assert self._exists(child), "ChainHub: no such child"
     assert room >= len(raw) + ROOM_MARGIN and room <= ROOM_MAX, "ChainHub: the room is out of bounds"
-    # until safeguards
-    fee: uint256 = GAS_PER_ROOM * room * max(GAS_PRICE_MIN, block.basefee)
-    assert msg.value >= fee, "ChainHub: the fee is too small"
-    # end until
-    # fork safeguards
     fee: uint256 = self._fee(room, block.basefee)
     change: uint256 = self._charge(child, fee, msg.value)
-    # end fork
     entry: Entry = Entry(kind=FORCED, sender=msg.sender, to=empty(address), amount=0, room=room, time=block.timestamp)
     self._queue(child, entry, fee, raw)
-    # until safeguards
-    self._pay(msg.sender, msg.value - fee)
-    # end until
-    # fork safeguards
     self._pay(msg.sender, change)
-    # end fork
 
-# fork applications
 @external
 @payable
 def post(child: uint256, raw: Bytes[RAW_BYTES_MAX]):
@@ -871,11 +756,8 @@ def post(child: uint256, raw: Bytes[RAW_BYTES_MAX]):
     self._queue(child, Entry(kind=LETTER, sender=PORTAL, to=empty(address), amount=0, room=room, time=block.timestamp), fee, raw)
     self._pay(PORTAL, change)
 
-# end fork
 @external
-# fork safeguards
 @payable
-# end fork
 def claim(child: uint256, n: uint256, message: Message, path: bytes32[OUTBOX_DEPTH]):
     """
     @notice Deliver a message that is in the outbox of the final batch `n`.
@@ -891,25 +773,17 @@ def claim(child: uint256, n: uint256, message: Message, path: bytes32[OUTBOX_DEP
     self.children[child].locked -= message.amount
     self.total_locked -= message.amount
     log Claimed(child=child, index=message.index, n=n, message=message)
-    # fork applications
     # The target is a letter's hash. Any account can call Gateway, so the sender decides.
     if message.sender == PORTAL and self.has_portal[child]:
         assert msg.value == 0, "ChainHub: only a claim for a child takes value"
         extcall Portal(PORTAL).arrive(child, convert(message.target, bytes32), value=message.amount)
         return
-    # end fork
     if self._exists(message.target):
-        # until safeguards
-        self._lock(message.target, message.sender, message.to, message.amount)
-    else:
-        # end until
-        # fork safeguards
         # The call's value pays the entry's price. Without value the entry is free, unless the inbox is long.
         change: uint256 = self._lock(message.target, message.sender, message.to, message.amount, msg.value == 0, msg.value)
         self._pay(msg.sender, change)
     else:
         assert msg.value == 0, "ChainHub: only a claim for a child takes value"
-        # end fork
         self._pay(message.to, message.amount)
 
 @external
@@ -923,14 +797,6 @@ def collect():
     self._pay(msg.sender, amount)
 
 @internal
-# until safeguards
-def _lock(child: uint256, sender: address, to: address, amount: uint256):
-    self.children[child].locked += amount
-    self.total_locked += amount
-    self._queue(child, Entry(kind=DEPOSIT, sender=sender, to=to, amount=amount, room=0, time=block.timestamp), 0, b"")
-
-# end until
-# fork safeguards
 def _lock(child: uint256, sender: address, to: address, amount: uint256, is_free: bool, offered: uint256) -> uint256:
     # Returns what is left of `offered`.
     fee: uint256 = 0
@@ -976,7 +842,6 @@ def _doublings(child: uint256) -> uint256:
 def _room_after(child: uint256, taken: uint256) -> uint256:
     return self._rooms[child][self.children[child].entries] - self._rooms[child][taken]
 
-# end fork
 @internal
 def _queue(child: uint256, entry: Entry, fee: uint256, raw: Bytes[RAW_BYTES_MAX]):
     index: uint256 = self.children[child].entries
@@ -984,9 +849,7 @@ def _queue(child: uint256, entry: Entry, fee: uint256, raw: Bytes[RAW_BYTES_MAX]
     fees: uint256 = (self._stamps[child][index] >> 96) + fee
     self.children[child].entries = index + 1
     self._inbox_hashes[child][index + 1] = inbox_hash
-    # fork safeguards
     self._rooms[child][index + 1] = self._rooms[child][index] + (DEPOSIT_ROOM if entry.kind == DEPOSIT else entry.room)
-    # end fork
     self._stamps[child][index + 1] = fees << 96 | block.number << 48 | block.timestamp
     log Queued(child=child, index=index, entry=entry, raw=raw, inbox_hash=inbox_hash, fee=fee, number=block.number)
 
@@ -1056,7 +919,6 @@ def work_left(child: uint256) -> uint256:
     """
     return self._work_left(child)
 
-# fork safeguards
 @external
 @view
 def limits(child: uint256) -> Limits:
@@ -1081,7 +943,6 @@ def price(child: uint256, room: uint256, base_fee: uint256) -> uint256:
     """
     return self._price(child, self._fee(room, base_fee))
 
-# end fork
 @external
 @view
 def is_claimed(child: uint256, index: uint256) -> bool:

@@ -32,12 +32,7 @@ interface WorkLedger:
 
 interface RewardPool:
     def begin_epoch(): nonpayable
-    # until wages
-    def pay_proposer(recipient: address): nonpayable
-    # end until
-    # fork wages
     def pay_proposer(recipient: address, is_full: bool): nonpayable
-    # end fork
 
 # A chain's last block before an epoch.
 struct Checkpoint:
@@ -150,12 +145,7 @@ def begin_block(prev_randao: bytes32):
         self._epoch = epoch
         self._epoch_start = block.number
         self._tell_epoch(epoch)
-    # until wages
-    extcall RewardPool(REWARD_POOL).pay_proposer(block.coinbase)
-    # end until
-    # fork wages
     extcall RewardPool(REWARD_POOL).pay_proposer(block.coinbase, True)
-    # end fork
 
 @external
 def begin_slot(
@@ -166,9 +156,7 @@ def begin_slot(
     fallen_asleep: DynArray[Sleepers, SLEEPERS_MAX],
     votes: DynArray[Ballot, 2],
     guilty: DynArray[address, GUILTY_MAX],
-    # fork wages
     shows_receipt: bool,
-    # end fork
 ):
     """
     @notice Start a block of a consensus chain. Below, e is the block's epoch and p is the parent's.
@@ -181,9 +169,7 @@ def begin_slot(
            128 non-zero words, in ascending order.
     @param votes The block's votes: at most one ballot for each of the two latest epochs.
     @param guilty The first 16 miners that the block's evidence convicts.
-    # fork wages
     @param shows_receipt Whether the block's certificate contains a receipt.
-    # end fork
     """
     first: bool = self._begin(prev_randao)
     slot: uint256 = self._slot()
@@ -216,12 +202,7 @@ def begin_slot(
         self._count(ballot)
     for miner: address in guilty:
         extcall MinerRegistry(MINER_REGISTRY).slash(miner, block.coinbase)
-    # until wages
-    extcall RewardPool(REWARD_POOL).pay_proposer(block.coinbase)
-    # end until
-    # fork wages
     extcall RewardPool(REWARD_POOL).pay_proposer(block.coinbase, shows_receipt)
-    # end fork
 
 @internal
 def _begin(prev_randao: bytes32) -> bool:
@@ -422,7 +403,6 @@ def asleep(words: uint256) -> DynArray[uint256, WORDS]:
         found.append(self._asleep[w])
     return found
 
-# fork wages
 @external
 @view
 def is_asleep(index: uint256) -> bool:
@@ -431,7 +411,6 @@ def is_asleep(index: uint256) -> bool:
     """
     return (self._asleep[index // 256] >> (index % 256)) & 1 == 1
 
-# end fork
 # ---------------------------------------------------------------- internal functions
 
 @internal

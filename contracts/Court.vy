@@ -162,7 +162,6 @@ event Collected:
     k: uint256
     refund: uint256
 
-# fork defences
 event Repaid:
     miner: indexed(address)
     job: indexed(uint256)
@@ -170,7 +169,6 @@ event Repaid:
     case: uint256
     amount: uint256
 
-# end fork
 BURNED: constant(address) = 0x4E6F726961000000000000000000000000000000
 CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 MINER_REGISTRY: constant(address) = 0x4E6f726961000000000000000000000000000002
@@ -205,19 +203,15 @@ PERIOD_SECONDS: immutable(uint256)
 WAIT_BLOCKS: immutable(uint256)
 PHASE_BLOCKS: immutable(uint256)
 UNIT_FUEL_MAX: immutable(uint256)
-# fork wages
 COURT_FUEL_MAX: immutable(uint256)
-# end fork
 BOND_MIN: immutable(uint256)
 FIXED: immutable(uint256)
 COVER: immutable(uint256)
 LIMIT: immutable(uint256)
 # A hard fork that changes any unit's result raises this number, which voids all earlier cases and receipts.
 RESULTS_VERSION: immutable(uint256)
-# fork defences
 # The fuel limit of a unit whose two longest runs last one block.
 FUEL_PER_BLOCK: immutable(uint256)
-# end fork
 
 # Case numbers start at 1.
 case_count: public(uint256)
@@ -243,50 +237,38 @@ _first_job: HashMap[uint256, uint256]
 
 # Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
-# fork wages
 
 # By case: the fuel that each seat is paid for. It is 0 in older cases, which pay for the fuel that the unit used.
 paid_fuel: public(HashMap[uint256, uint256])
-# end fork
-# fork defences
 
 # The block by which jurors have had the time to run all drawn cases.
 busy_until: public(uint256)
-# By case: the block from which its phases count. It is 0 in cases that were drawn before this fork.
+# By case: the block from which its phases count. It is 0 in cases that were drawn before the fork `defences`.
 turn_block: public(HashMap[uint256, uint256])
-# By case: 1 plus the costs that no miner has repaid; 0 until a conviction under this fork.
+# By case: 1 plus the costs that no miner has repaid; 0 until a conviction under the fork `defences`.
 _unpaid: HashMap[uint256, uint256]
 # By job, k and role (see `_repay`): the further case whose costs a convicted assignment repays.
 repaid_case: public(HashMap[uint256, HashMap[uint256, uint256[3]]])
-# end fork
 
 @deploy
 def __init__(
     genesis_seconds: uint256, period_seconds: uint256, wait_blocks: uint256, phase_blocks: uint256,
     unit_fuel_max: uint256, bond_min: uint256, fixed: uint256, cover: uint256, limit: uint256, results_version: uint256,
-    # fork wages
     court_fuel_max: uint256,
-    # end fork
-    # fork defences
     fuel_per_block: uint256,
-    # end fork
 ):
     GENESIS_SECONDS = genesis_seconds
     PERIOD_SECONDS = period_seconds
     WAIT_BLOCKS = wait_blocks
     PHASE_BLOCKS = phase_blocks
     UNIT_FUEL_MAX = unit_fuel_max
-    # fork wages
     COURT_FUEL_MAX = court_fuel_max
-    # end fork
     BOND_MIN = bond_min
     FIXED = fixed
     COVER = cover
     LIMIT = limit
     RESULTS_VERSION = results_version
-    # fork defences
     FUEL_PER_BLOCK = fuel_per_block
-    # end fork
 
 # ---------------------------------------------------------------- cases
 
@@ -299,12 +281,7 @@ def ask(program_id: bytes32, fuel_limit: uint256, input: Bytes[ASK_MAX]) -> uint
     """
     developer: address = staticcall ProgramRegistry(PROGRAM_REGISTRY).program(program_id)
     assert developer == PROGRAM_REGISTRY, "Court: the program is not pinned"
-    # until wages
-    assert fuel_limit <= UNIT_FUEL_MAX, "Court: the fuel limit is too high"
-    # end until
-    # fork wages
     assert fuel_limit <= COURT_FUEL_MAX, "Court: the fuel limit is too high"
-    # end fork
 
     # An enclave decrypts its input and a juror cannot, so an honest receipt would contradict the jury. The check
     # reads the input and not the job's flags, because a reorganisation can give a job's number to another job.
@@ -336,10 +313,8 @@ def ask(program_id: bytes32, fuel_limit: uint256, input: Bytes[ASK_MAX]) -> uint
     self._cases[case].floor_price = staticcall WorkLedger(WORK_LEDGER).floor_price()
     self._cases[case].gas_price = self._gas_price(block.basefee)
     self._cases[case].results_version = RESULTS_VERSION
-    # fork wages
     # A juror's time follows the limit, not the fuel used. The minimum makes attempts to frame a miner costly.
     self.paid_fuel[case] = max(fuel_limit, UNIT_FUEL_MAX)
-    # end fork
     deposit: uint256 = self._deposit(case)
     assert msg.value >= deposit, "Court: the value is below the deposit"
     log Asked(
@@ -360,14 +335,12 @@ def draw(unit_id: bytes32):
         if juror != empty(address):
             self._jurors[case][juror] += 1
     self._cases[case].drawn_block = block.number
-    # fork defences
     # With a fixed deadline, earlier cases could use up the jurors' time and so burn this deposit. Jurors give
     # up a run when its phase ends, so no case needs more than a phase. The two further blocks cover the
     # rounding, and the time that any run may take.
     turn: uint256 = max(self.busy_until, block.number)
     self.turn_block[case] = turn
     self.busy_until = turn + min(self._cases[case].fuel_limit // FUEL_PER_BLOCK + 2, PHASE_BLOCKS)
-    # end fork
     log Drawn(case=case, unit_id=unit_id, seats=seats)
     self._pay(msg.sender, self._draw_fee(case))
 
@@ -452,9 +425,7 @@ def claim(cases: DynArray[uint256, CLAIM_MAX]):
 def convict(receipt: Bytes[192], signature: Bytes[65]):
     """
     @notice Penalise the miner of a receipt that contradicts its unit's result. The sender gains nothing.
-    # fork defences
             If the assignment is convicted already, the miner only repays the costs of the unit's case.
-    # end fork
     @param signature The miner's signature of the receipt's hash: r ‖ s ‖ y parity.
     """
     assert len(receipt) == 192 and slice(receipt, 0, 15) == b"noria/receipt/1", "Court: not a receipt"
@@ -470,20 +441,15 @@ def convict(receipt: Bytes[192], signature: Bytes[65]):
     place: Place = staticcall JobMarket(JOB_MARKET).place(job, k)
     assert place.miner == miner, "Court: not the miner of this assignment"
     assert job >= self._since(), "Court: the job is older than the rules"
-    # until defences
-    assert self._convictions[job][k].case == 0, "Court: convicted already"
-    # end until
 
     case: uint256 = self.latest[unit_id]
     result: Answer = self._result(case)
     assert result.seats != 0, "Court: the unit has no result"
     assert status != result.status or output_id != result.output_id or fuel != result.fuel, "Court: the receipt is correct"
     self._settle(case)
-    # fork defences
     if self._convictions[job][k].case != 0:
         self._repay(miner, job, k, case)
         return
-    # end fork
 
     # Accomplices without bond could otherwise use up a result for free.
     available: uint256 = self._available(miner)
@@ -491,17 +457,10 @@ def convict(receipt: Bytes[192], signature: Bytes[65]):
     # The registry burns half of a penalty, so each wei of compensation costs two.
     room: uint256 = (available - FIXED) // 2
     refund: uint256 = min(min(place.committed, COVER), room)
-    # until defences
-    costs: uint256 = 0
-    if self._cases[case].convictions == 0:
-        costs = min(self._fees(case, result.seats) + self._draw_fee(case), room - refund)
-    # end until
-    # fork defences
     # The rest stays due. Otherwise an accomplice that can pay only FIXED would spare the liar these costs.
     unpaid: uint256 = self._unpaid_costs(case)
     costs: uint256 = min(unpaid, room - refund)
     self._unpaid[case] = unpaid - costs + 1
-    # end fork
     penalty: uint256 = FIXED + 2 * (refund + costs)
     self._cases[case].convictions += 1
     self._convictions[job][k] = Conviction(case=case, refunded=refund)
@@ -546,12 +505,7 @@ def rules() -> Rules:
     return Rules(
         wait_blocks=WAIT_BLOCKS,
         phase_blocks=PHASE_BLOCKS,
-        # until wages
-        fuel_limit_max=UNIT_FUEL_MAX,
-        # end until
-        # fork wages
         fuel_limit_max=COURT_FUEL_MAX,
-        # end fork
         fixed=FIXED,
         cover=COVER,
         limit=LIMIT,
@@ -568,13 +522,8 @@ def price(fuel_limit: uint256, base_fee: uint256) -> uint256:
     @notice The deposit of a new case, in wei.
     @param base_fee The expected base fee, which a read-only call cannot see.
     """
-    # until wages
-    return self._price(fuel_limit, staticcall WorkLedger(WORK_LEDGER).floor_price(), self._gas_price(base_fee))
-    # end until
-    # fork wages
     fuel: uint256 = max(fuel_limit, UNIT_FUEL_MAX)
     return self._price(fuel, staticcall WorkLedger(WORK_LEDGER).floor_price(), self._gas_price(base_fee))
-    # end fork
 
 @external
 @view
@@ -587,9 +536,7 @@ def case(number: uint256) -> Case:
         return empty(Case)
     record: Record = self._cases[number]
     phase: uint256 = PHASE_BLOCKS if record.drawn_block != 0 else 0
-    # fork defences
     turn: uint256 = max(record.drawn_block, self.turn_block[number])
-    # end fork
     return Case(
         stage=stage,
         unit_id=record.unit_id,
@@ -599,14 +546,8 @@ def case(number: uint256) -> Case:
         asked_block=record.asked_block,
         seed_block=self._seed_block(number) if stage == ASKED else 0,
         drawn_block=record.drawn_block,
-        # until defences
-        last_seal_block=record.drawn_block + phase,
-        last_reveal_block=record.drawn_block + 2 * phase,
-        # end until
-        # fork defences
         last_seal_block=turn + phase,
         last_reveal_block=turn + 2 * phase,
-        # end fork
         deposit=self._deposit(number),
         floor_price=record.floor_price,
         gas_price=record.gas_price,
@@ -677,7 +618,6 @@ def available(miner: address) -> uint256:
     """
     return self._available(miner)
 
-# fork defences
 @external
 @view
 def unpaid_costs(case: uint256) -> uint256:
@@ -686,7 +626,6 @@ def unpaid_costs(case: uint256) -> uint256:
     """
     return self._unpaid_costs(case)
 
-# end fork
 # ---------------------------------------------------------------- internal functions
 
 @internal
@@ -701,9 +640,7 @@ def _stage(case: uint256) -> uint256:
     drawn: uint256 = self._cases[case].drawn_block
     if drawn == 0:
         return ASKED if block.number <= self._cases[case].asked_block + DRAW_WITHIN else OVER
-    # fork defences
     drawn = max(drawn, self.turn_block[case])
-    # end fork
     if block.number <= drawn + PHASE_BLOCKS:
         return SEALING
     return REVEALING if block.number <= drawn + 2 * PHASE_BLOCKS else OVER
@@ -808,12 +745,7 @@ def _gas_price(base_fee: uint256) -> uint256:
 @internal
 @pure
 def _seat_fee(fuel: uint256, floor_price: uint256, gas_price: uint256) -> uint256:
-    # until wages
-    # Two runs at the market price, which is twice the floor price.
-    # end until
-    # fork wages
     # Two runs at twice the floor price.
-    # end fork
     return 4 * fuel * floor_price + SEAT_GAS * gas_price
 
 @internal
@@ -824,13 +756,8 @@ def _price(fuel_limit: uint256, floor_price: uint256, gas_price: uint256) -> uin
 @internal
 @view
 def _deposit(case: uint256) -> uint256:
-    # until wages
-    return self._price(self._cases[case].fuel_limit, self._cases[case].floor_price, self._cases[case].gas_price)
-    # end until
-    # fork wages
     fuel: uint256 = max(self._cases[case].fuel_limit, self.paid_fuel[case])
     return self._price(fuel, self._cases[case].floor_price, self._cases[case].gas_price)
-    # end fork
 
 @internal
 @view
@@ -842,9 +769,7 @@ def _draw_fee(case: uint256) -> uint256:
 def _fees(case: uint256, seats: uint256) -> uint256:
     # What `seats` seats with the leading answer earn.
     fuel: uint256 = self._votes[case][self._cases[case].tally >> 8] >> 16
-    # fork wages
     fuel = max(fuel, self.paid_fuel[case])
-    # end fork
     return seats * self._seat_fee(fuel, self._cases[case].floor_price, self._cases[case].gas_price)
 
 @internal
@@ -872,14 +797,13 @@ def _due(job: uint256, k: uint256) -> uint256:
     place: Place = staticcall JobMarket(JOB_MARKET).place(job, k)
     return min(place.committed, COVER) - self._convictions[job][k].refunded
 
-# fork defences
 @internal
 @view
 def _unpaid_costs(case: uint256) -> uint256:
     if self._unpaid[case] != 0:
         return self._unpaid[case] - 1
     seats: uint256 = self._result(case).seats
-    # A conviction from before this fork has left no record of what it has repaid.
+    # A conviction from before the fork `defences` has left no record of what it has repaid.
     if seats == 0 or self._cases[case].convictions != 0:
         return 0
     return self._fees(case, seats) + self._draw_fee(case)
@@ -903,7 +827,6 @@ def _repay(miner: address, job: uint256, k: uint256, case: uint256):
     log Repaid(miner=miner, job=job, k=k, case=case, amount=amount)
     self._take(miner, 2 * amount, job, 0, asker)
 
-# end fork
 @internal
 def _take(miner: address, penalty: uint256, job: uint256, compensation: uint256, asker: address):
     period: uint256 = self._period()

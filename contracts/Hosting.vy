@@ -271,13 +271,11 @@ def collect(app: bytes32, lease: bytes32, time: uint256, members: address[3], re
     spent: uint256 = seat.spent - min(seat.spent, bucket * (block.timestamp - seat.time) // DAY)
     # Use never touches the last seven days' rent.
     available: uint256 = min(bucket - spent, escrow - min(escrow, 7 * DAILY_RENT * price))
-    # fork repairs
     if tenure.left_block != 0:
         # A dismissed host gets at most the bucket's level at its dismissal. `seat.time` can be later than that.
         level: int256 = convert(bucket - seat.spent, int256)
         level += convert(bucket, int256) * (convert(tenure.left_time, int256) - convert(seat.time, int256)) // convert(DAY, int256)
         available = min(available, convert(max(level, 0), uint256))
-    # end fork
     use: uint256 = min(max(fuel, tenure.fuel) - tenure.fuel, available // price) * price
     assert rent + use > 0, "Hosting: nothing to collect"
 
@@ -286,11 +284,6 @@ def collect(app: bytes32, lease: bytes32, time: uint256, members: address[3], re
     self.apps[app].seats[tenure.seat].spent = spent + use
     self.apps[app].seats[tenure.seat].time = block.timestamp
     self.apps[app].escrow = escrow - use
-    # until defences
-    if lease == self.apps[app].lease:
-        self.apps[app].has_paid = True
-    # end until
-    # fork defences
     # Hosts take this flag for proof that the history has begun. The hosts of an earlier lease can sign any head.
     has_begun: bool = lease == self.apps[app].lease
     for member: address in members:
@@ -298,7 +291,6 @@ def collect(app: bytes32, lease: bytes32, time: uint256, members: address[3], re
             has_begun = False
     if has_begun:
         self.apps[app].has_paid = True
-    # end fork
     if escrow == 0 and self.apps[app].state == OPEN:
         self._close(app)
     log Collected(app=app, host=msg.sender, rent=rent, use=use)
@@ -316,7 +308,6 @@ def top_up(app: bytes32):
     self.apps[app].escrow += msg.value
     log Funded(app=app, amount=msg.value)
 
-# fork defences
 @external
 @payable
 def top_up_for(app: bytes32, owner: address):
@@ -328,7 +319,6 @@ def top_up_for(app: bytes32, owner: address):
     self.apps[app].escrow += msg.value
     log Funded(app=app, amount=msg.value)
 
-# end fork
 @external
 def change(app: bytes32, leader: address, follower: address, head: bytes32, signatures: Bytes[130]):
     """
@@ -396,11 +386,9 @@ def assign(app: bytes32):
             # A host that returns while it could still collect keeps its claim, so that a reset cancels no rent.
             old: Tenure = self.tenures[app][host]
             unpaid: uint256 = old.left_time - min(old.rent_until, old.left_time) if block.number <= old.left_block + CLOSE_BLOCKS else 0
-            # fork repairs
             if old.lease == lease:
                 # The other hosts have dismissed it, so its claim may be for a time of absence.
                 unpaid = 0
-            # end fork
             self.tenures[app][host] = Tenure(
                 lease=lease, seat=seat, rent_until=block.timestamp - unpaid, fuel=old.fuel, left_time=0, left_block=0, declined=False
             )
@@ -427,7 +415,6 @@ def claim():
 
 # ---------------------------------------------------------------- views
 
-# fork defences
 @external
 @view
 def owner_of(app: bytes32) -> address:
@@ -436,7 +423,6 @@ def owner_of(app: bytes32) -> address:
     """
     return self.apps[app].owner
 
-# end fork
 @external
 @view
 def hosted(miner: address) -> DynArray[bytes32, HOSTED_MAX]:

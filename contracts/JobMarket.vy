@@ -25,16 +25,12 @@ interface MinerRegistry:
     def draw(seed: bytes32) -> Drawn: view
     def terms(miner: address) -> Drawn: view
 
-# fork enclaves
 interface AttestationRegistry:
     def offer(miner: address) -> Drawn: view
 
-# end fork
-# fork court
 interface Court:
     def note_job(job: uint256): nonpayable
 
-# end fork
 interface ProgramRegistry:
     def program(program_id: bytes32) -> (address, uint256): view
 
@@ -82,13 +78,7 @@ struct Hired:
     royalty: uint256
     requester: address
     session_key: address
-    # until wages
-    # Whether the assignment's batches can earn credit.
-    creditable: bool
-    # end until
-    # fork wages
     is_public: bool
-    # end fork
 
 event Opened:
     job: indexed(uint256)
@@ -124,24 +114,14 @@ CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 MINER_REGISTRY: constant(address) = 0x4E6f726961000000000000000000000000000002
 SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
 PROGRAM_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000007
-# fork enclaves
 ATTESTATION_REGISTRY: constant(address) = 0x4e6F726961000000000000000000000000000009
-# end fork
-# fork court
 COURT: constant(address) = 0x4e6f726961000000000000000000000000000006
-# end fork
 
 MINERS_MAX: constant(uint256) = 16
 PLACES_MAX: constant(uint256) = 64
 TRIES_MAX: constant(uint256) = 64
 ASSIGN_AFTER: constant(uint256) = 2
-# until wages
-ASSIGN_WITHIN: constant(uint256) = 64
-REPLICAS_FOR_CREDIT: constant(uint256) = 2
-# end until
-# fork wages
 ASSIGN_WITHIN: constant(uint256) = 1024
-# end fork
 
 OPEN: constant(uint256) = 1
 ASSIGNED: constant(uint256) = 2
@@ -201,9 +181,7 @@ def __init__(close_blocks: uint256):
 def open(
     program_id: bytes32, details_hash: bytes32, session_key: address, max_price: uint256, miners: uint256,
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256,
-    # fork wages
     developer: address = empty(address),
-    # end fork
 ) -> uint256:
     """
     @notice Open a job with the value sent as its budget. `assign` then draws its miners.
@@ -213,28 +191,16 @@ def open(
     @param max_price Maximum price in wei per fuel, including the royalty.
     @param miners Number of miners to draw, 1 to 16.
     @param replicas Number of miners that run each unit, 1 to `miners`.
-    # until wages
-    @param is_public Whether the inputs may be published. Credit requires this.
-    # end until
-    # fork wages
     @param is_public Whether a block's certificate may publish the input of a unit.
-    # end fork
     @param share Initial cap of each assignment, in wei.
     @param deadline Time in Unix seconds from which any account may close the job; 0 for no deadline.
-    # fork wages
     @param developer The job pays the program's royalty only if this address has published the program.
-    # end fork
     @return The job's number.
     """
     job: uint256 = 0
     head: uint256 = 0
     job, head = self._open(
-        # until wages
-        program_id, details_hash, session_key, max_price, miners, replicas, is_public, share, deadline
-        # end until
-        # fork wages
         program_id, details_hash, session_key, max_price, miners, replicas, is_public, share, deadline, developer
-        # end fork
     )
     self._heads[job] = head | (OPEN << STATE_AT)
     return job
@@ -244,39 +210,24 @@ def open(
 def open_directed(
     program_id: bytes32, details_hash: bytes32, session_key: address, max_price: uint256, miners: uint256,
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256, named: DynArray[address, MINERS_MAX],
-    # fork wages
     developer: address = empty(address),
-    # end fork
 ) -> uint256:
-    # until wages
-    """
-    @notice Open a job with distinct miners that the requester chooses. They are paid but earn no credit.
-    # end until
-    # fork wages
     """
     @notice Open a job with distinct miners that the requester chooses.
-    # end fork
     """
     assert len(named) == miners, "JobMarket: not as many names as miners"
     job: uint256 = 0
     head: uint256 = 0
     job, head = self._open(
-        # until wages
-        program_id, details_hash, session_key, max_price, miners, replicas, is_public, share, deadline
-        # end until
-        # fork wages
         program_id, details_hash, session_key, max_price, miners, replicas, is_public, share, deadline, developer
-        # end fork
     )
     most: uint256 = max_price - self._royalty(job, head)
     taken: DynArray[address, PLACES_MAX] = []
     for miner: address in named:
         assert miner not in taken, "JobMarket: a miner is named twice"
         offer: Drawn = staticcall MinerRegistry(MINER_REGISTRY).terms(miner)
-        # fork enclaves
         if not offer.eligible:
             offer = staticcall AttestationRegistry(ATTESTATION_REGISTRY).offer(miner)
-        # end fork
         assert offer.eligible, "JobMarket: a named miner cannot be hired"
         assert offer.ask_price <= most, "JobMarket: a named miner asks for more than the highest price"
         self._hire(job, len(taken), miner, offer.ask_price)
@@ -332,23 +283,14 @@ def raise_cap(job: uint256, k: uint256, amount: uint256):
     log CapRaised(job=job, k=k, cap=(account & WEI_MAX) + amount)
 
 @external
-# until defences
-def close(job: uint256):
-# end until
-# fork defences
 def close(job: uint256, session_key: address = empty(address)):
-# end fork
     """
     @notice Close a job. The requester can do so at any time, and any account after the deadline. Miners then have
             T_CLOSE blocks to commit the authorised amounts. A job without miners ends at once.
-    # fork defences
     @param session_key If given, the job must be the sender's and have this key. A reorganisation can give a job's
            number to another job.
-    # end fork
     """
-    # fork defences
     self._require_own(job, session_key)
-    # end fork
     head: uint256 = self._require_job(job)
     if msg.sender != convert(head & LOW_160, address):
         deadline: uint256 = self._money[job] >> 192
@@ -365,14 +307,8 @@ def close(job: uint256, session_key: address = empty(address)):
 
 @external
 def assign(job: uint256):
-    # until wages
-    """
-    @notice Draw a job's miners, 2 to 64 blocks after its opening. The seed is the prevRandao of the block after the
-    # end until
-    # fork wages
     """
     @notice Draw a job's miners, 2 to 1024 blocks after its opening. The seed is the prevRandao of the block after the
-    # end fork
             opening, or of the epoch's first block if that is later. The draw uses the miners' terms from the start
             of the epoch. Within an epoch, neither the caller nor a miner that knows the seed can therefore steer
             the result.
@@ -392,33 +328,19 @@ def assign(job: uint256):
     self._heads[job] = (head & ~STATE_BITS) | (ASSIGNED << STATE_AT) | (places << PLACES_AT)
 
 @external
-# until defences
-def refund(job: uint256):
-# end until
-# fork defences
 def refund(job: uint256, session_key: address = empty(address)):
-# end fork
     """
     @notice Return the uncommitted budget, T_CLOSE blocks after `close` or if the job was not assigned in time.
-    # fork defences
     @param session_key As in `close`.
-    # end fork
     """
-    # fork defences
     self._require_own(job, session_key)
-    # end fork
     head: uint256 = self._require_job(job)
     state: uint256 = (head & STATE_BITS) >> STATE_AT
     if state == OPEN:
         opened: uint256 = (head >> OPENED_AT) & LOW_32
-        # until wages
-        assert block.number > opened + ASSIGN_WITHIN, "JobMarket: it can still be assigned"
-        # end until
-        # fork wages
         # The requester could also call `close`, but older clients cancel with this call after 64 blocks.
         is_requester: bool = msg.sender == convert(head & LOW_160, address)
         assert is_requester or block.number > opened + ASSIGN_WITHIN, "JobMarket: it can still be assigned"
-        # end fork
     else:
         assert state == CLOSING, "JobMarket: not closed, or refunded already"
         closing: uint256 = (head >> CLOSING_AT) & LOW_32
@@ -533,7 +455,6 @@ def places(job: uint256) -> DynArray[Place, PLACES_MAX]:
         found.append(self._place(job, k))
     return found
 
-# fork defences
 @external
 @view
 def is_of(job: uint256, requester: address, session_key: address) -> bool:
@@ -542,7 +463,6 @@ def is_of(job: uint256, requester: address, session_key: address) -> bool:
     """
     return self._is_of(job, requester, session_key)
 
-# end fork
 @external
 @view
 def close_blocks() -> uint256:
@@ -558,9 +478,7 @@ def close_blocks() -> uint256:
 def _open(
     program_id: bytes32, details_hash: bytes32, session_key: address, max_price: uint256, miners: uint256,
     replicas: uint256, is_public: bool, share: uint256, deadline: uint256,
-    # fork wages
     chosen: address,
-    # end fork
 ) -> (uint256, uint256):
     # Stores all words but the first. Returns the first without the state and the number of assignments.
     assert 0 < miners and miners <= MINERS_MAX, "JobMarket: a job has 1 to 16 miners"
@@ -571,17 +489,13 @@ def _open(
     developer: address = empty(address)
     royalty: uint256 = 0
     developer, royalty = staticcall ProgramRegistry(PROGRAM_REGISTRY).program(program_id)
-    # fork wages
     # Any account can publish any id, so the requester must agree to the developer.
     if developer != chosen:
         royalty = 0
-    # end fork
     assert royalty <= max_price, "JobMarket: the royalty alone is above the highest price"
     job: uint256 = self.job_count + 1
     self.job_count = job
-    # fork court
     extcall Court(COURT).note_job(job)
-    # end fork
     head: uint256 = (
         convert(msg.sender, uint256) | (block.number << OPENED_AT) | (miners << MINERS_AT) | (replicas << REPLICAS_AT)
     )
@@ -610,13 +524,8 @@ def _draw(
         if k == until:
             break
         drawn: Drawn = staticcall MinerRegistry(MINER_REGISTRY).draw(
-            # until wages
-            keccak256(abi_encode(randao, job, k, attempt))
-            # end until
-            # fork wages
             # The seed omits the job's number, which a proposer can choose by opening jobs of its own first.
             keccak256(abi_encode(randao, head & LOW_160, self._keys[job], k, attempt))
-            # end fork
         )
         if not drawn.eligible or drawn.ask_price > most or drawn.miner in taken:
             continue
@@ -673,7 +582,6 @@ def _require_requester(job: uint256) -> uint256:
     assert msg.sender == convert(head & LOW_160, address), "JobMarket: only the requester may"
     return head
 
-# fork defences
 @internal
 @view
 def _is_of(job: uint256, requester: address, session_key: address) -> bool:
@@ -690,7 +598,6 @@ def _require_own(job: uint256, session_key: address):
     if session_key != empty(address):
         assert self._is_of(job, msg.sender, session_key), "JobMarket: another job has this number"
 
-# end fork
 @internal
 @view
 def _require_running(job: uint256) -> uint256:
@@ -742,16 +649,5 @@ def _hired_at(job: uint256, k: uint256, head: uint256) -> Hired:
         royalty=royalty >> 160,
         requester=convert(head & LOW_160, address),
         session_key=convert(self._keys[job] & LOW_160, address),
-        # until wages
-        creditable=(
-            head & OPEN_INPUTS != 0
-            and head & DIRECTED == 0
-            and (head >> REPLICAS_AT) & 255 >= REPLICAS_FOR_CREDIT
-            # The draw may have found fewer miners than requested.
-            and (head >> PLACES_AT) & 255 >= REPLICAS_FOR_CREDIT
-        ),
-        # end until
-        # fork wages
         is_public=head & OPEN_INPUTS != 0,
-        # end fork
     )

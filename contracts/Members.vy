@@ -15,11 +15,9 @@ event Vouched:
     account: indexed(address)
     yes: bool
 
-# fork repairs
 event Retired:
     founder: indexed(address)
 
-# end fork
 FOUNDERS_MAX: constant(uint256) = 64
 PAGE: constant(uint256) = 256
 
@@ -27,12 +25,10 @@ FOUNDERS: immutable(DynArray[address, FOUNDERS_MAX])
 
 # For the founder with index i, bit i is its yes and bit 64 + i its no.
 _votes: HashMap[address, uint256]
-# fork repairs
 # Bit i is set once the founder with index i has retired.
 _retired: uint256
 # For each founder, bit i is the yes of the founder with index i to its retirement.
 _retire_votes: HashMap[address, uint256]
-# end fork
 
 @deploy
 def __init__(founders: DynArray[address, FOUNDERS_MAX]):
@@ -54,7 +50,6 @@ def welcome(account: address):
     if self._votes[account] & (bit | bit << FOUNDERS_MAX) == 0:
         self._vote(bit, account, True)
 
-# fork repairs
 @external
 def retire(founder: address, yes: bool):
     """
@@ -166,53 +161,6 @@ def _select(bits: uint256) -> DynArray[address, FOUNDERS_MAX]:
         rest = rest >> 1
     return found
 
-# end fork
-# until repairs
-@external
-@view
-def founders() -> DynArray[address, FOUNDERS_MAX]:
-    """
-    @notice The founders, who stay members whatever the others vote.
-    """
-    return FOUNDERS
-
-@external
-@view
-def objectors(account: address) -> DynArray[address, FOUNDERS_MAX]:
-    """
-    @notice The founders whose vote on an account is no.
-    """
-    found: DynArray[address, FOUNDERS_MAX] = []
-    noes: uint256 = self._votes[account] >> FOUNDERS_MAX
-    for founder: address in FOUNDERS:
-        if noes & 1 == 1:
-            found.append(founder)
-        noes = noes >> 1
-    return found
-
-@external
-@view
-def members(among: DynArray[address, PAGE]) -> DynArray[address, PAGE]:
-    """
-    @notice The members among some accounts, in the same order.
-    """
-    found: DynArray[address, PAGE] = []
-    for account: address in among:
-        if account in FOUNDERS or (self._votes[account] != 0 and self._votes[account] >> FOUNDERS_MAX == 0):
-            found.append(account)
-    return found
-
-@internal
-@view
-def _bit() -> uint256:
-    bit: uint256 = 1
-    for founder: address in FOUNDERS:
-        if founder == msg.sender:
-            return bit
-        bit = bit << 1
-    raise "Members: only a founder vouches"
-
-# end until
 @internal
 def _vote(bit: uint256, account: address, yes: bool):
     others: uint256 = self._votes[account] & ~(bit | bit << FOUNDERS_MAX)

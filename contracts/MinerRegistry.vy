@@ -17,9 +17,7 @@
 interface Consensus:
     def genesis_root() -> bytes32: view
     def wake(index: uint256): nonpayable
-    # fork wages
     def is_asleep(index: uint256) -> bool: view
-    # end fork
 
 struct Miner:
     # The miner's index plus 1; 0 if it is not registered.
@@ -128,10 +126,8 @@ JAIL_EPOCHS: immutable(uint256)
 BOND_MIN: immutable(uint256)
 BOND_PER_CAPACITY: immutable(uint256)
 MINERS_MAX: immutable(uint256)
-# fork defences
-# The time of this fork, in Unix seconds.
+# The time of the fork `defences`, in Unix seconds.
 FORK_SECONDS: immutable(uint256)
-# end fork
 
 _miners: HashMap[address, Record]
 # The proven owner of each BLS key, by the key's hash.
@@ -155,9 +151,7 @@ owed: public(HashMap[address, uint256])
 def __init__(
     genesis_seconds: uint256, epoch_seconds: uint256, unbonding_epochs: uint256, jail_epochs: uint256,
     bond_min: uint256, bond_per_capacity: uint256, miners_max: uint256,
-    # fork defences
     fork_seconds: uint256,
-    # end fork
 ):
     GENESIS_SECONDS = genesis_seconds
     EPOCH_SECONDS = epoch_seconds
@@ -166,9 +160,7 @@ def __init__(
     BOND_MIN = bond_min
     BOND_PER_CAPACITY = bond_per_capacity
     MINERS_MAX = miners_max
-    # fork defences
     FORK_SECONDS = fork_seconds
-    # end fork
 
 # ---------------------------------------------------------------- for miners
 
@@ -185,9 +177,7 @@ def register(bls_key: Bytes[48], proof: Bytes[96], peer_id: Bytes[64], capacity:
     @param capacity Fuel offered per epoch. The bond must cover it.
     @param ask_price Minimum price in wei per fuel.
     """
-    # fork wages
     self._require_early()
-    # end fork
     miner: Record = self._miners[msg.sender]
     assert miner.place == 0, "MinerRegistry: registered already"
     assert len(bls_key) == 48, "MinerRegistry: a BLS key has 48 bytes"
@@ -225,9 +215,7 @@ def update(peer_id: Bytes[64], capacity: uint256, ask_price: uint256):
     @notice Change the miner's terms at once. One change per epoch is allowed, and registration counts as one. Until
             the epoch ends, draws use the old capacity and skip this miner.
     """
-    # fork wages
     self._require_early()
-    # end fork
     self._require_registered(msg.sender)
     epoch: uint256 = self._epoch()
     assert self._miners[msg.sender].times >> 128 <= epoch, "MinerRegistry: one change per epoch"
@@ -238,16 +226,12 @@ def update(peer_id: Bytes[64], capacity: uint256, ask_price: uint256):
 def add_bond():
     """
     @notice Add the value sent to the bond.
-    # fork defences
             The bond must then be at least BOND_MIN.
-    # end fork
     """
     self._require_registered(msg.sender)
     assert msg.value > 0, "MinerRegistry: nothing to add"
     self._miners[msg.sender].bond += msg.value
-    # fork defences
     assert self._miners[msg.sender].bond >= BOND_MIN, "MinerRegistry: the bond is below the least one"
-    # end fork
     self._log_bond(msg.sender)
 
 @external
@@ -257,9 +241,7 @@ def unbond(amount: uint256):
             epochs, and stays slashable until its withdrawal. Another call restarts the wait for the whole amount.
     @param amount Amount in wei. The remaining bond must be 0 (to leave) or at least BOND_MIN.
     """
-    # fork wages
     self._require_early()
-    # end fork
     self._require_registered(msg.sender)
     bond: uint256 = self._miners[msg.sender].bond
     assert amount > 0 and amount <= bond, "MinerRegistry: not an amount that the bond has"
@@ -274,18 +256,12 @@ def unbond(amount: uint256):
 def withdraw(miner: address):
     """
     @notice Pay out the unbonded amount after its waiting time. If no bond remains, free the miner's index.
-    # fork defences
             A bond that has been too small for a vote for that time is paid out too.
-    # end fork
     @dev Any account can call this, for example to free a slashed miner's index. The money always goes to the miner.
     """
     self._require_registered(miner)
     free_epoch: uint256 = self._miners[miner].free_epoch
-    # until defences
-    assert free_epoch != 0 and self._epoch() >= free_epoch, "MinerRegistry: still bound"
-    # end until
-    # fork defences
-    # Nothing records when a bond became too small before this fork, so its wait begins with the fork.
+    # Nothing records when a bond became too small before `defences`, so its wait begins with that fork.
     has_lapsed: bool = (
         not self._has_vote(self._miners[miner].bond)
         and block.timestamp >= FORK_SECONDS + UNBONDING_EPOCHS * EPOCH_SECONDS
@@ -294,7 +270,6 @@ def withdraw(miner: address):
     if has_lapsed:
         self._miners[miner].unbonding += self._miners[miner].bond
         self._miners[miner].bond = 0
-    # end fork
     assert self._miners[miner].holds == 0, "MinerRegistry: a case is open"
     amount: uint256 = self._miners[miner].unbonding
     self._miners[miner].unbonding = 0
@@ -320,7 +295,6 @@ def wake():
     extcall Consensus(CONSENSUS).wake(self._miners[msg.sender].place - 1)
     log Woken(miner=msg.sender, epoch=epoch)
 
-# fork wages
 @external
 def suspend(miner: address):
     """
@@ -334,7 +308,6 @@ def suspend(miner: address):
     self._set_capacity(miner, 0)
     log Updated(miner=miner, capacity=0, ask_price=self._miners[miner].ask_price)
 
-# end fork
 @external
 def claim():
     """
@@ -361,14 +334,9 @@ def slash(miner: address, prover: address):
     self._miners[miner].bond = 0
     self._miners[miner].unbonding = 0
     # The index stays reserved for one unbonding period.
-    # until defences
-    self._miners[miner].free_epoch = epoch + UNBONDING_EPOCHS
-    # end until
-    # fork defences
     # A miner without funds is waiting already, and could renew its index with offences that cost it nothing.
     if taken > 0:
         self._miners[miner].free_epoch = epoch + UNBONDING_EPOCHS
-    # end fork
     times: uint256 = self._miners[miner].times
     self._miners[miner].times = max(times & LOW_128, epoch + JAIL_EPOCHS) | (times & ~LOW_128)
     self._miners[miner].slashed = epoch + 1
@@ -395,11 +363,9 @@ def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, 
     if bond > 0 and from_bond == bond:
         # No bond remains. The index becomes free once no voting set contains the miner.
         self._miners[miner].free_epoch = self._epoch() + UNBONDING_EPOCHS
-    # fork defences
     if self._has_vote(bond) and not self._has_vote(bond - from_bond):
         # Unless the miner restores its bond within this wait, `withdraw` frees its index.
         self._miners[miner].free_epoch = self._epoch() + UNBONDING_EPOCHS
-    # end fork
     self._fit_capacity(miner)
     self._divide(miner, False, taken, wronged, loss, prover)
     return taken
@@ -570,7 +536,6 @@ def _offer(miner: address) -> Drawn:
         ),
     )
 
-# fork wages
 @internal
 @view
 def _require_early():
@@ -578,7 +543,6 @@ def _require_early():
     elapsed: uint256 = (block.timestamp - GENESIS_SECONDS) % EPOCH_SECONDS
     assert 4 * elapsed < 3 * EPOCH_SECONDS, "MinerRegistry: not in the last quarter of an epoch"
 
-# end fork
 @internal
 @view
 def _require_registered(miner: address):
@@ -616,13 +580,11 @@ def _set_terms(miner: address, epoch: uint256, peer_id: Bytes[64], capacity: uin
     self._set_capacity(miner, capacity)
     log Updated(miner=miner, capacity=capacity, ask_price=ask_price)
 
-# fork defences
 @internal
 @view
 def _has_vote(bond: uint256) -> bool:
     return 2 * bond >= BOND_MIN
 
-# end fork
 @internal
 @view
 def _cover(bond: uint256) -> uint256:

@@ -152,10 +152,8 @@ TEXT_MAX: constant(uint256) = 1_024
 PAGES_MAX: constant(uint256) = 5
 DECIMALS_MAX: constant(uint256) = 36
 FUEL_MAX: constant(uint256) = 10**9
-# fork applications
 # For a computation, which is a text source without pages.
 COMPUTATION_FUEL_MAX: constant(uint256) = 2 * 10**10
-# end fork
 EVERY_MAX: constant(uint256) = 86_400
 SIGNERS_MAX: constant(uint256) = 31
 QUORUM_MAX: constant(uint256) = 21
@@ -261,20 +259,10 @@ def publish(terms: uint256[2], document: Bytes[DOCUMENT_MAX]) -> bytes32:
     pages: uint256 = shape >> 72 & 255
     assert (
         shape >> 80 in [NUMBER, TEXT]
-        # until applications
-        and pages != 0
-        # end until
-        # fork applications
         and (pages != 0 or (shape >> 80 == TEXT and shape & LOW_64 != 0))
-        # end fork
         and pages <= PAGES_MAX
         and shape >> 64 & 255 <= DECIMALS_MAX
-        # until applications
-        and shape & LOW_64 <= FUEL_MAX
-        # end until
-        # fork applications
         and shape & LOW_64 <= (FUEL_MAX if pages != 0 else COMPUTATION_FUEL_MAX)
-        # end fork
         and (terms[1] == 0 or terms[1] > LOW_96)
     ), "OracleHub: invalid source terms"
     source: bytes32 = keccak256(concat(abi_encode(terms), document))
@@ -872,16 +860,9 @@ def _magnitude(number: int256) -> uint256:
 @external
 @view
 def price(source: bytes32, callback_gas: uint256, base_fee: uint256) -> uint256:
-    # until applications
-    """
-    @notice The credit that `ask` takes now. Unused gas comes back.
-    """
-    # end until
-    # fork applications
     """
     @notice The credit that `ask` takes now. The gas that the panel does not use comes back, but the callback's counts in full.
     """
-    # end fork
     fee: uint256 = self.sources[source].royalty & LOW_96
     return self._fetching_fee(self._shape(source)) + self._reserve(callback_gas, base_fee) + fee
 

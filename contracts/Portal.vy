@@ -63,7 +63,6 @@ GAS_PRICE_MIN: constant(uint256) = 10**9
 LETTER_ROOM: constant(uint256) = 16_000
 METADATA_GAS: constant(uint256) = 100_000
 LOW_96: constant(uint256) = 2**96 - 1
-# fork repairs
 # No kind of letter has more bytes than this besides its message.
 ENVELOPE_MAX: constant(uint256) = 832
 # A string's offset and length, and one byte more than a name keeps.
@@ -71,9 +70,184 @@ METADATA_MAX: constant(uint256) = 64 + NAME_MAX + 1
 # Interfaces of ERC-165.
 ERC_721: constant(bytes4) = 0x80ac58cd
 NO_INTERFACE: constant(bytes4) = 0xffffffff
-# end fork
 
-# include shared/letters.vy
+# ---------------------------------------------------------------- letters and payments
+# ChildPortal has this section too, and no fork can change a child. Letters must keep their format and limits.
+
+struct Letter:
+    kind: uint256
+    # Chains: 0 for the main chain, or a child's number.
+    source: uint256
+    target: uint256
+    id: bytes32
+    sender: address
+    recipient: address
+    callback_gas: uint256
+    data: Bytes[DATA_MAX]
+
+# The data of the kinds ANSWER and TOKENS.
+struct Answer:
+    answer: Bytes[TEXT_MAX]
+    error: Bytes[TEXT_MAX]
+    courier: address
+    cost: uint256
+
+struct Tokens:
+    main_token: address
+    amount: uint256
+    name: String[NAME_MAX]
+    symbol: String[NAME_MAX]
+    decimals: uint8
+
+event Written:
+    id: indexed(bytes32)
+    hash: indexed(bytes32)
+    target: indexed(uint256)
+    letter: Bytes[LETTER_MAX]
+
+event Delivered:
+    id: indexed(bytes32)
+    hash: indexed(bytes32)
+    success: bool
+
+event Asked:
+    id: indexed(bytes32)
+    requester: indexed(address)
+    counter: uint256
+    source: bytes32
+    input: Bytes[TEXT_MAX]
+    callback_gas: uint256
+    time: uint256
+    refund_to: address
+    budget: uint256
+
+event Closed:
+    id: indexed(bytes32)
+    cost: uint256
+    refund: uint256
+    expired: bool
+
+event Owed:
+    who: indexed(address)
+    amount: uint256
+
+MESSAGE: constant(uint256) = 1
+ANSWER: constant(uint256) = 2
+TOKENS: constant(uint256) = 3
+
+# The states of a letter.
+UNKNOWN: constant(uint256) = 0
+WAITING: constant(uint256) = 1
+FAILED: constant(uint256) = 2
+DONE: constant(uint256) = 3
+
+TEXT_MAX: constant(uint256) = 1_024
+DATA_MAX: constant(uint256) = 4_096
+LETTER_MAX: constant(uint256) = 9 * 32 + DATA_MAX
+NAME_MAX: constant(uint256) = 64
+CALLBACK_GAS_MAX: constant(uint256) = 1_500_000
+# Covers a call to a cold account that delegates to another.
+CALL_GAS: constant(uint256) = 8_000
+LOW_24: constant(uint256) = 2**24 - 1
+
+# Payments that their recipients refused.
+owed: public(HashMap[address, uint256])
+# By source and hash, so that no chain can touch another's letters: reward (248 bits), state (8).
+_letters: HashMap[uint256, HashMap[bytes32, uint256]]
+_counters: HashMap[address, uint256]
+
+@external
+def collect(who: address):
+    """
+    @notice Pay `who` what it refused before. This payment passes on all gas.
+    """
+    amount: uint256 = self.owed[who]
+    assert amount != 0, "Portal: nothing is owed"
+    self.owed[who] = 0
+    assert raw_call(who, b"", value=amount, revert_on_failure=False), "Portal: the recipient refused"
+
+@internal
+def _pay(to: address, amount: uint256):
+    # The recipient gets only the stipend of 2,300 gas, with which it can change no storage.
+    if amount != 0 and not raw_call(to, b"", value=amount, gas=0, revert_on_failure=False):
+        self.owed[to] += amount
+        log Owed(who=to, amount=amount)
+
+@internal
+def _count() -> uint256:
+    counter: uint256 = self._counters[msg.sender]
+    self._counters[msg.sender] = counter + 1
+    return counter
+
+@internal
+def _new_letter(
+    kind: uint256, source: uint256, target: uint256, to: address, callback_gas: uint256, data: Bytes[DATA_MAX]
+) -> Letter:
+    self._check_call(to, callback_gas)
+    assert target != source, "Portal: the target is this chain"
+    id: bytes32 = keccak256(abi_encode(source, msg.sender, self._count()))
+    return Letter(
+        kind=kind, source=source, target=target, id=id, sender=msg.sender, recipient=to, callback_gas=callback_gas, data=data
+    )
+
+@internal
+def _write(letter: Letter) -> bytes32:
+    raw: Bytes[LETTER_MAX] = abi_encode(letter, ensure_tuple=False)
+    hash: bytes32 = keccak256(raw)
+    log Written(id=letter.id, hash=hash, target=letter.target, letter=raw)
+    return hash
+
+@internal
+def _attempt(letter: Letter, hash: bytes32, is_first: bool):
+    """
+    @notice Call the recipient of a message or an answer. Callers must have made all other changes.
+    @dev These two selectors are all that a letter can make Portal call. No system contract obeys them from Portal.
+    """
+    data: Bytes[4 + 4 * 32 + DATA_MAX] = b""
+    if letter.kind == MESSAGE:
+        data = abi_encode(
+            letter.source, letter.sender, letter.data, method_id=method_id("handleMessage(uint256,address,bytes)")
+        )
+    else:
+        result: Answer = abi_decode(letter.data, Answer, unwrap_tuple=False)
+        data = abi_encode(
+            letter.id, result.answer, result.error, method_id=method_id("handleOracleFulfillment(bytes32,bytes,bytes)")
+        )
+    self._letters[letter.source][hash] = DONE
+    assert msg.gas >= letter.callback_gas * 64 // 63 + CALL_GAS, "Portal: too little gas for the callback"
+    allowed: uint256 = letter.callback_gas if is_first else msg.gas
+    success: bool = letter.recipient.is_contract and raw_call(letter.recipient, data, gas=allowed, revert_on_failure=False)
+    if not success:
+        # A repetition that fails has nothing to record. Because it reverts, a gas estimate finds the gas that succeeds.
+        assert is_first, "Portal: the callback failed again"
+        self._letters[letter.source][hash] = FAILED
+    log Delivered(id=letter.id, hash=hash, success=success)
+
+@internal
+@pure
+def _request_id(
+    child: uint256,
+    requester: address,
+    counter: uint256,
+    source: bytes32,
+    input: Bytes[TEXT_MAX],
+    callback_gas: uint256,
+    time: uint256,
+) -> bytes32:
+    return keccak256(abi_encode(child, requester, counter, source, input, callback_gas, time))
+
+@internal
+@view
+def _check_call(to: address, callback_gas: uint256):
+    assert to != empty(address) and to != self, "Portal: the address is zero or Portal's"
+    assert callback_gas <= CALLBACK_GAS_MAX, "Portal: a callback gets at most 1,500,000 gas"
+
+@internal
+@pure
+def _check_pending(state: uint256, first_only: bool):
+    assert state != UNKNOWN, "Portal: the letter has not arrived"
+    assert state != DONE, "Portal: the letter is done"
+    assert state == WAITING or not first_only, "Portal: the letter was tried"
 
 # By child and token: the amount that the child can release.
 locked: public(HashMap[uint256, HashMap[address, uint256]])
@@ -177,14 +351,9 @@ def handleOracleFulfillment(hub_id: bytes32, answer: Bytes[TEXT_MAX], error: Byt
         letter.data = abi_encode(answer, error, empty(address), cost)
         self._attempt(letter, self._write(letter), True)
     else:
-        # until defences
-        cost += (COURIER_GAS + letter.callback_gas) * max(GAS_PRICE_MIN, block.basefee)
-        # end until
-        # fork defences
         # The courier has advanced the reward at the relay's price. If the base fee has fallen since, the requester
         # could otherwise forward its own answer, and earn more than it repays.
         cost += (COURIER_GAS + letter.callback_gas) * max(request.reward // FORWARD_GAS, block.basefee)
-        # end fork
         letter.id = request.id
         letter.data = abi_encode(answer, error, payer, cost)
         hash: bytes32 = self._write(letter)
@@ -211,14 +380,6 @@ def _order(source: bytes32, input: Bytes[TEXT_MAX], passed_gas: uint256, payer: 
 
 @external
 @payable
-# until repairs
-def send(target: uint256, to: address, data: Bytes[DATA_MAX], callback_gas: uint256) -> bytes32:
-    """
-    @notice Send a message to a child and return its id. The call's value pays the entry, and the rest returns.
-    """
-    return self._send(self._new_letter(MESSAGE, 0, target, to, callback_gas, data), msg.value)
-# end until
-# fork repairs
 def send(
     target: uint256, to: address, data: Bytes[DATA_MAX], callback_gas: uint256, refund_to: address = msg.sender
 ) -> bytes32:
@@ -226,7 +387,6 @@ def send(
     @notice Send a message to a child and return its id. The call's value pays the entry, and `refund_to` gets the rest.
     """
     return self._send(self._new_letter(MESSAGE, 0, target, to, callback_gas, data), msg.value, refund_to)
-# end fork
 
 @external
 @payable
@@ -263,12 +423,7 @@ def deliver(raw: Bytes[LETTER_MAX], first_only: bool = False):
     self._letters[letter.source][hash] = DONE
     money: uint256 = msg.value + (word >> 8)
     if letter.target != 0:
-        # until repairs
-        self._post(letter.target, raw, money)
-        # end until
-        # fork repairs
         self._post(letter.target, raw, money, msg.sender)
-        # end fork
         log Forwarded(id=letter.id, hash=hash, child=letter.target)
         return
     self._pay(msg.sender, money)
@@ -277,29 +432,10 @@ def deliver(raw: Bytes[LETTER_MAX], first_only: bool = False):
         log Delivered(id=letter.id, hash=hash, success=True)
     else:
         self._attempt(letter, hash, word & 255 == WAITING)
-        # fork repairs
         # A caller that runs code could be inside the recipient's own lock, where a sound callback fails.
         is_direct: bool = msg.sender == tx.origin and not msg.sender.is_contract
         assert is_direct or self._letters[letter.source][hash] == DONE, "Portal: the callback failed, and the caller has code"
-        # end fork
 
-# until repairs
-@internal
-def _send(letter: Letter, money: uint256) -> bytes32:
-    self._write(letter)
-    self._post(letter.target, abi_encode(letter, ensure_tuple=False), money)
-    return letter.id
-
-@internal
-def _post(child: uint256, raw: Bytes[LETTER_MAX], money: uint256):
-    self._check_child(child)
-    price: uint256 = staticcall ChainHub(CHAIN_HUB).price(child, LETTER_ROOM + len(raw), block.basefee)
-    assert money >= price, "Portal: the value is below the entry's price"
-    extcall ChainHub(CHAIN_HUB).post(child, raw, value=price)
-    self._pay(msg.sender, money - price)
-
-# end until
-# fork repairs
 @external
 @payable
 def resend(raw: Bytes[LETTER_MAX]):
@@ -346,7 +482,6 @@ def _post(child: uint256, raw: Bytes[LETTER_MAX], money: uint256, refund_to: add
     extcall ChainHub(CHAIN_HUB).post(child, raw, value=price)
     self._pay(refund_to, money - price)
 
-# end fork
 @internal
 @view
 def _check_child(child: uint256):
@@ -356,33 +491,21 @@ def _check_child(child: uint256):
 
 @external
 @payable
-# until repairs
-def sendToken(target: uint256, token: address, to: address, amount: uint256) -> bytes32:
-# end until
-# fork repairs
 def sendToken(target: uint256, token: address, to: address, amount: uint256, refund_to: address = msg.sender) -> bytes32:
-# end fork
     """
     @notice Lock the caller's approved tokens for `to` on a child, and return the id. The value pays as in `send`.
     """
     self._check_child(target)
     assert staticcall ChainHub(CHAIN_HUB).children(target) != empty(address), "Portal: the child has no operator"
-    # fork repairs
     # An NFT has `transferFrom` and `balanceOf`, but no `transfer`. Some tokens answer every call with true.
     assert not self._supports(token, ERC_721) or self._supports(token, NO_INTERFACE), "Portal: an NFT could never leave"
-    # end fork
     self._lock()
     before: uint256 = self._holdings(token)
     self._move(token, abi_encode(msg.sender, self, amount, method_id=method_id("transferFrom(address,address,uint256)")))
     received: uint256 = max(self._holdings(token), before) - before
     assert received != 0, "Portal: no tokens arrived"
     self.locked[target][token] += received
-    # until repairs
-    decimals: Bytes[64 + NAME_MAX] = self._metadata(token, method_id("decimals()"))
-    # end until
-    # fork repairs
     decimals: Bytes[METADATA_MAX] = self._metadata(token, method_id("decimals()"))
-    # end fork
     has_decimals: bool = len(decimals) >= 32 and extract32(decimals, 0, output_type=uint256) <= 255
     tokens: Tokens = Tokens(
         main_token=token,
@@ -392,15 +515,9 @@ def sendToken(target: uint256, token: address, to: address, amount: uint256, ref
         decimals=extract32(decimals, 0, output_type=uint8) if has_decimals else 18,
     )
     self._is_in_token = False
-    # until repairs
-    return self._send(self._new_letter(TOKENS, 0, target, to, 0, abi_encode(tokens, ensure_tuple=False)), msg.value)
-    # end until
-    # fork repairs
     letter: Letter = self._new_letter(TOKENS, 0, target, to, 0, abi_encode(tokens, ensure_tuple=False))
     return self._send(letter, msg.value, refund_to)
-    # end fork
 
-# fork repairs
 @external
 def take(raw: Bytes[LETTER_MAX], amount: uint256):
     """
@@ -422,7 +539,6 @@ def take(raw: Bytes[LETTER_MAX], amount: uint256):
     self._release(letter.source, msg.sender, tokens)
     log Delivered(id=letter.id, hash=hash, success=True)
 
-# end fork
 @internal
 def _release(child: uint256, to: address, tokens: Tokens):
     # With the amount 0, a false child could make Portal call any contract.
@@ -430,10 +546,6 @@ def _release(child: uint256, to: address, tokens: Tokens):
     assert tokens.amount != 0 and tokens.amount <= held, "Portal: the child does not hold this amount"
     self.locked[child][tokens.main_token] = held - tokens.amount
     self._lock()
-    # until repairs
-    self._move(tokens.main_token, abi_encode(to, tokens.amount, method_id=method_id("transfer(address,uint256)")))
-    # end until
-    # fork repairs
     before: uint256 = self._holdings(tokens.main_token)
     ok: bool = False
     output: Bytes[32] = b""
@@ -446,7 +558,6 @@ def _release(child: uint256, to: address, tokens: Tokens):
     # All children share one balance, so each must bear what the token charges on top.
     assert spent <= held, "Portal: the token takes more than the child holds"
     self.locked[child][tokens.main_token] = held - max(spent, tokens.amount)
-    # end fork
     self._is_in_token = False
 
 @internal
@@ -475,10 +586,6 @@ def _holdings(token: address) -> uint256:
 
 @internal
 @view
-# until repairs
-def _metadata(token: address, selector: Bytes[4]) -> Bytes[64 + NAME_MAX]:
-# end until
-# fork repairs
 def _supports(token: address, id: bytes4) -> bool:
     output: Bytes[METADATA_MAX] = self._metadata(token, abi_encode(id, method_id=method_id("supportsInterface(bytes4)")))
     return len(output) >= 32 and extract32(output, 0, output_type=uint256) == 1
@@ -486,30 +593,16 @@ def _supports(token: address, id: bytes4) -> bool:
 @internal
 @view
 def _metadata(token: address, data: Bytes[36]) -> Bytes[METADATA_MAX]:
-# end fork
     # The first sender must not be able to choose the defaults by starving this call.
     assert msg.gas >= METADATA_GAS * 64 // 63 + CALL_GAS, "Portal: too little gas for the token"
     ok: bool = False
-    # until repairs
-    output: Bytes[64 + NAME_MAX] = b""
-    ok, output = raw_call(
-        token, selector, max_outsize=64 + NAME_MAX, gas=METADATA_GAS, is_static_call=True, revert_on_failure=False
-    )
-    # end until
-    # fork repairs
     output: Bytes[METADATA_MAX] = b""
     ok, output = raw_call(token, data, max_outsize=METADATA_MAX, gas=METADATA_GAS, is_static_call=True, revert_on_failure=False)
-    # end fork
     return output if ok else b""
 
 @internal
 @pure
-# until repairs
-def _text(output: Bytes[64 + NAME_MAX], otherwise: String[NAME_MAX]) -> String[NAME_MAX]:
-# end until
-# fork repairs
 def _text(output: Bytes[METADATA_MAX], otherwise: String[NAME_MAX]) -> String[NAME_MAX]:
-# end fork
     # The start of a string, or a bytes32 up to its first zero.
     start: uint256 = 0
     length: uint256 = 0
@@ -521,7 +614,6 @@ def _text(output: Bytes[METADATA_MAX], otherwise: String[NAME_MAX]) -> String[NA
     elif len(output) > 64 and extract32(output, 0, output_type=uint256) == 32:
         start = 64
         length = min(extract32(output, 32, output_type=uint256), len(output) - 64)
-    # fork repairs
     if length > NAME_MAX:
         # Cut between two characters. UTF-8 continues a character with at most three bytes 10xxxxxx.
         length = NAME_MAX
@@ -529,12 +621,10 @@ def _text(output: Bytes[METADATA_MAX], otherwise: String[NAME_MAX]) -> String[NA
             if convert(slice(output, start + length, 1), uint256) >> 6 != 2:
                 break
             length -= 1
-    # end fork
     return otherwise if length == 0 else convert(slice(output, start, length), String[NAME_MAX])
 
 # ---------------------------------------------------------------- views
 
-# fork repairs
 @external
 @view
 def quote(target: uint256, size: uint256, base_fee: uint256) -> uint256:
@@ -553,7 +643,6 @@ def quoteAsk(source: bytes32, callback_gas: uint256, base_fee: uint256) -> uint2
     """
     return staticcall OracleHub(ORACLE_HUB).price(source, callback_gas * 64 // 63 + FULFILMENT_GAS, base_fee)
 
-# end fork
 @external
 @view
 def localToken(main_token: address) -> address:

@@ -78,10 +78,8 @@ SIGNERS_MAX: constant(uint256) = 31
 PAGE: constant(uint256) = 256
 LENGTH: constant(uint256) = 0
 LOW_160: constant(uint256) = 2**160 - 1
-# fork safeguards
 # OracleHub draws no panel from fewer seats.
 SEATS_MIN: constant(uint256) = 4
-# end fork
 
 GENESIS_SECONDS: immutable(uint256)
 EPOCH_SECONDS: immutable(uint256)
@@ -95,10 +93,8 @@ miner_of: public(HashMap[address, address])
 # which it applies. Until then, the cell of `_before` does.
 _next: HashMap[uint256, uint256]
 _before: HashMap[uint256, uint256]
-# fork safeguards
 # By signer: the term of its last `renew`.
 renewed_term: public(HashMap[address, uint256])
-# end fork
 
 @deploy
 def __init__(genesis_seconds: uint256, epoch_seconds: uint256, term_epochs: uint256, bond: uint256):
@@ -184,7 +180,6 @@ def drop(signer: address, term: uint256):
         self._unlist(miner)
         log Dropped(miner=miner)
 
-# fork safeguards
 @external
 def renew():
     """
@@ -230,7 +225,6 @@ def _is_stale(miner: address) -> bool:
     offer: Offer = staticcall MinerRegistry(MINER_REGISTRY).terms(miner)
     return not offer.eligible
 
-# end fork
 @external
 @view
 def select(seed: bytes32) -> DynArray[address, SIGNERS_MAX]:

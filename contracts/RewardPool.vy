@@ -19,12 +19,8 @@ event Released:
 
 CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
-# fork oracle
 ORACLE_HUB: constant(address) = 0x4E6F72696100000000000000000000000000000a
-# end fork
-# fork data
 DATA_MARKET: constant(address) = 0x4E6f726961000000000000000000000000000012
-# end fork
 BURNED: constant(address) = 0x4E6F726961000000000000000000000000000000
 
 VAULT_SHARE: constant(uint256) = 2**14
@@ -49,19 +45,12 @@ def feed():
     """
     @notice Receive a protocol fee: burn half, rounded up, and add the rest to the pool.
     """
-    # fork oracle
     if msg.sender == ORACLE_HUB:
         self.fees += msg.value
         raw_call(BURNED, b"", value=msg.value - msg.value // 2)
         log Fed(fee=msg.value, burned=msg.value - msg.value // 2)
         return
-    # end fork
-    # until data
-    assert msg.sender == SETTLEMENT, "RewardPool: only Settlement pays fees"
-    # end until
-    # fork data
     assert msg.sender in [SETTLEMENT, DATA_MARKET], "RewardPool: only Settlement pays fees"
-    # end fork
     burned: uint256 = msg.value - msg.value // 2
     self.fees += msg.value
     if burned > 0:
@@ -84,25 +73,16 @@ def begin_epoch():
     log Released(amount=amount)
 
 @external
-# until wages
-def pay_proposer(recipient: address):
-# end until
-# fork wages
 def pay_proposer(recipient: address, is_full: bool):
-# end fork
     """
     @notice Pay the block reward. Consensus calls this in each block. A recipient that rejects the transfer gets
             nothing.
-    # fork wages
     @param is_full If false, the block shows no receipt, and a fifth of its reward stays in the pool.
-    # end fork
     """
     assert msg.sender == CONSENSUS, "RewardPool: only Consensus pays proposers"
     amount: uint256 = (self.balance - self.vault) // POOL_RATE
-    # fork wages
     if not is_full:
         amount = amount * 4 // 5
-    # end fork
     if amount > 0:
         paid: bool = raw_call(recipient, b"", value=amount, gas=0, revert_on_failure=False)
 

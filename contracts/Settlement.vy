@@ -4,14 +4,8 @@
 """
 @title Settlement
 @license Apache-2.0
-# until wages
-@notice Pays and credits batches of receipts. A miner commits a batch, and the requester's approval or the end
-        of the challenge period releases the payment.
-# end until
-# fork wages
 @notice Pays and credits batches of receipts. A miner commits a batch with the requester's voucher, and gets its
         payment and its credit in the same transaction.
-# end fork
 @dev Each batch is one word, keyed by miner and root, so a front-runner cannot block a commit by copying its
      root. Its receipt indices continue those of the assignment's previous batch, so no receipt is in two
      batches.
@@ -26,18 +20,7 @@ struct Hired:
     royalty: uint256
     requester: address
     session_key: address
-    # until wages
-    creditable: bool
-
-struct Item:
-    root: bytes32
-    weight: uint256
-    price: uint256
-    fee: uint256
-    # end until
-    # fork wages
     is_public: bool
-    # end fork
 
 interface Consensus:
     def genesis_root() -> bytes32: view
@@ -50,12 +33,7 @@ interface JobMarket:
     def hired(job: uint256, k: uint256) -> Hired: view
 
 interface WorkLedger:
-    # until wages
-    def credit(miner: address, items: DynArray[Item, LIST_MAX]) -> DynArray[uint256, LIST_MAX]: nonpayable
-    # end until
-    # fork wages
     def credit(miner: address, root: bytes32, fee: uint256) -> uint256: nonpayable
-    # end fork
 
 interface RewardPool:
     def feed(): payable
@@ -74,13 +52,6 @@ struct Batch:
     credited: bool
     voided: bool
 
-# until wages
-# EIP-2098: the top bit of `vs` is the y parity, and the other bits are s.
-struct CompactSignature:
-    r: uint256
-    vs: uint256
-
-# end until
 # Running totals for the payment of one assignment's batches.
 struct Due:
     batches: uint256
@@ -115,9 +86,7 @@ CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 WORK_LEDGER: constant(address) = 0x4E6f726961000000000000000000000000000003
 JOB_MARKET: constant(address) = 0x4e6F726961000000000000000000000000000004
 REWARD_POOL: constant(address) = 0x4E6f726961000000000000000000000000000008
-# fork hosting
 HOSTING: constant(address) = 0x4e6F726961000000000000000000000000000013
-# end fork
 
 # EIP-712.
 DOMAIN_TYPE: constant(bytes32) = keccak256(
@@ -132,10 +101,6 @@ APPROVAL_TYPE: constant(bytes32) = keccak256(
 # Each signature has a twin with the opposite s. Only the one with s up to half the group order is valid.
 HALF_ORDER: constant(uint256) = 57896044618658097711785492504343953926418782139537452191302581570759080747168
 
-# until wages
-LOW_255: constant(uint256) = 2**255 - 1
-
-# end until
 BASIS_POINTS: constant(uint256) = 10_000
 BATCH_RECEIPTS_MAX: constant(uint256) = 4096
 LIST_MAX: constant(uint256) = 64
@@ -165,10 +130,8 @@ _separator: bytes32
 
 # Wei from failed transfers, which the recipient can `claim`.
 owed: public(HashMap[address, uint256])
-# fork hosting
 
 _host_payments: uint256
-# end fork
 
 @deploy
 def __init__(challenge_blocks: uint256, fee_basis_points: uint256):
@@ -185,97 +148,6 @@ def __default__():
 
 # ---------------------------------------------------------------- for miners
 
-# until wages
-@external
-def commit(
-    job: uint256, k: uint256, root: bytes32, fuel: uint256, weight: uint256, count: uint256, total: uint256,
-    allow: Bytes[65],
-):
-    """
-    @notice Commit a batch against a payment voucher. It becomes payable on approval, or after T_CHALLENGE blocks.
-    @param root Root of the sum tree over the receipts; `fuel` and `weight` are its sums.
-    @param count Number of receipts, 1 to 4096. The first has the assignment's next index.
-    @param total The voucher's cumulative total for the assignment, in wei.
-    @param allow Signature of the voucher `Allow(job, k, total)`.
-    """
-    first_index: uint256 = 0
-    hired: Hired = empty(Hired)
-    first_index, hired = self._reserve(job, k, root, fuel, weight, count, total)
-    self._require_signed(
-        keccak256(abi_encode(ALLOW_TYPE, job, k, total)),
-        self._domain(),
-        allow,
-        hired.session_key,
-        hired.requester,
-    )
-    self._store(job, k, root, first_index, count, fuel, weight, 0)
-
-@external
-def commit_approved(
-    job: uint256, k: uint256, root: bytes32, fuel: uint256, weight: uint256, count: uint256, approval: Bytes[65]
-):
-    """
-    @notice Commit a batch that the requester has approved, and pay it at once.
-    @param approval Signature of `Approval(job, k, root, first_index, count, fuel, weight)`.
-    """
-    first_index: uint256 = 0
-    hired: Hired = empty(Hired)
-    first_index, hired = self._reserve(job, k, root, fuel, weight, count, max_value(uint256))
-    self._require_signed(
-        keccak256(abi_encode(APPROVAL_TYPE, job, k, root, first_index, count, fuel, weight)),
-        self._domain(),
-        approval,
-        hired.session_key,
-        hired.requester,
-    )
-    self._store(job, k, root, first_index, count, fuel, weight, PAID)
-    self._pay_out(job, k, hired, self._due(job, k, root, fuel, hired.price, hired.royalty, empty(Due)))
-
-# ---------------------------------------------------------------- for any account
-
-@external
-def approve(
-    job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX], approvals: DynArray[CompactSignature, LIST_MAX]
-):
-    """
-    @notice Pay an assignment's batches that the requester has approved. Skips batches that are already paid.
-    """
-    assert len(roots) == len(approvals), "Settlement: not one approval for each batch"
-    hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
-    domain: bytes32 = self._domain()
-    due: Due = empty(Due)
-    for i: uint256 in range(len(roots), bound=LIST_MAX):
-        root: bytes32 = roots[i]
-        word: uint256 = self._require_batch(job, k, hired.miner, root)
-        if word & PAID != 0:
-            continue
-        fuel: uint256 = (word >> FUEL_AT) & FUEL_MAX
-        self._require_signer(
-            keccak256(
-                abi_encode(
-                    APPROVAL_TYPE,
-                    job,
-                    k,
-                    root,
-                    (word >> INDEX_AT) & INDEX_MAX,
-                    (word >> COUNT_AT) & COUNT_MAX,
-                    fuel,
-                    (word >> WEIGHT_AT) & FUEL_MAX,
-                )
-            ),
-            domain,
-            approvals[i].r,
-            approvals[i].vs & LOW_255,
-            27 + (approvals[i].vs >> 255),
-            hired.session_key,
-            hired.requester,
-        )
-        self._batches[hired.miner][root] = word | PAID
-        due = self._due(job, k, root, fuel, hired.price, hired.royalty, due)
-    self._pay_out(job, k, hired, due)
-
-# end until
-# fork wages
 @external
 def commit(
     job: uint256, k: uint256, root: bytes32, fuel: uint256, weight: uint256, count: uint256, total: uint256,
@@ -317,14 +189,11 @@ def commit(
 
 # ---------------------------------------------------------------- for any account
 
-# end fork
 @external
 def finalize(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
     """
     @notice Pay an assignment's batches T_CHALLENGE blocks after their commit. Skips batches that are already paid.
-    # fork wages
-            Only batches from before these rules can be unpaid, and they earn no credit.
-    # end fork
+            Only batches from before the fork `wages` can be unpaid, and they earn no credit.
     """
     hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
     due: Due = empty(Due)
@@ -337,41 +206,6 @@ def finalize(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
         due = self._due(job, k, root, (word >> FUEL_AT) & FUEL_MAX, hired.price, hired.royalty, due)
     self._pay_out(job, k, hired, due)
 
-# until wages
-@external
-def credit(job: uint256, k: uint256, roots: DynArray[bytes32, LIST_MAX]):
-    """
-    @notice Credit paid batches T_CHALLENGE blocks after their commit. The job must be public and have at least two
-            replicas and two drawn miners. Skips batches that are already credited. A batch that gets 0 credit can
-            be retried.
-    """
-    hired: Hired = staticcall JobMarket(JOB_MARKET).hired(job, k)
-    assert hired.creditable, "Settlement: only drawn, public jobs with two replicas and miners earn credit"
-    items: DynArray[Item, LIST_MAX] = []
-    for root: bytes32 in roots:
-        word: uint256 = self._require_batch(job, k, hired.miner, root)
-        assert word & PAID != 0, "Settlement: a batch is not paid"
-        if word & CREDITED != 0:
-            continue
-        self._require_unchallenged(word)
-        # Set the flag now, so that a duplicate root in the list counts once.
-        self._batches[hired.miner][root] = word | CREDITED
-        fuel: uint256 = (word >> FUEL_AT) & FUEL_MAX
-        items.append(
-            Item(
-                root=root,
-                weight=(word >> WEIGHT_AT) & FUEL_MAX,
-                price=fuel * (hired.price + hired.royalty),
-                fee=self._fee(fuel * hired.price) + self._fee(fuel * hired.royalty),
-            )
-        )
-    assert len(items) > 0, "Settlement: nothing to credit"
-    credited: DynArray[uint256, LIST_MAX] = extcall WorkLedger(WORK_LEDGER).credit(hired.miner, items)
-    for i: uint256 in range(len(items), bound=LIST_MAX):
-        if credited[i] == 0:
-            self._batches[hired.miner][items[i].root] &= ~CREDITED
-
-# end until
 @external
 def claim():
     """
@@ -382,7 +216,6 @@ def claim():
     self.owed[msg.sender] = 0
     raw_call(msg.sender, b"", value=amount)
 
-# fork hosting
 # ---------------------------------------------------------------- for Hosting
 
 @external
@@ -406,7 +239,6 @@ def pay_host(miner: address, fuel: uint256):
         extcall RewardPool(REWARD_POOL).feed(value=fee)
     self._pay(miner, msg.value - fee)
 
-# end fork
 # ---------------------------------------------------------------- for WorkLedger
 
 @external
@@ -487,12 +319,7 @@ def _store(
 def _due(
     job: uint256, k: uint256, root: bytes32, fuel: uint256, price: uint256, royalty: uint256, before: Due
 ) -> Due:
-    # until wages
-    # Adds one batch to the totals. Fees are rounded per batch, as in `credit`.
-    # end until
-    # fork wages
     # Adds one batch to the totals. Fees are rounded per batch, as in `commit`.
-    # end fork
     log Paid(job=job, k=k, root=root, amount=fuel * (price + royalty))
     return Due(
         batches=before.batches + 1,

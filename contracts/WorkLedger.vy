@@ -28,15 +28,6 @@ interface Settlement:
     def batch(miner: address, root: bytes32) -> Settled: view
     def void(miner: address, root: bytes32): nonpayable
 
-# until wages
-# A batch to credit: its weight in fuel, and its price and protocol fee in wei.
-struct Item:
-    root: bytes32
-    weight: uint256
-    price: uint256
-    fee: uint256
-
-# end until
 struct Entry:
     root: bytes32
     epoch: uint256
@@ -77,14 +68,6 @@ struct Located:
     before: uint256
     cumulative: uint256
 
-# until wages
-# Totals of all batches credited for a fee, up to and including an epoch.
-struct Sums:
-    epoch: uint256
-    paid: uint256
-    credit: uint256
-
-# end until
 event Credited:
     miner: indexed(address)
     root: indexed(bytes32)
@@ -104,10 +87,6 @@ SETTLEMENT: constant(address) = 0x4E6F726961000000000000000000000000000005
 COURT: constant(address) = 0x4e6f726961000000000000000000000000000006
 
 BASIS_POINTS: constant(uint256) = 10_000
-# until wages
-FLOOR_STEP: constant(uint256) = 8
-LIST_MAX: constant(uint256) = 64
-# end until
 PAGE: constant(uint256) = 256
 KNOWN: constant(uint256) = 1 << 241
 VOIDED: constant(uint256) = 1 << 240
@@ -121,12 +100,7 @@ WINDOW_EPOCHS: immutable(uint256)
 FEE_BASIS_POINTS: immutable(uint256)
 FLOOR_MIN: immutable(uint256)
 
-# until wages
-# Lowest price, in wei per fuel, at which the fee covers a batch's full weight.
-# end until
-# fork wages
-# Wei per fuel. It equals FLOOR_MIN once an epoch has begun under these rules.
-# end fork
+# Wei per fuel. It equals FLOOR_MIN once an epoch has begun under the fork `wages`.
 floor_price: public(uint256)
 
 # last epoch (32 bits) | cumulative credit (96) | length of the second list (64) | length of the first (64)
@@ -139,9 +113,7 @@ _epoch_marks: HashMap[address, HashMap[uint256, uint256]]
 
 _genesis: HashMap[bytes32, Stored]
 
-# fork wages
 # No longer used. Both keep their slots.
-# end fork
 _sum_count: uint256
 # epoch (32) | paid (128) | credit (96)
 _sums: HashMap[uint256, uint256]
@@ -160,56 +132,6 @@ def __init__(
 
 # ---------------------------------------------------------------- for the other contracts
 
-# until wages
-@external
-def credit(miner: address, items: DynArray[Item, LIST_MAX]) -> DynArray[uint256, LIST_MAX]:
-    """
-    @notice Credit a miner's paid batches, each up to the weight that its protocol fee backs. Settlement ensures
-            that a batch is credited once.
-    @return The credit of each batch. A credit of 0 writes nothing.
-    """
-    assert msg.sender == SETTLEMENT, "WorkLedger: only Settlement credits"
-    backing: uint256 = FEE_BASIS_POINTS * self.floor_price
-    epoch: uint256 = self._epoch()
-    head: uint256 = self._heads[miner]
-    before: uint256 = head & LOW_64
-    line: uint256 = before
-    cumulative: uint256 = (head >> 128) & LOW_96
-    pair: uint256 = 0
-    if line % 2 == 1:
-        pair = self._marks[miner][line // 2]
-    paid: uint256 = 0
-    start: uint256 = cumulative
-    credits: DynArray[uint256, LIST_MAX] = []
-    for item: Item in items:
-        credited: uint256 = min(item.weight, item.fee * BASIS_POINTS // backing)
-        credits.append(credited)
-        if credited == 0:
-            continue
-        cumulative += credited
-        paid += item.price
-        self._roots[miner][line] = item.root
-        if line % 2 == 0:
-            pair = (epoch << 96) | cumulative
-        else:
-            self._marks[miner][line // 2] = pair | (((epoch << 96) | cumulative) << 128)
-        line += 1
-        log Credited(miner=miner, root=item.root, credit=credited, cumulative=cumulative)
-    if line == before:
-        return credits
-    assert cumulative <= LOW_96, "WorkLedger: too much credit"
-    if line % 2 == 1:
-        self._marks[miner][line // 2] = pair
-    epochs: uint256 = (head >> 64) & LOW_64
-    if epochs == 0 or head >> 224 != epoch:
-        epochs += 1
-    self._epoch_marks[miner][epochs - 1] = (epoch << 128) | cumulative
-    self._heads[miner] = line | (epochs << 64) | (cumulative << 128) | (epoch << 224)
-    self._add_sums(epoch, paid, cumulative - start)
-    return credits
-
-# end until
-# fork wages
 @external
 def credit(miner: address, root: bytes32, fee: uint256) -> uint256:
     """
@@ -237,7 +159,6 @@ def credit(miner: address, root: bytes32, fee: uint256) -> uint256:
     log Credited(miner=miner, root=root, credit=credited, cumulative=cumulative)
     return credited
 
-# end fork
 @external
 def void(miner: address, root: bytes32):
     """
@@ -252,32 +173,6 @@ def void(miner: address, root: bytes32):
         extcall Settlement(SETTLEMENT).void(miner, root)
     log Voided(miner=miner, root=root)
 
-# until wages
-@external
-def begin_epoch(epoch: uint256):
-    """
-    @notice Move the floor price by at most an eighth towards half the mean price in the window. Consensus calls
-            this in each epoch's first block.
-    """
-    assert msg.sender == CONSENSUS, "WorkLedger: only Consensus begins an epoch"
-    last: uint256 = max(epoch, 2) - 2
-    until: Sums = self._sums_until(last)
-    if last >= WINDOW_EPOCHS:
-        before: Sums = self._sums_until(last - WINDOW_EPOCHS)
-        until.paid -= before.paid
-        until.credit -= before.credit
-    goal: uint256 = 0
-    if until.credit > 0:
-        goal = until.paid // (2 * until.credit)
-    old: uint256 = self.floor_price
-    step: uint256 = old // FLOOR_STEP
-    new: uint256 = max(FLOOR_MIN, min(max(goal, old - step), old + step))
-    if new != old:
-        self.floor_price = new
-        log FloorChanged(epoch=epoch, floor_price=new)
-
-# end until
-# fork wages
 @external
 def begin_epoch(epoch: uint256):
     """
@@ -289,7 +184,6 @@ def begin_epoch(epoch: uint256):
         self.floor_price = FLOOR_MIN
         log FloorChanged(epoch=epoch, floor_price=FLOOR_MIN)
 
-# end fork
 # ---------------------------------------------------------------- views
 
 @external
@@ -403,16 +297,6 @@ def credits_until(miners: DynArray[address, PAGE], epochs: DynArray[uint256, PAG
         found.append(self._credit_until(miners[i], epochs[i]))
     return found
 
-# until wages
-@external
-@view
-def sums(last: uint256) -> Sums:
-    """
-    @notice Total price and credit of all batches credited for a fee, up to and including an epoch.
-    """
-    return self._sums_until(last)
-
-# end until
 # ---------------------------------------------------------------- internal functions
 
 @internal
@@ -425,40 +309,16 @@ def _epoch() -> uint256:
 def _mark(miner: address, line: uint256) -> uint256:
     return (self._marks[miner][line // 2] >> (128 * (line % 2))) & LOW_128
 
-# until wages
-@internal
-def _add_sums(epoch: uint256, price: uint256, credited: uint256):
-    count: uint256 = self._sum_count
-    sums: Sums = empty(Sums)
-    if count > 0:
-        sums = self._sums_at(count - 1)
-    if count == 0 or sums.epoch != epoch:
-        count += 1
-        self._sum_count = count
-    paid: uint256 = sums.paid + price
-    credit: uint256 = sums.credit + credited
-    assert paid <= LOW_128 and credit <= LOW_96, "WorkLedger: too much credit"
-    self._sums[count - 1] = (epoch << 224) | (paid << 96) | credit
-
-@internal
-@view
-def _sums_at(line: uint256) -> Sums:
-    word: uint256 = self._sums[line]
-    return Sums(epoch=word >> 224, paid=(word >> 96) & LOW_128, credit=word & LOW_96)
-
-# end until
 @internal
 @view
 def _credit_until(miner: address, epoch: uint256) -> uint256:
     low: uint256 = 0
     high: uint256 = (self._heads[miner] >> 64) & LOW_64
-    # fork wages
     head: uint256 = self._heads[miner]
     if head >> 224 <= epoch:
         return (head >> 128) & LOW_96
     # Each epoch has at most one mark, so the search covers only the window, however old the ledger is.
     low = high - min(high, (head >> 224) - epoch)
-    # end fork
     for _step: uint256 in range(256):
         if low >= high:
             break
@@ -470,22 +330,3 @@ def _credit_until(miner: address, epoch: uint256) -> uint256:
     if low == 0:
         return 0
     return self._epoch_marks[miner][low - 1] & LOW_128
-# until wages
-
-@internal
-@view
-def _sums_until(epoch: uint256) -> Sums:
-    low: uint256 = 0
-    high: uint256 = self._sum_count
-    for _step: uint256 in range(256):
-        if low >= high:
-            break
-        middle: uint256 = (low + high) // 2
-        if self._sums[middle] >> 224 > epoch:
-            high = middle
-        else:
-            low = middle + 1
-    if low == 0:
-        return empty(Sums)
-    return self._sums_at(low - 1)
-# end until

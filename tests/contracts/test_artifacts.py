@@ -5,8 +5,8 @@ from importlib import resources
 
 import pytest
 
+from contracts.build import installed_versions, released_texts
 from noria.childchain.genesis import FIRST_GENESIS, GUARDED_GENESIS, PORTAL_GENESIS
-from noria.execution.spec.forks import FORKS
 from noria.execution.system_contracts import artifact
 
 FOLDER = resources.files("noria.execution") / "artifacts"
@@ -60,12 +60,16 @@ RELEASED = {
     "WrongChain": "4c6d494b94e08efe",
 }
 """The start of each file's SHA-256. Add the new files after a release."""
-INSTALLED = [name for fork in FORKS.values() for name in fork.contracts.values()]
+INSTALLED = installed_versions()
 
 
 @pytest.mark.parametrize("name", RELEASED)
 def test_a_released_artefact_never_changes(name):
     assert hashlib.sha256((FOLDER / f"{name}.json").read_bytes()).hexdigest()[:16] == RELEASED[name]
+
+
+def test_the_archive_holds_exactly_the_released_versions():
+    assert released_texts().keys() == RELEASED.keys()
 
 
 def test_the_genesis_of_a_child_never_changes():

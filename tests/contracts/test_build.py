@@ -1,148 +1,161 @@
-"""The committed artefacts match the pinned compiler's output for the sources."""
+"""The sources and the archived texts compile to the artefacts, and only a fork changes released code."""
 
-import hashlib
-import io
-import json
-import runpy
 import shutil
-import subprocess
-from contextlib import redirect_stderr, redirect_stdout
+import tarfile
 from pathlib import Path
-from typing import Any
 
 import pytest
-from vyper.compiler.input_bundle import FileInput
 from vyper.exceptions import SyntaxException
 
-from noria.execution.system_contracts import artifact
+from contracts import build
+from noria.execution.spec.forks import Fork
+from noria.primitives.types import ZERO_ADDRESS
 from tests.contracts.compiler import compiled
 
-# With an empty cache, the first test compiles every contract, which takes minutes on a busy machine.
+# With an empty cache, compiling every contract takes minutes on a busy machine.
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
-REPOSITORY = Path(__file__).resolve().parents[2]
-SOURCES = sorted((REPOSITORY / "contracts").glob("*.vy"))
+COUNTER = """# pragma evm-version prague
+# pragma optimize gas
+count: uint256
 
+@deploy
+def __init__():
+    self.count = 7
 
-def build(root: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
-    """Run the build script in this process, so that the tests compile each source only once."""
-
-    def compile_once(source: FileInput, output_formats: list[str]) -> dict[str, Any]:
-        output = compiled(source.resolved_path, source.contents)
-        return {name: output[name] for name in output_formats}
-
-    command = [str(root / "contracts" / "build.py"), *arguments]
-    with (
-        pytest.MonkeyPatch.context() as patch,
-        redirect_stdout(io.StringIO()) as printed,
-        redirect_stderr(io.StringIO()) as errors,
-    ):
-        patch.setattr("vyper.compiler.compile_from_file_input", compile_once)
-        patch.setattr("sys.argv", command)
-        with pytest.raises(SystemExit) as ended:
-            runpy.run_path(command[0], run_name="__main__")
-    return subprocess.CompletedProcess(command, ended.value.code, printed.getvalue(), errors.getvalue())
-
-
-@pytest.fixture
-def copy(tmp_path: Path) -> Path:
-    """The sources and artefacts in another folder, under another name."""
-    root = tmp_path / "elsewhere"
-    shutil.copytree(REPOSITORY / "contracts", root / "contracts")
-    artifacts = Path("src", "noria", "execution", "artifacts")
-    shutil.copytree(REPOSITORY / artifacts, root / artifacts)
-    return root
-
-
-def test_there_are_contracts() -> None:
-    assert "Consensus" in [source.stem for source in SOURCES]
-
-
-def test_artifacts_match_their_sources_wherever_they_are_compiled(copy: Path) -> None:
-    shutil.rmtree(copy / "src")
-    assert build(copy).returncode == 0
-    for source in SOURCES:
-        made = copy / "src" / "noria" / "execution" / "artifacts" / f"{source.stem}.json"
-        committed = REPOSITORY / made.relative_to(copy)
-        assert made.read_text() == committed.read_text()
-        assert json.loads(made.read_text())["runtime_bytecode"] == artifact(source.stem).runtime_bytecode
-
-
-def test_check_passes_on_what_is_committed(copy: Path) -> None:
-    result = build(copy, "--check")
-    assert (result.returncode, result.stderr) == (0, "")
-
-
-def test_check_finds_a_changed_source(copy: Path) -> None:
-    source = copy / "contracts" / "Consensus.vy"
-    source.write_text(source.read_text().replace("8192\n", "4096\n"))
-    result = build(copy, "--check")
-    assert result.returncode == 1
-    assert result.stderr == "Consensus.vy: its artefact is out of date: make contracts\n"
-
-
-def test_check_finds_an_artefact_without_source(copy: Path) -> None:
-    (copy / "src" / "noria" / "execution" / "artifacts" / "Gone.json").write_text("{}")
-    result = build(copy, "--check")
-    assert result.returncode == 1
-    assert result.stderr == "artefact Gone.json has no contract: delete it\n"
-
-
-def test_a_contract_that_does_not_compile_changes_nothing(copy: Path) -> None:
-    (copy / "contracts" / "Consensus.vy").write_text("nonsense(")
-    target = copy / "src" / "noria" / "execution" / "artifacts" / "Consensus.json"
-    before = target.read_text()
-    with pytest.raises(SyntaxException):
-        build(copy)
-    assert target.read_text() == before
-
-
-@pytest.mark.parametrize("marker", ["# fork enclaves", "# until wages"])
-def test_a_block_of_an_unknown_fork_is_refused(copy: Path, marker: str) -> None:
-    source = copy / "contracts" / "JobMarket.vy"
-    source.write_text(source.read_text().replace(marker, marker[:-1], 1))
-    assert f"JobMarket.vy: unknown fork {marker.split()[-1][:-1]}:" in str(build(copy).returncode)
-
-
-MARKED = """always
-    # until court
-    first
-    # end until
-# fork enclaves
-added
-# until wages
-removed again
-# end until
-# end fork
+@external
+def add(step: uint256):
+    # A comment.
+    self.count += step
 """
 
 
+@pytest.fixture(autouse=True)
+def cached_compiler(monkeypatch):
+    def compile_once(source, output_formats):
+        output = compiled(source.resolved_path, source.contents)
+        return {name: output[name] for name in output_formats}
+
+    monkeypatch.setattr("vyper.compiler.compile_from_file_input", compile_once)
+
+
+@pytest.fixture
+def run(monkeypatch, capsys):
+    """Run the script, require its exit status, and return its output or its error."""
+
+    def run(*arguments: str, status: int = 0) -> str:
+        monkeypatch.setattr("sys.argv", ["build.py", *arguments])
+        assert build.main() == status
+        printed = capsys.readouterr()
+        return printed.err if status else printed.out
+
+    return run
+
+
+@pytest.fixture
+def source(tmp_path, monkeypatch, run) -> Path:
+    """The file of a released contract, in a project that has no other one and no fork."""
+    monkeypatch.setattr(build, "CONTRACTS", tmp_path)
+    monkeypatch.setattr(build, "ARTIFACTS", tmp_path)
+    monkeypatch.setattr(build, "ARCHIVE", tmp_path / "contracts.tar.xz")
+    monkeypatch.setattr(build, "FORKS", {})
+    monkeypatch.setattr(build, "DEPLOYED_BY_USERS", {"Counter"})
+    tarfile.open(build.ARCHIVE, "w:xz").close()
+    source = tmp_path / "Counter.vy"
+    source.write_text(COUNTER)
+    run()
+    run("--release")
+    return source
+
+
+def outputs() -> dict[str, bytes]:
+    return {path.name: path.read_bytes() for path in (build.ARCHIVE, *build.ARTIFACTS.glob("*.json"))}
+
+
+def add_fork(name: str) -> None:
+    build.FORKS[name] = Fork({ZERO_ADDRESS: f"Counter.{name}"})
+
+
+def test_each_file_compiles_as_it_stands_to_its_newest_artefact(run):
+    assert "ChildPortal: as released\n" in run("--check")
+
+
+def test_each_released_text_compiles_to_its_artefact_byte_for_byte():
+    for name, text in build.released_texts().items():
+        made = build.encode(build.compile_contract(name, text))
+        assert made.encode() == (build.ARTIFACTS / f"{name}.json").read_bytes(), name
+
+
+def test_a_corrected_comment_changes_nothing_that_is_released(source, run):
+    before = outputs()
+    source.write_text(COUNTER.replace("A comment", "A better comment"))
+    assert run() == run("--check") == "Counter: as released\n"
+    run("--release")
+    assert outputs() == before
+    assert run("--show", "Counter") == COUNTER
+
+
 @pytest.mark.parametrize(
-    ("version", "lines"),
+    ("old", "new", "field"),
     [
-        ("Marked", ["always", "    first"]),
-        (
-            "Marked.enclaves",
-            ["always", "    first", "# fork enclaves", "added", "removed again", "# end fork"],
-        ),
-        ("Marked.court", ["always", "# fork enclaves", "added", "removed again", "# end fork"]),
-        ("Marked.wages", ["always", "# fork enclaves", "added", "# end fork"]),
+        ("+=", "-=", "runtime_bytecode"),
+        ("step", "amount", "abi"),
+        ("count", "total", "storage"),
+        ("7", "8", "creation_bytecode"),
     ],
 )
-def test_show_prints_the_lines_of_one_version(copy: Path, version: str, lines: list[str]) -> None:
-    (copy / "contracts" / "Marked.vy").write_text(MARKED)
-    result = build(copy, "--show", version)
-    assert (result.returncode, result.stdout.splitlines()) == (0, lines)
-    assert not (copy / "src" / "noria" / "execution" / "artifacts" / "Marked.json").exists()
+def test_released_code_does_not_change_without_a_fork(source, run, old, new, field):
+    before = outputs()
+    source.write_text(COUNTER.replace(old, new))
+    for arguments in ([], ["--check"], ["--release"]):
+        assert f"Counter.vy differs from the released Counter.json in {field}" in run(*arguments, status=1)
+    assert outputs() == before
 
 
-@pytest.mark.parametrize("version", ["Settlement", "Settlement.wages"])
-def test_show_prints_what_was_compiled(version: str) -> None:
-    printed = build(REPOSITORY, "--show", version).stdout
-    assert hashlib.sha256(printed.encode()).hexdigest() == artifact(version).source_sha256
+def test_a_forks_artefact_follows_the_source_until_its_release(source, run):
+    first = outputs()["Counter.json"]
+    add_fork("next")
+    for operator in ("*=", "-="):
+        source.write_text(COUNTER.replace("+=", operator))
+        for mode in ("--check", "--release"):
+            assert run(mode, status=1) == "Counter.vy: its artefact is out of date: make contracts\n"
+        assert run() == "Counter.next: compiled\n"
+        assert run("--check") == "Counter.next: up to date\n"
+    run("--release")
+    assert build.released_texts() == {"Counter": COUNTER, "Counter.next": source.read_text()}
+    assert outputs()["Counter.json"] == first
+    source.write_text(COUNTER)
+    assert "differs from the released Counter.next.json" in run(status=1)
 
 
-def test_show_lists_the_versions_if_it_lacks_one() -> None:
-    message = str(build(REPOSITORY, "--show", "Settlement.court").returncode)
-    assert message.startswith("no version Settlement.court: choose from ")
-    assert "Settlement.wages" in message
+def test_a_further_fork_cannot_lose_the_text_of_an_unreleased_one(source, run):
+    add_fork("next")
+    run()
+    add_fork("further")
+    assert run(status=1).startswith("a fork installs Counter.next, which is neither released nor")
+
+
+def test_an_artefact_without_source_is_refused(source, run):
+    shutil.copy(source.with_suffix(".json"), source.with_name("Gone.json"))
+    assert run("--check", status=1) == "artefact Gone.json has no contract: delete it\n"
+
+
+@pytest.mark.parametrize("name", ["Counter.vy", "Counter.json"])
+def test_a_missing_released_file_is_named(source, run, name):
+    source.with_name(name).unlink()
+    assert f"{name} is missing: restore it" in run(status=1)
+
+
+def test_a_contract_that_does_not_compile_changes_nothing(source, run):
+    add_fork("next")
+    run()
+    before = outputs()
+    source.write_text("nonsense(")
+    with pytest.raises(SyntaxException):
+        run()
+    assert outputs() == before
+
+
+def test_show_lists_the_versions_if_it_lacks_one(source, run):
+    add_fork("next")
+    assert run("--show", "Other", status=1) == "no version Other: choose from Counter, Counter.next\n"

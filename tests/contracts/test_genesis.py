@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from eth_abi.abi import encode
 
-from contracts.build import versions
+from contracts.build import released_texts
 from noria._core import Engine
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.execution.spec.genesis import GenesisMiner, GenesisWork
@@ -40,7 +40,6 @@ from tests.contracts.network import (
 )
 from tests.contracts.real_work import origin, real_batch
 
-REPOSITORY = Path(__file__).resolve().parents[2]
 FEE_PER_FUEL = SMALL.floor_min_wei * SMALL.fee_basis_points // 10_000
 
 
@@ -206,8 +205,7 @@ def test_the_code_at_genesis_is_what_a_deployment_leaves(tmp_path: Path) -> None
     engine = Engine(str(tmp_path / "engine"), spec.engine_json(), sync=False)
     try:
         for contract in genesis_contracts(parameters, GENESIS_SECONDS)[: len(NORIA_CONTRACTS)]:
-            path = REPOSITORY / "contracts" / f"{contract.name}.vy"
-            creation = compiled(Path(path.name), versions(path)[contract.name])["bytecode"]
+            creation = compiled(Path(f"{contract.name}.vy"), released_texts()[contract.name])["bytecode"]
             arguments = values[contract.name]
             data = creation + encode(["uint256"] * len(arguments), arguments).hex()
             request = {"from": "0x" + "11" * 20, "data": data}

@@ -74,8 +74,9 @@ def test_the_library_has_the_relayers_prices():
     }
 
 
-def test_the_mock_has_the_limits_of_the_contracts():
+@pytest.mark.parametrize("name", ["Portal.vy", "ChildPortal.vy"])
+def test_the_mock_has_the_limits_of_the_contracts(name):
     mock = dict(re.findall(r"constant (\w+_MAX) = ([\d_]+);", read("interfaces/MockPortal.sol")))
-    real = dict(re.findall(r"(\w+_MAX): constant\(uint256\) = ([\d_]+)\n", read("shared/letters.vy")))
+    real = dict(re.findall(r"(\w+_MAX): constant\(uint256\) = ([\d_]+)\n", read(name)))
     assert len(mock) == 3
     assert mock.items() <= real.items()
