@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
+from noria.chain.own_offence import KEY_CONFLICT
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validator_duties import ValidatorDuties, first_unsigned
 from noria.chain.work_archive import WorkArchive
@@ -19,7 +21,7 @@ from noria.network.peers import PeerId
 from noria.network.transport import Request
 from noria.node.clock_guard import CLOCK_AHEAD, WAIT_SECONDS, ClockGuard
 from noria.primitives.times import format_time
-from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, address, agree, chain_of
+from tests.chain.harness import GENESIS_SECONDS, PARAMETERS, address, agree, chain_of, state_of
 from tests.node.networked import TOPICS, Networked, NetworkedNode
 from tests.virtual_time import run_virtually
 
@@ -414,3 +416,34 @@ def test_right_clocks_sign_what_they_would_without_the_guard(tmp_path: Path, min
         return play(tmp_path / kind.__name__, story, miners)
 
     assert signatures(GuardedNode) == signatures(UnguardedNode)
+
+
+def test_a_snapshot_from_before_the_final_checkpoint_keeps_its_bond(tmp_path: Path) -> None:
+    """A restored virtual machine runs on with its old clock, and signs for past slots."""
+    age = 4 * EPOCH
+
+    async def story(network):
+        *others, node = await started(network, 0, 1, 2, 3)
+        await network.run_to(EPOCH + EPOCH // 2)
+        await node.stop()
+        shutil.copytree(node.folder, tmp_path / "snapshot")
+        await node.start()
+        await network.run_to(now() + age)
+        await node.stop()
+        shutil.rmtree(node.folder)
+        shutil.copytree(tmp_path / "snapshot", node.folder)
+        node.lag = age
+        node.signed.clear()
+        network.separate([node], others)
+        await node.start()
+        await network.run_to(now() + EPOCH)
+        network.separate()
+        await network.run_to(now() + EPOCH)
+        assert {kind for _, kind, _ in node.signed} == {"vote", "block"}
+        node.lag = 0
+        await network.run_to(now() + 3 * EPOCH)
+        assert node.held == KEY_CONFLICT
+        assert node.chain.tree.final == others[0].chain.tree.final
+        assert state_of(others[0]).miners[address(3)].bond_wei > 0
+
+    play(tmp_path / "network", story)
