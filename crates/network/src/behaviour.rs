@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use libp2p_allow_block_list::BlockedPeers;
-use libp2p_connection_limits::ConnectionLimits;
 use libp2p_identity::Keypair;
 use libp2p_swarm::NetworkBehaviour;
 use libp2p_swarm::behaviour::toggle::Toggle;
@@ -14,18 +13,14 @@ use crate::direct_only::DirectOnly;
 use crate::gossip::{self, KnownTopics};
 use crate::relay_server::{self, Allowed};
 use crate::streams::Served;
-use crate::{gossip_watch, ip_limit, pings, punching, streams};
-
-/// A circuit and the three dials of a hole punch. At a lower limit, each end could close a different connection.
-const CONNECTIONS_PER_PEER: u32 = 4;
+use crate::{connection_limits, gossip_watch, pings, punching, streams};
 
 #[derive(NetworkBehaviour)]
 #[behaviour(prelude = "libp2p_swarm::derive_prelude")]
 pub struct Behaviour {
     // Behaviours that deny connections must come first.
     pub bans: libp2p_allow_block_list::Behaviour<BlockedPeers>,
-    pub ip_limit: ip_limit::Behaviour,
-    pub limits: libp2p_connection_limits::Behaviour,
+    pub limits: connection_limits::Behaviour,
     pub ping: libp2p_ping::Behaviour,
     pub identify: libp2p_identify::Behaviour,
     pub mdns: Toggle<libp2p_mdns::tokio::Behaviour>,
@@ -47,13 +42,6 @@ impl Behaviour {
         relay_client: libp2p_relay::client::Behaviour,
     ) -> io::Result<Self> {
         let own = keypair.public().to_peer_id();
-        let limits = ConnectionLimits::default()
-            .with_max_established(Some(config.limits.connections))
-            // Reserve a quarter for outbound connections: one attacker may control all inbound ones.
-            .with_max_established_incoming(Some(config.limits.connections.div_ceil(4) * 3))
-            .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER))
-            .with_max_pending_incoming(Some(config.limits.pending_connections))
-            .with_max_pending_outgoing(Some(config.limits.pending_connections));
         let identify = libp2p_identify::Config::new(config.network.clone(), keypair.public())
             .with_agent_version(config.agent.clone())
             .with_push_listen_addr_updates(true)
@@ -67,8 +55,11 @@ impl Behaviour {
         };
         Ok(Self {
             bans: libp2p_allow_block_list::Behaviour::default(),
-            ip_limit: ip_limit::Behaviour::new(config.limits.connections_per_ip),
-            limits: libp2p_connection_limits::Behaviour::new(limits),
+            limits: connection_limits::Behaviour::new(
+                config.limits.connections,
+                config.limits.pending_connections,
+                config.limits.connections_per_ip,
+            ),
             ping: libp2p_ping::Behaviour::new(pings::config(Duration::from_secs_f64(config.limits.ping_seconds))),
             identify: libp2p_identify::Behaviour::new(identify),
             mdns: mdns.into(),
