@@ -12,6 +12,7 @@ import pytest
 
 from noria.chain.blocks.store import BlockBody, BlockStore, StoredBlock
 from noria.chain.unit_runner import PoolRunner
+from noria.cli.node.chain import verification_output
 from noria.consensus.blocks import Block, decode_block, encode_block, signed
 from noria.consensus.votes import Checkpoint
 from noria.node.storage import verify
@@ -24,6 +25,7 @@ from noria.node.storage.verify import (
     longest_chain,
     verify_chain,
 )
+from noria.operate.network.verification import verify_stored
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3
 from noria.primitives.types import BlsSignature, Hash32
@@ -178,20 +180,25 @@ def test_a_right_chain_is_verified_from_its_bytes(honest: Path) -> None:
 
 
 @pytest.mark.long
-def test_a_lying_certificate_is_named_with_its_block(lying: Path) -> None:
+def test_false_certificates_are_reported_and_the_replay_goes_on(lying: Path) -> None:
     height, root, block = first_shown(lying)
     assert block.certificate is not None
-    with pytest.raises(VerificationFailed) as failed:
-        verified(lying)
-    assert str(failed.value).startswith(
+    reports = []
+    totals = asyncio.run(verify_stored(lying, None, [], lambda *report: reports.append(report)))
+    warnings = [text for kind, text in reports if kind == "warning"]
+    assert warnings[0].startswith(
         f"block {height} (slot {block.header.slot}, 0x{root.hex()}): its certificate is refuted: "
     )
-    assert len(str(failed.value).splitlines()) == 1
-    # The blocks are otherwise valid, and unrequested certificates are not re-executed.
-    assert [each.outcome for each in verified(lying, height=height - 1)] == [None] * (height - 1)
-    second, _, _ = first_shown(lying, above=height)
-    with pytest.raises(VerificationFailed, match=f"^block {second} .*: its certificate is refuted: "):
-        verified(lying, height=second)
+    lies = [height for height, _, block in rows(lying) if block.certificate is not None]
+    output = verification_output(totals, with_block=False)
+    assert (output.json["height"], output.json["false_certificates"]) == (len(rows(lying)), lies)
+    assert f"{len(warnings)} of them proved false" in output.text
+    assert output.failure is None
+    # Whoever asks for one block asks whether its work was done.
+    output = verification_output(asyncio.run(verify_stored(lying, lies[1], [], print)), with_block=True)
+    assert output.json["false_certificates"] == [lies[1]]
+    assert "differs from the receipt" in output.text
+    assert str(output.failure) == warnings[1]
 
 
 @pytest.mark.long

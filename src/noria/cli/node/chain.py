@@ -59,6 +59,7 @@ async def verify(
     """Replay a stored chain from genesis and verify it.
 
     Checks every root and signature, and re-executes the unit in each block's work certificate.
+    A false certificate leaves its block valid, so it is reported, and fails the command only with --block.
     """
     if data_dir is not None and folder is not None:
         raise BadArgument("--data-dir and --dir cannot be combined: pass only one")
@@ -165,11 +166,13 @@ def _stage_printer() -> Callable[[str, int, int], None]:
 def verification_output(totals: ReplayTotals, *, with_block: bool) -> CliOutput:
     """Describe a replay, and on request its last block."""
     last = totals.last.stored
+    refuted = len(totals.false_certificates)
+    verdict = f"{refuted} of them proved false" if refuted else "match their receipts"
     text = (
         f"{totals.blocks} blocks from genesis to height {last.height} are valid:"
         " roots, signatures, proofs, votes\n"
         f"{totals.certificates} of them carry a certificate; {totals.runs} certificates were re-executed"
-        f" ({totals.fuel:,} fuel) and match their receipts\n"
+        f" ({totals.fuel:,} fuel) and {verdict}\n"
         f"{totals.paid} name paid work that nodes cannot repeat, and {totals.grants} were won by grant\n"
         f"finished in {totals.seconds:.1f} s"
     )
@@ -179,12 +182,16 @@ def verification_output(totals: ReplayTotals, *, with_block: bool) -> CliOutput:
         "blocks": totals.blocks,
         "certificates": totals.certificates,
         "re_executed": totals.runs,
+        "false_certificates": totals.false_certificates,
         "fuel": totals.fuel,
         "paid_work": totals.paid,
         "grants": totals.grants,
         "seconds": totals.seconds,
     }
-    return CliOutput(f"{_describe(totals.last)}\n{text}" if with_block else text, values)
+    if not with_block:
+        return CliOutput(text, values)
+    failure = OperationError(totals.last.false_certificate) if refuted else None
+    return CliOutput(f"{_describe(totals.last)}\n{text}", values, failure=failure)
 
 
 def _describe(found: Verified) -> str:
@@ -214,6 +221,7 @@ def _describe(found: Verified) -> str:
         receipt = certificate.proof.receipt
         outcome = found.outcome
         assert outcome is not None
+        verdict = "differs from the receipt" if found.false_certificate else "identical"
         rows |= {
             "program": "0x" + certificate.program.hex(),
             "input": "0x" + certificate.input_id.hex(),
@@ -223,6 +231,6 @@ def _describe(found: Verified) -> str:
             "unit": f"0x{receipt.unit_id.hex()}",
             "output": "0x" + receipt.output_id.hex(),
             "receipt": f"{receipt.status.name.lower()}, {receipt.fuel:,} fuel",
-            "re-executed": f"{len(outcome.output)} bytes of output, {outcome.fuel:,} fuel: identical",
+            "re-executed": f"{len(outcome.output)} bytes of output, {outcome.fuel:,} fuel: {verdict}",
         }
     return fields(rows, width=13, gap=1)

@@ -70,6 +70,9 @@ class Verified:
         certificate was not requested.
     batch
         The batch that earned the block at the requested height; `None` for a grant and for other blocks.
+    false_certificate
+        A sentence that names the block and the mismatch if both engines refute its certificate, or else
+        empty. The block stays valid, because sampling can miss a lie until it is final (protocol 4.5).
     """
 
     stored: StoredBlock
@@ -77,6 +80,7 @@ class Verified:
     state_root: Hash32
     outcome: Outcome | None
     batch: PaidBatch | None = None
+    false_certificate: str = ""
 
 
 async def verify_chain(
@@ -102,7 +106,7 @@ async def verify_chain(
     Raises
     ------
     VerificationFailed
-        At the first violation.
+        At the first invalid block.
     EnginesDisagree
         If one engine contradicts a certificate and the second engine does not confirm its result.
     NothingToVerify
@@ -179,9 +183,11 @@ async def _replay(
         if stored.height % PAGE == 0:
             await chain.prune()
         outcome = None
+        false_certificate = ""
         if found.certificate is not None and height in (None, stored.height):
-            outcome = await _certificate(runner, stored, found, data)
-        yield Verified(stored, found, read_payload_header(found.payload).state_root, outcome, batch)
+            outcome, false_certificate = await _certificate(runner, stored, found, data)
+        state_root = read_payload_header(found.payload).state_root
+        yield Verified(stored, found, state_root, outcome, batch, false_certificate)
     if height is not None and last < height:
         raise NothingToVerify(f"there is no block {height}: the last one is {last}")
     if height is None and recorded is not None:
@@ -235,20 +241,23 @@ async def _block(
     return received.block, body.input or b"".join(chunks)
 
 
-async def _certificate(runner: PoolRunner, stored: StoredBlock, block: Block, data: bytes) -> Outcome:
+async def _certificate(
+    runner: PoolRunner, stored: StoredBlock, block: Block, data: bytes
+) -> tuple[Outcome, str]:
+    """Run a certificate's unit. Return its outcome, and the text of `Verified.false_certificate`."""
     certificate = block.certificate
     assert certificate is not None
     outcome = await runner.run(certificate.program, data, certificate.fuel_limit)
     refuted = refutation(certificate, outcome)
     if refuted is None:
-        return outcome
+        return outcome, ""
     again = await runner.confirm(certificate.program, data, certificate.fuel_limit)
     if not confirms(certificate, outcome, again):
         raise EnginesDisagree(
             f"{_name(stored)}: this machine's two engines do not agree about the unit of its certificate,"
             " so it cannot be verified here: check the memory and software of this machine"
         )
-    raise VerificationFailed(f"{_name(stored)}: its certificate is refuted: {refuted}")
+    return outcome, f"{_name(stored)}: its certificate is refuted: {refuted}"
 
 
 def _check_finality(recorded: Checkpoint, chain: ConsensusChain) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +27,8 @@ class ReplayTotals:
         The certificates that were re-executed, and their fuel.
     seconds
         The replay's duration.
+    false_certificates
+        The heights of the blocks whose certificates the replay has refuted.
     """
 
     last: Verified
@@ -36,6 +38,7 @@ class ReplayTotals:
     runs: int = 0
     fuel: int = 0
     seconds: float = 0.0
+    false_certificates: list[int] = field(default_factory=list)
 
     @property
     def grants(self) -> int:
@@ -53,18 +56,25 @@ class ReplayTotals:
         if found.outcome is not None:
             self.runs += 1
             self.fuel += found.outcome.fuel
+        if found.false_certificate:
+            self.false_certificates.append(found.stored.height)
 
 
 async def verify_stored(
     data_dir: Path, height: int | None, programs: list[Path], report: Report
 ) -> ReplayTotals:
-    """Run `verify_chain` to its end. Raise its errors, or `NothingToVerify` if the chain has no blocks."""
+    """Run `verify_chain` to its end. Without a `height`, warn of each false certificate on the way.
+
+    Raises the errors of `verify_chain`, or `NothingToVerify` if the chain has no blocks.
+    """
     begun = time.monotonic()
     last_report = begun
     totals: ReplayTotals | None = None
     async for found in verify_chain(data_dir, height=height, programs=programs):
         totals = totals or ReplayTotals(found)
         totals.add(found)
+        if found.false_certificate and height is None:
+            report("warning", found.false_certificate)
         if time.monotonic() - last_report > PROGRESS_SECONDS:
             last_report = time.monotonic()
             report("note", f"block {found.stored.height}, slot {found.stored.slot}")
