@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, EventLog, TrailingAccess
@@ -21,11 +21,18 @@ def logs_are_hints(access: ChainAccess) -> bool:
 
 
 async def pages(
-    access: ChainAccess, address: Address, topics: Topics, first: int = 0, last: int | None = None
+    access: ChainAccess,
+    address: Address,
+    topics: Topics,
+    first: int = 0,
+    last: int | None = None,
+    *,
+    on_removed: Callable[[int], None] | None = None,
 ) -> AsyncIterator[list[EventLog]]:
     """Yield the logs of ever older blocks, from `last` or the head down to `first` or the node's oldest.
 
-    Each page is in the chain's order, and may be empty. Raises `ChainAccessError`.
+    Each page is in the chain's order, and may be empty. If the node has removed some of the blocks,
+    `on_removed` gets the number of its oldest one. Raises `ChainAccessError`.
     """
     last = (await access.head()).number if last is None else last
     span = FIRST_BLOCKS
@@ -38,6 +45,8 @@ async def pages(
         except ChainAccessError as error:
             if error.oldest_block is not None and error.oldest_block > start:
                 first = error.oldest_block
+                if on_removed is not None:
+                    on_removed(first)
             elif start == last:
                 raise
             else:
@@ -52,8 +61,14 @@ async def pages(
 
 
 async def scan(
-    access: ChainAccess, address: Address, topics: Topics, first: int, last: int | None = None
+    access: ChainAccess,
+    address: Address,
+    topics: Topics,
+    first: int,
+    last: int | None = None,
+    *,
+    on_removed: Callable[[int], None] | None = None,
 ) -> list[EventLog]:
     """Return all logs of `pages` in the chain's order."""
-    found = [page async for page in pages(access, address, topics, first, last)]
+    found = [page async for page in pages(access, address, topics, first, last, on_removed=on_removed)]
     return [log for page in reversed(found) for log in page]

@@ -46,7 +46,8 @@ class RpcConfig:
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB
     """Limit for all partly received HTTP bodies and partly sent responses together."""
-    max_response_bytes: int = 25 * MIB
+    max_response_bytes: int = 40 * MIB
+    """It holds any block's receipts: 36 million gas buy under 96,000 logs, of under 400 bytes each."""
     max_websocket_message_bytes: int = 10 * MIB
     max_batch: int = 1_000
     max_header_bytes: int = 64 * 1024
@@ -61,7 +62,7 @@ class RpcConfig:
     max_websockets: int = 256
     max_websocket_calls: int = 32
     """Most concurrent messages per WebSocket connection. Further messages stay unread."""
-    max_outbox_bytes: int = 32 * MIB
+    max_outbox_bytes: int = 48 * MIB
     """Most bytes queued for a WebSocket client before the server disconnects it."""
     max_subscriptions: int = 128
     """Most subscriptions per WebSocket connection."""
@@ -75,6 +76,7 @@ class RpcConfig:
     max_log_blocks: int = 100_000
     """Blocks that one ``eth_getLogs`` may span."""
     max_logs: int = 10_000
+    """Results of an ``eth_getLogs`` that spans several blocks."""
     max_fee_history_blocks: int = 1_024
     call_gas_cap: int = 50_000_000
     """Upper bound on the gas of ``eth_call``, ``eth_estimateGas`` and traces."""

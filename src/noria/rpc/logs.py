@@ -42,7 +42,6 @@ async def query_logs(node: Services, criteria: LogFilter, *, is_installed: bool 
         matches too much, -32000 for an unknown block.
     """
     topics = list(criteria.topics)
-    limit = node.config.max_logs
     fork = node.fork
     if criteria.block_hash is not None:
         header = node.engine.header(criteria.block_hash)
@@ -53,7 +52,7 @@ async def query_logs(node: Services, criteria: LogFilter, *, is_installed: bool 
             raise server_error("unknown block")
         require_fetched(node.engine, header.number, header.number)
         read = node.engine.logs_json
-        return await _limited(node, read, [criteria.block_hash], list(criteria.addresses), topics, limit)
+        return await _limited(node, read, [criteria.block_hash], list(criteria.addresses), topics, _EVERY_LOG)
     head = node.chain.head.number
     first = node.number_of(criteria.first or LATEST)
     last = node.number_of(criteria.last or LATEST)
@@ -83,6 +82,8 @@ async def query_logs(node: Services, criteria: LogFilter, *, is_installed: bool 
             f"block range too large: {last - first + 1} blocks, at most {node.config.max_log_blocks}; "
             "ask for a smaller range"
         )
+    # A client cannot ask for less than one block.
+    limit = _EVERY_LOG if first == last else node.config.max_logs
     if set(criteria.addresses) == {CHAIN_HUB}:
         return await _limited(node, hub_logs_json, node.engine, first, last, topics, limit)
     require_fetched(node.engine, first, last)

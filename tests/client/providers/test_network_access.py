@@ -192,6 +192,21 @@ async def test_the_program_list_skips_removed_blocks(nodes: list[Node]) -> None:
     assert "before block 3 are not listed" in warned[0]
 
 
+async def test_the_program_list_asks_for_fewer_blocks_if_they_have_too_many_logs(nodes: list[Node]) -> None:
+    read = []
+
+    def logs(wanted):
+        if wanted["fromBlock"] != wanted["toBlock"]:
+            return Refusal(-32005, "query returned more than 10000 results")
+        read.append(int(wanted["fromBlock"], 16))
+        return []
+
+    nodes[0].answers["eth_getLogs"] = logs
+    async with RpcAccess(nodes[0].url) as access:
+        assert await _published(access, pytest.fail) == []
+        assert sorted(read) == list(range((await access.head()).number + 1))
+
+
 def test_reported_nodes_follow_known_ones_and_must_be_other_machines() -> None:
     first, gone, known, new = (f"http://10.77.0.{number}:8545" for number in range(1, 5))
     hosts = [

@@ -8,8 +8,8 @@ from urllib.parse import SplitResult, urlsplit
 from noria.primitives.errors import Error
 
 DEFAULT_URL: Final = "http://127.0.0.1:8545"
-MAX_ANSWER_BYTES: Final = 32 * 1024 * 1024
-"""Longest answer that is read from a node."""
+MAX_ANSWER_BYTES: Final = 48 * 1024 * 1024
+"""Longest answer that is read from a node. It exceeds the node's own limit, which holds any block."""
 WAIT_SECONDS: Final = 30.0
 """Longest wait for an answer."""
 _SOCKETS: Final = {"http": "ws", "https": "wss", "ws": "ws", "wss": "wss"}

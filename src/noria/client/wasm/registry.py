@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
-from noria.bindings.logs import logs_are_hints
+from noria.bindings.logs import logs_are_hints, scan
 from noria.bindings.market.calls import publish_call, set_royalty_call
 from noria.bindings.market.events import PUBLISHED_TOPIC, Published, decode_event
 from noria.bindings.market.views import read_program
 from noria.bindings.sending import send_transaction
 from noria.client.providers.network_access import RequesterAccess
-from noria.client.providers.node_errors import CallFailed
 from noria.client.wallet import Wallet
 from noria.execution.system_contracts import PROGRAM_REGISTRY
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Hash32
-
-LOG_BLOCKS: Final = 5_000
-"""Number of blocks per log query."""
 
 
 async def publish_program(
@@ -79,29 +75,18 @@ async def read_programs(access: RequesterAccess, warn: Callable[[str], None]) ->
 
 
 async def _published(access: RequesterAccess, warn: Callable[[str], None]) -> list[Published]:
-    last = (await access.head()).number
+    oldest: list[int] = []
     found = []
-    first = oldest = 0
-    while first <= last:
-        end = min(first + LOG_BLOCKS - 1, last)
+    for log in await scan(access, PROGRAM_REGISTRY, [[PUBLISHED_TOPIC]], 0, on_removed=oldest.append):
         try:
-            logs = await access.logs([PROGRAM_REGISTRY], [[PUBLISHED_TOPIC]], first, end)
-        except CallFailed as error:
-            if error.oldest_block is None or error.oldest_block <= first:
-                raise
-            first = oldest = error.oldest_block
-            continue
-        first = end + 1
-        for log in logs:
-            try:
-                event = decode_event(log)
-            except OverflowError:
-                continue  # An invented event may state any length.
-            if isinstance(event, Published):
-                found.append(event)
+            event = decode_event(log)
+        except OverflowError:
+            continue  # An invented event may state any length.
+        if isinstance(event, Published):
+            found.append(event)
     if oldest:
         warn(
-            f"programs published before block {oldest} are not listed, because {access.url} has "
+            f"programs published before block {oldest[-1]} are not listed, because {access.url} has "
             "removed those blocks: name an archive node with --node"
         )
     return found
