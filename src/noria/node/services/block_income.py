@@ -85,6 +85,8 @@ def _accepts(engine: Engine, header: Header, reward: int) -> bool:
 
     The block's transactions also change both balances, so this repeats the transfer on the parent's state.
     """
+    if header.fee_recipient == SYSTEM_CALLER:
+        return False  # A system call discards the changes to its caller's account.
     pool = format_data(REWARD_POOL)
     recipient = format_data(header.fee_recipient)
     request = {"from": format_data(SYSTEM_CALLER), "to": pool, "data": format_data(reward.to_bytes(32))}
