@@ -1,19 +1,40 @@
 """The worker fits in the memory of an image. An enclave counts every mapping, whether it is used or not."""
 
+import re
 from contextlib import ExitStack, closing
 
 import pytest
 
 from noria.enclave.image import UNIT_BYTES
+from noria.enclave.image_build import TEMPLATE
 from noria.work.pool import channel as messages
 from noria.work.pool.channel import Frame
 from tests.work.enclave.host import PUPPET, Host, address_bytes, receive, script, sealed
 from tests.work.modules import place
 
 
+@pytest.fixture
+def image_allocator(monkeypatch):
+    """Give workers the settings that the image has for glibc's allocator."""
+    for name, value in re.findall(r'^env\.(MALLOC_\w+) = "(.*)"', TEMPLATE.read_text(), re.MULTILINE):
+        monkeypatch.setenv(name, value)
+
+
 @pytest.mark.long
-def test_the_largest_unit_fits_in_its_share(tmp_path, compiled, monkeypatch):
-    monkeypatch.setenv("MALLOC_ARENA_MAX", "1")
+def test_large_buffers_stay_out_of_the_heap_that_gramine_cannot_shrink(tmp_path, compiled, image_allocator):
+    with closing(Host(tmp_path, place(tmp_path, PUPPET), compiled, units=1)) as host:
+        key = host.hire()
+        host.run(sealed(key, script()))
+        before = address_bytes(host, "VmSize")
+        # By default, a freed buffer raises glibc's threshold, so that smaller ones come from the heap.
+        for mib in (24, 8):
+            assert host.run(sealed(key, script(grow=600, output=8), bytes(mib << 20))).status == 0
+        host.run(sealed(key, script()))
+        assert address_bytes(host, "VmSize") - before < 4 << 20
+
+
+@pytest.mark.long
+def test_the_largest_unit_fits_in_its_share(tmp_path, compiled, image_allocator):
     program, idle = place(tmp_path, PUPPET), {}
     # The first start fills the cache, and so has the compiler's threads.
     for units in (1, 2, 1):
