@@ -58,7 +58,10 @@ def test_a_status_counts_only_in_a_recent_evaluation():
     assert objection(claims_of()) is None
     assert objection(old) is objection(claims_of(), min_evaluation=NEWEST + 1) is Objection.OUT_OF_DATE
     assert objection(old, min_evaluation=NEWEST - 1) is None
-    assert "may lack newer patches" in describe_level(old)
+    assert (
+        f"may lack newer patches (a rule with `min_evaluation = {NEWEST - 1}` accepts it)"
+        in describe_level(old)
+    )
     # An old receipt is judged by the evaluations of its own time.
     assert describe_level(claims_of(evaluation=17, issued=1_750_000_000)) == "UpToDate in TCB evaluation 17"
 
@@ -89,7 +92,7 @@ async def offered(cache):
         (Source("UpToDate"), 22, ""),
         (Source("UpToDate", None), 22, ""),
         (Source(None), 20, ""),
-        (Source("OutOfDate"), 20, "only rules that accept TCB evaluation 20"),
+        (Source("OutOfDate"), 20, "only rules with `min_evaluation = 20`"),
         (Source("Revoked"), 20, "early collateral"),
         (Source("OutOfDate", "OutOfDate"), 22, "most requesters refuse"),
     ],

@@ -146,3 +146,11 @@ def test_an_outdated_quoting_enclave_is_named():
 def test_foreign_collateral_gives_no_advice():
     with pytest.raises(InvalidQuote, match="another kind of machine"):
         outdated_components(simulated().quote, sample("sgx_quote").collateral)
+
+
+def test_tcb_info_of_a_retired_api_is_named_by_its_version():
+    case = simulated()
+    info = json.loads(piece(case, "tcb_info"))
+    old = {"version": 2} | {name: info[name] for name in ("issueDate", "nextUpdate", "fmspc", "tcbLevels")}
+    with pytest.raises(InvalidQuote, match="TCB info has version 2, but version 3 is needed"):
+        with_pieces(case, tcb_info=json.dumps(old, separators=(",", ":")).encode()).verify()

@@ -22,13 +22,19 @@ EVALUATIONS: Final = ((1_788_220_800, 22),)
 
 @dataclass(frozen=True, slots=True)
 class Shortfall:
-    """The reason why a machine is not acceptable. `setting` is the key of a rule that could accept it."""
+    """The reason why a machine is not acceptable.
+
+    `setting` is the key of a rule that could accept it, and `value` the number that would, if it takes one.
+    """
 
     setting: str
     reason: str
+    value: int | None = None
 
     def __str__(self) -> str:
-        return self.reason
+        if self.value is None:
+            return self.reason
+        return f"{self.reason} (a rule with `{self.setting} = {self.value}` accepts it)"
 
 
 def newest_evaluation(claims: Claims) -> int:
@@ -63,6 +69,7 @@ def find_shortfall(
             "min_evaluation",
             f"the status comes from Intel's TCB evaluation {claims.evaluation}, not {required} or later, "
             "so the machine may lack newer patches",
+            claims.evaluation,
         )
     return None
 

@@ -6,6 +6,7 @@ data. Its collateral is Intel's signed assessment of such processors. The precom
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,6 +22,8 @@ MAX_COLLATERAL_BYTES: Final = _core.MAX_COLLATERAL_BYTES
 FRESH_SECONDS: Final = 7 * 86400
 """The maximum age of the collateral that requesters and the registry accept."""
 SIMULATED_NOTICE: Final = "simulated: nothing is secret here"
+_RETIRED_TCB_INFO: Final = re.compile(rb'\{"version":([12]),"issueDate":"[^"]*","nextUpdate":"[^"]*","fmspc"')
+"""The start of the TCB info of Intel's retired APIs. The verifier takes it for damage."""
 
 KINDS: Final = ("sgx", "tdx")
 """The kinds of enclave. The index is the number on chain."""
@@ -131,6 +134,11 @@ def verify_quote(
         kind, message = error.args
         if kind == "root" and is_simulated(quote):
             message = "the quote comes from a simulated enclave, which keeps nothing secret: use a real one"
+        elif kind == "malformed-collateral" and (retired := _RETIRED_TCB_INFO.search(collateral)):
+            message = (
+                f"the collateral's TCB info has version {retired[1].decode()}, but version 3 is needed: "
+                "download it from version 4 of Intel's API, or from a PCCS that uses it"
+            )
         raise InvalidQuote(kind, message) from None
     fields.update(
         kind=KINDS[fields["kind"]], status=STATUSES[fields["status"]], advisories=tuple(fields["advisories"])

@@ -91,7 +91,7 @@ class CollateralCache:
             standard = await self._fetch(quote, early=False)
             if not find_shortfall(claims := self.verify(quote, standard), min_evaluation=0):
                 return standard, (
-                    f"only rules that accept TCB evaluation {claims.evaluation} can hire this machine, "
+                    f"only rules with `min_evaluation = {claims.evaluation}` or less can hire this machine, "
                     f"because in Intel's next update {shortfall}: {_remedy(quote, early)}"
                 )
         return early, _refusal(shortfall, quote, early)

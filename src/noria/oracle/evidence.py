@@ -85,6 +85,7 @@ def verify_evidence(
     simulated: bool,
     miner: Address | None = None,
     codes: Collection[bytes] | None = None,
+    min_evaluation: int | None = None,
 ) -> Claims | None:
     """Return the claims of the enclave that fetched an observation's pages; None if no page has evidence.
 
@@ -100,6 +101,8 @@ def verify_evidence(
         The miner whose seat signed the observation. Without it, evidence that a reporter has copied counts.
     codes
         The accepted enclave programs; by default those of this release.
+    min_evaluation
+        The oldest of Intel's TCB evaluations that counts; by default the newest that this release knows.
 
     Raises
     ------
@@ -117,7 +120,7 @@ def verify_evidence(
             raise InvalidEvidence("the evidence comes from another miner's enclave")
         if not simulated and evidence.roots != keccak256(b""):
             raise InvalidEvidence("the enclave's host added root certificates, so it could forge the page")
-        found.append(_accepted_claims(evidence, genesis_root, simulated, codes))
+        found.append(_accepted_claims(evidence, genesis_root, simulated, codes, min_evaluation))
     if len({claims.platform for claims in found}) > 1:
         raise InvalidEvidence("the pages come from different platforms")
     return found[0]
@@ -147,7 +150,11 @@ def _signed_evidence(page: Page, headers: Mapping[str, str], genesis_root: Hash3
 
 
 def _accepted_claims(
-    evidence: Evidence, genesis_root: Hash32, simulated: bool, codes: Collection[bytes]
+    evidence: Evidence,
+    genesis_root: Hash32,
+    simulated: bool,
+    codes: Collection[bytes],
+    min_evaluation: int | None,
 ) -> Claims:
     try:
         claims = verify_attestation(
@@ -162,8 +169,11 @@ def _accepted_claims(
         raise InvalidEvidence(str(error)) from None
     if claims.code not in codes:
         raise InvalidEvidence(f"the enclave's code 0x{claims.code.hex()} is not an accepted one")
-    if shortfall := find_shortfall(claims):
-        raise InvalidEvidence(shortfall.reason)
+    if shortfall := find_shortfall(claims, min_evaluation=min_evaluation):
+        reason = shortfall.reason
+        if shortfall.setting == "min_evaluation":
+            reason += f" (`noria oracle verify --min-evaluation {claims.evaluation}` accepts it)"
+        raise InvalidEvidence(reason)
     return claims
 
 

@@ -118,6 +118,11 @@ async def test_the_quote_must_be_acceptable_and_platforms_count_once(fetcher, en
     rejected("code", moved(page, enclave, SimulatedMachine(measurement=bytes(32))))
     rejected("code", page, codes=[])
     rejected("OutOfDate", moved(page, enclave, SimulatedMachine(status="OutOfDate")))
+    level = verify(page).evaluation
+    with monkeypatch.context() as patch:
+        patch.setattr("noria.attestation.patch_levels.newest_evaluation", lambda claims: level + 2)
+        rejected(f"--min-evaluation {level}` accepts it", page)
+        assert verify(page, min_evaluation=level).evaluation == level
     unhardened = SimulatedMachine(status="SWHardeningNeeded", advisories=("INTEL-SA-00334",))
     rejected("no defence against INTEL-SA-00334", moved(page, enclave, unhardened))
     other = moved(page, enclave, SimulatedMachine(seed=b"other"))

@@ -85,7 +85,7 @@ def _rows(claims: Claims, outdated: list[str], moment: int) -> list[tuple[str, s
     return [
         ("kind", claims.kind.upper()),
         ("status", claims.status + refused),
-        *([("because", shortfall.reason)] if shortfall and shortfall.setting != "statuses" else []),
+        *([("because", str(shortfall))] if shortfall and shortfall.setting != "statuses" else []),
         *(("outdated", advice) for advice in outdated),
         ("advisories", ", ".join(claims.advisories) or "none"),
         ("code", f"0x{claims.code.hex()}"),

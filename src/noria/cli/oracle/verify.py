@@ -42,6 +42,12 @@ async def verify(
         list[str] | None,
         typer.Option(help="An enclave code to accept.", metavar="HEX", show_default="this release's"),
     ] = None,
+    min_evaluation: Annotated[
+        int | None,
+        typer.Option(
+            min=0, help="The oldest of Intel's TCB evaluations to accept.", show_default="the newest known"
+        ),
+    ] = None,
     node: NodeOption = None,
 ) -> CliOutput:
     """Check an answer or a feed's round: its signatures, and a new run of each reporter's record.
@@ -61,7 +67,7 @@ async def verify(
                 posted = await answer_report(access, number)
             if posted.source is not None and posted.source.pages:
                 note(f"fetching and running the records of {len(posted.signers)} reporters")
-            found = await verify_report(access, posted, sandbox, codes)
+            found = await verify_report(access, posted, sandbox, codes, min_evaluation)
     failure = OperationError(conclusion(found)) if found.verdict in ("false", "gone") else None
     return CliOutput(table(_rows(found)), _fields(found), failure=failure)
 

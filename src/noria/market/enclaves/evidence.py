@@ -185,7 +185,8 @@ def apply_rule(rule: EnclaveRule, enclave: VerifiedEnclave) -> None:
         objection = Objection.OUT_OF_DATE
     else:
         objection = Objection.OTHER_STATUS
-    raise EnclaveRejected(objection, f"{shortfall}; the rule's key `{shortfall.setting}` decides this")
+    hint = f"; the rule's key `{shortfall.setting}` decides this" if shortfall.value is None else ""
+    raise EnclaveRejected(objection, f"{shortfall}{hint}")
 
 
 def enclave_signer(receipt: Receipt, signature: bytes) -> Address | None:

@@ -74,9 +74,16 @@ class Verification:
 
 
 async def verify_report(
-    access: RpcAccess, posted: PostedReport, sandbox: FunctionSandbox, codes: Collection[bytes] | None = None
+    access: RpcAccess,
+    posted: PostedReport,
+    sandbox: FunctionSandbox,
+    codes: Collection[bytes] | None = None,
+    min_evaluation: int | None = None,
 ) -> Verification:
-    """Fetch each signer's record through the node and run it. `codes` are the accepted enclave codes."""
+    """Fetch each signer's record through the node and run it.
+
+    `codes` and `min_evaluation` say which enclaves count, as in `verify_evidence`.
+    """
     if (source := posted.source) is None:
         return Verification(posted, ())
     if source.computation is not None:
@@ -109,6 +116,7 @@ async def verify_report(
                 simulated=simulated,
                 miner=miner,
                 codes=codes,
+                min_evaluation=min_evaluation,
             )
         except InvalidEvidence as error:
             return replace(checked, detail=f"{detail}; its enclave evidence does not count: {error}")
