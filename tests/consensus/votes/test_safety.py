@@ -7,96 +7,14 @@ record, so safety must follow from the voting rules alone.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from noria.consensus.finality import FinalityState, count_vote, enter_epoch, genesis_finality
-from noria.consensus.parameters import DEVNET
 from noria.consensus.slashing import slashable
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
-from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
-from noria.consensus.weight import Snapshot, SnapshotRow
-from noria.primitives.types import BlsSignature, Hash32
-from tests.consensus.world import address, bls_key
-
-EPOCH_SLOTS = DEVNET.epoch_slots
-
-
-@dataclass(frozen=True)
-class ModelBlock:
-    root: Hash32
-    parent: ModelBlock | None
-    epoch: int
-    state: FinalityState
-
-    def line(self) -> list[Hash32]:
-        found, block = [], self
-        while True:
-            found.append(block.root)
-            if block.parent is None:
-                return found
-            block = block.parent
-
-
-@dataclass
-class Model:
-    """A block tree and all signed votes."""
-
-    byzantine: int
-    honest: int
-    blocks: list[ModelBlock] = field(default_factory=list)
-    records: dict[int, SigningRecord] = field(default_factory=dict)
-    cast: dict[Vote, int] = field(default_factory=dict)
-    signed: dict[int, list[Vote]] = field(default_factory=dict)
-
-    def __post_init__(self) -> None:
-        root = Hash32(bytes(32))
-        self.blocks.append(ModelBlock(root, None, 0, genesis_finality(root)))
-        miners = sorted(address(number) for number in range(self.byzantine + self.honest))
-        self.voting_set = Snapshot(0, tuple(SnapshotRow(miner, bls_key(0), 0, 0, 1, 1) for miner in miners))
-
-    def extend(self, parent: ModelBlock, ahead: int, seen: int) -> ModelBlock:
-        """A block with all Byzantine votes that its chain can count, and those of the honest in `seen`."""
-        epoch = parent.epoch + ahead
-        state = enter_epoch(DEVNET, parent.state, parent.root, parent.epoch, epoch)
-        byzantine_bits = ((1 << self.byzantine) - 1) << self.honest
-        for tally in state.tallies:
-            bits = byzantine_bits | (self.cast.get(tally.vote, 0) & seen)
-            if bits:
-                aggregate = AggregatedVote(tally.vote, bits, BlsSignature(bytes(96)))
-                state = count_vote(state, aggregate, self.voting_set)
-        root = Hash32(len(self.blocks).to_bytes(32, "big"))
-        block = ModelBlock(root, parent, epoch, state)
-        self.blocks.append(block)
-        return block
-
-    def vote(self, voter: int, head: ModelBlock, ahead: int) -> bool:
-        """An honest vote on a head, unless the record forbids it."""
-        tally = due_tally(DEVNET, head.root, head.epoch * EPOCH_SLOTS, head.state, head.epoch + ahead)
-        if tally is None:
-            return False
-        try:
-            self.records[voter] = record_vote(self.records.get(voter, SigningRecord()), tally.vote)
-        except WouldBeSlashable:
-            return False
-        self.cast[tally.vote] = self.cast.get(tally.vote, 0) | 1 << voter
-        self.signed.setdefault(voter, []).append(tally.vote)
-        return True
-
-    def conflict(self) -> tuple[Checkpoint, Checkpoint] | None:
-        """Two conflicting final checkpoints."""
-        finals = {block.state.finalised for block in self.blocks}
-        lines = {block.root: block.line() for block in self.blocks}
-        for low in finals:
-            for high in finals:
-                if low.epoch <= high.epoch and low.root not in lines[high.root]:
-                    return low, high
-        return None
-
+from tests.cases import CASES
+from tests.consensus.votes.safety_model import Model, ModelBlock, random_history
 
 places = st.integers(0, 2**16)
 
@@ -188,3 +106,11 @@ def test_a_vote_that_would_surround_is_what_keeps_a_final_checkpoint(order: tupl
     # The rival's epochs 1 and 2 are refused as second votes; epoch 3 has genesis as source, which would be
     # fine against the vote from 0 to 1 and surrounds the one from 1 to 2.
     assert [model.vote(voter, right, 3) for voter in range(3)] == [False] * 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("moves_weight", [False, True])
+def test_late_votes_finalise_two_chains_only_if_weight_moves(moves_weight: bool) -> None:
+    """This is the limit of invariant 5: two branches can count their votes with different snapshots."""
+    histories = (random_history(seed, moves_weight=moves_weight) for seed in range(200 * CASES))
+    assert any(model.conflict() for model in histories) == moves_weight
