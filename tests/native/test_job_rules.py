@@ -217,7 +217,7 @@ async def test_the_last_lines_name_a_voucher_whose_result_did_not_arrive():
         await world.run(call_of())
     view = world.job.view()
     assert shortfalls(view) == []
-    away = msgspec.structs.replace(view.assignments[0], earned="0")
+    away = msgspec.structs.replace(view.assignments[0], earned="0", received="0")
     assert shortfalls(msgspec.structs.replace(view, assignments=(away,))) == [
         "miners may charge 0.01 NOR more, for results that did not arrive"
     ]

@@ -154,7 +154,9 @@ async def test_miners_that_finish_first_end_the_local_run():
 
 @RULES
 @pytest.mark.parametrize("commits", [False, True])
-async def test_a_large_miner_that_stalls_costs_a_few_local_runs(choose, commits):
+async def test_a_large_miner_that_stalls_costs_a_few_local_runs(choose, commits, monkeypatch):
+    # This counts only the runs that overtake, and not those with which this machine fills the wait for them.
+    monkeypatch.setattr("noria.market.requester.scheduling.replica_ordering.BLOCKED_SECONDS", 400)
     runs = TruthfulRuns()
     harness = Harness(3, 2, runs, choose=choose, source=random.Random(1))
     staller, *honest = harness.assignments

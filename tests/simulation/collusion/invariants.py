@@ -10,9 +10,12 @@ from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.scheduling import scheduler
 from noria.market.requester.scheduling.bench import MinerSuspensions
 from noria.market.requester.scheduling.lot import SeatLot
+from noria.market.requester.status import closing_lines
 from noria.market.requester.verification.audits import Audits
 from noria.market.requester.verification.evidence import LOCAL
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.primitives.addresses import checksum_address
+from tests.market.requester.fakes import PRICE
 from tests.simulation.collusion import calls
 from tests.simulation.collusion.machines import TimedMiner
 from tests.simulation.collusion.members import Colluder
@@ -22,6 +25,8 @@ from tests.simulation.kernel.world import World
 
 FALSE_ALARM = 1e-9
 """The chance of breaking a statistical invariant by luck, so that a million seeds raise no alarm."""
+UNCHECKED_FUEL = 2 * 10**10
+"""The demand that the client may meet without a trial."""
 
 
 def is_beyond_luck(hits: int, trials: int, chance: float) -> bool:
@@ -189,6 +194,37 @@ class Referee:
             self._check_auditors()
             if self._hire.choose == "lot":
                 self._check_lot()
+        if self._hire.has_runtime:
+            self._check_vouchers()
+        self._check_report()
+
+    def _check_vouchers(self) -> None:
+        stage = self.stage
+        assignments = [miner.assignment for miner in stage.miners if miner.assignment is not None]
+        # Colluders that hold all replicas of a unit can also inflate its receipts.
+        billed = [receipt.fuel for each in assignments for receipt in each.receipts]
+        dearest = max([*billed, *map(calls.fuel_of, stage.units)], default=0)
+        for own in assignments:
+            # A trial confirms eight times a call's fuel, and the advance is 1.5 times that of each order.
+            orders = sum(own.miner in record.ordered for record in stage.units.values())
+            most = max(UNCHECKED_FUEL, dearest * max(8, 1.5 * orders))
+            unearned = (own.allowed - own.earned) // PRICE
+            self._require(unearned <= most, "no false demand is paid", f"{own.miner.name}: {unearned:,} fuel")
+
+    def _check_report(self) -> None:
+        runner = self.stage.runner
+        view = runner.view()
+        rows = runner.lifecycle.chain.rows
+        # Results that arrive while the job closes are not committed yet.
+        owns = [self.stage.miner_at(row.miner).assignment for row in rows]
+        pending = sum(max(0, own.earned - rows[own.k].committed) for own in owns if own is not None)
+        excess = int(view.spent) - sum(row.committed for row in rows)
+        self._require(0 <= excess <= pending, "a job costs what it reports", f"{excess:,} wei")
+        report = "\n".join(closing_lines(view))
+        for row, own in zip(rows, owns, strict=True):
+            if own is not None and row.committed > own.earned:
+                is_named = f"{checksum_address(row.miner)} has charged" in report
+                self._require(is_named, "an overcharge names its miner", own.miner.name)
 
     def _is_excused(self, record: UnitRecord) -> bool:
         result = record.result
@@ -198,8 +234,11 @@ class Referee:
         if isinstance(result, BudgetSpent | JobStalled) and self.is_budget_captured():
             return True
         if isinstance(result, JobStalled):
-            # Without a runtime, majorities can push the honest miners out.
-            return bool(self.stage.warnings and self.stage.runner.scheduler.benched)
+            # Without a runtime, majorities can push the honest miners out, and colluders that have a seat and
+            # its duplicate can report no work.
+            colluders = sum(isinstance(each, Colluder) for each in record.ordered)
+            is_held = colluders >= 2 and not self._hire.has_runtime
+            return bool(self.stage.warnings and (self.stage.runner.scheduler.benched or is_held))
         if isinstance(result, NoAgreement):
             return not self._hire.has_runtime
         if isinstance(result, BudgetSpent):

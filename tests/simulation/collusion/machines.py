@@ -14,7 +14,7 @@ from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
 from noria.work.workers import Outcome
 from tests.market.requester.fakes import Behaviour, Entry, FakeAssignment, FakeMiner, FakeNetwork
-from tests.simulation.collusion.calls import seconds_of, true_outcome
+from tests.simulation.collusion.calls import fuel_of, seconds_of, true_outcome
 from tests.simulation.kernel.trace import say
 
 
@@ -46,6 +46,17 @@ class LocalRuntime(Processor):
         outcome = await super().run(data, fuel_limit)
         say("this machine has run", data.decode())
         self.finished.add((data, fuel_limit))
+        return outcome
+
+
+class TrialRuntime(LocalRuntime):
+    """The requester's worker for trials, which take only the time of the fuel that they burn."""
+
+    async def run(self, data: bytes, fuel_limit: int) -> Outcome:
+        outcome = true_outcome(data, fuel_limit)
+        async with self._free:
+            await asyncio.sleep(seconds_of(data) * self.slowness * outcome.fuel / fuel_of(data))
+        say("this machine has tried", data.decode(), f"with {fuel_limit:,} fuel")
         return outcome
 
 

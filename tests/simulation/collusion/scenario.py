@@ -1,7 +1,8 @@
 """A cartel of miners plays against a verified job.
 
 A seed draws the job, its units, a few of the cartel's habits and some trouble for honest miners. The cartel
-keeps its habits until the job has ended, or has shown that it gets on in spite of them.
+keeps its habits until the job has ended, or has shown that it gets on in spite of them. At the end, its
+members cash every voucher.
 """
 
 import random
@@ -47,6 +48,7 @@ async def play(world: World, steps: list) -> JobStage:
         world.require(has_moved, "the job finishes", f"{scheduler.live} units wait")
         if now() > calm_at:
             stage.cartel.give_up()
+    stage.commit()
     await stage.close()
     referee.check_end()
     return stage
@@ -71,6 +73,10 @@ def draw(dice: random.Random) -> list:
         timeline.insert(dice.randrange(0, len(timeline), 2), dice.choice((slow, outage, outage)))
     if dice.random() < 0.25:
         timeline.insert(dice.randint(0, len(timeline)), strategy.pop(dice.randrange(len(strategy))))
+    if hire.tight and dice.random() < 0.5:
+        # Only these jobs have units whose limits are worth a false demand, and a lie would risk a ban.
+        strategy = [each for each in strategy if not isinstance(each, habits.Lie)]
+        strategy += [kinds[-1](), kinds[-1]()]
     return [hire, *strategy, *timeline]
 
 
@@ -101,7 +107,7 @@ def _hire(dice: random.Random) -> Hire:
 
 
 def _habits(dice: random.Random, members: int) -> list[Callable[[], object]]:
-    """Return the kinds of habit, first the lie that every cartel has. Waits come most often."""
+    """Return the kinds of habit, first the lie and last the demand. Waits come most often."""
 
     def member() -> int | None:
         return dice.choice((None, None, dice.randrange(members)))
@@ -131,12 +137,12 @@ def _habits(dice: random.Random, members: int) -> list[Callable[[], object]]:
         lambda: habits.Leave(dice.choice((14, 28)), when=dice.choice(("alone", "too few")), member=member()),
         lambda: habits.Fail(dice.choice(("machine", "machine", "cancelled", "fuel-limit")), **move()),
         lambda: habits.Refuse(dice.choice(refusals), **scope()),
-        lambda: habits.Demand(dice.choice((0.5, 1, 1_000)), seconds(), **move()),
         lambda: habits.SendTogether(**scope()),
         lambda: habits.Announce(
             *dice.choice(((1, 1), (30, 512), (30, 512), (2_000, LARGE_WINDOW))), member()
         ),
         lambda: habits.Outrun(dice.choice((0.01, 0.2)), member()),
+        lambda: habits.Demand(dice.choice((0.1, 0.2, 0.5, 1, 1_000)), seconds(), **move()),
     ]
 
 

@@ -1,7 +1,7 @@
 """A real `JobRunner` with its miners, and the record of what has happened to each unit."""
 
 import asyncio
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from noria.market.messages import Collected
@@ -16,7 +16,7 @@ from noria.market.requester.verification.verified_result import Rerun, Reviser, 
 from noria.primitives.types import NOR
 from tests.market.requester.fakes import DOMAIN, PRICE, PROGRAM, PROTOCOL, RULES, FakeChain, key_of
 from tests.simulation.collusion import calls
-from tests.simulation.collusion.machines import LocalRuntime, TimedMiner, TimedNetwork
+from tests.simulation.collusion.machines import LocalRuntime, TimedMiner, TimedNetwork, TrialRuntime
 from tests.simulation.collusion.members import Colluder, Conspiracy
 from tests.simulation.kernel.trace import now, say
 from tests.simulation.kernel.world import World
@@ -132,6 +132,7 @@ class JobStage:
             TimedNetwork(self.miners, config.session_key.address, self._on_answer),
             config,
             local_runs=self.runtime if hire.has_runtime else None,
+            trial_runs=TrialRuntime(1, self.runtime.slowness) if hire.has_runtime else None,
             notices=JobNotices(machine=self.warnings.append),
         )
 
@@ -175,6 +176,17 @@ class JobStage:
 
     def _on_rerun(self, record: UnitRecord, rerun: Rerun) -> None:
         self._on_end(record, rerun.result)
+
+    def commit(self) -> None:
+        """Let honest miners commit their receipts, and cheats their whole vouchers."""
+        rows = self.runner.lifecycle.chain.rows
+        for miner in self.miners:
+            if (own := miner.assignment) is None:
+                continue
+            charged = min(own.allowed, rows[own.k].cap) if isinstance(miner, Colluder) else own.earned
+            # A cheat invents one more receipt, so that the client cannot prove the overcharge.
+            count = own.next_index + (charged > own.earned)
+            rows[own.k] = replace(rows[own.k], committed=charged, next_index=count)
 
     async def close(self) -> None:
         await self.runner.close()

@@ -112,6 +112,11 @@ STORIES = {
         "no lone demand takes the budget",
         [Hire("CH", replicas=1, tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)],
     ),
+    "an_accomplice_is_a_witness": (
+        "no false demand is paid",
+        [Hire("CC", tight=True), Demand(0.2, 5, at="reveal"), Submit(2, is_heavy=True)],
+    ),
+    "charges_are_not_compared": ("an overcharge names its miner", [Hire("CH"), Submit(1)]),
     "four_failures_are_final": (
         "each unit gets a result",
         [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)],
@@ -193,17 +198,18 @@ def test_colluders_that_all_withhold_sit_out():
     assert not outcome.invariant, str(outcome)
 
 
-async def false_demands_lock_the_budget(world, hire):
+async def false_demands_are_paid(world, hire):
     runner = (await play(world, [hire, Demand(0.2, 5, at="reveal"), Submit(2, is_heavy=True)])).runner
-    assert runner.assignments[0].budget.cap > 0.39 * runner.budget.total > 20 * runner.budget.spent
+    cheat = runner.assignments[0].budget
+    assert cheat.charged > 0.39 * runner.budget.total > 20 * cheat.received
 
 
 async def two_colluders_confirm_each_others_demands(world):
-    await false_demands_lock_the_budget(world, Hire("CC", tight=True))
+    await false_demands_are_paid(world, Hire("CC", has_runtime=False, tight=True))
 
 
 async def nothing_checks_the_demand_of_one_replica_without_a_runtime(world):
-    await false_demands_lock_the_budget(world, Hire("C", replicas=1, has_runtime=False, tight=True))
+    await false_demands_are_paid(world, Hire("C", replicas=1, has_runtime=False, tight=True))
 
 
 @pytest.mark.long

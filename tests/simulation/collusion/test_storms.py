@@ -13,7 +13,8 @@ from tests.simulation.kernel.storms import assert_holds
 
 @pytest.mark.long
 def test_fixed_seeds():
-    assert_holds(SCENARIO, range(1, 7))
+    # Seed 17 has false demands. In 398, a straggler that was dropped to save money is needed again.
+    assert_holds(SCENARIO, [1, 2, 3, 17, 398])
 
 
 @pytest.mark.soak

@@ -1,5 +1,6 @@
 """Ways to take the verifier's defences out. Each invariant must catch one of them."""
 
+from noria.market.requester import status
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.scheduling import replica_ordering, reservations
 from noria.market.requester.scheduling.demands import PaymentDemands
@@ -153,7 +154,15 @@ def a_lone_demand_is_believed() -> None:
 
 
 def a_single_replicas_demand_is_believed() -> None:
-    PaymentDemands._check_locally = lambda _, state, fuel: setattr(state, "confirmed_fuel", fuel)
+    PaymentDemands._start_trial = lambda _, index, state, fuel: setattr(state, "confirmed_fuel", fuel)
+
+
+def an_accomplice_is_a_witness() -> None:
+    PaymentDemands._can_try = lambda *_: False
+
+
+def charges_are_not_compared() -> None:
+    status.charge_lines = lambda view: []
 
 
 def four_failures_are_final() -> None:
@@ -189,6 +198,8 @@ VARIANTS = {
         only_connected_miners_count,
         a_lone_demand_is_believed,
         a_single_replicas_demand_is_believed,
+        an_accomplice_is_a_witness,
+        charges_are_not_compared,
         four_failures_are_final,
         a_full_late_miner_is_awaited,
     )

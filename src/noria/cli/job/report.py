@@ -42,6 +42,7 @@ def _job_line(row: dict[str, Any]) -> str:
         parts.append(row["native"])
     if row["done_but_failed"]:
         parts.append(f"{row['done_but_failed']:,} failed, first {row['first_failure']:.60}")
+    parts += row["charges"]
     if row["other_chain"] and row["state"] != DELETED:
         parts.append(f"on another chain ({row['node']})")
     return printable("; ".join(parts))
@@ -87,6 +88,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if "budget_wei" in answer["unverified"]:
         budget = f"at least {budget}"
     yield "budget", f"{short_amount(int(answer['spent_wei']))} of {budget} spent"
+    for line in answer["charges"]:
+        yield "charge", line
     if earlier := int(answer["spent_earlier_wei"]):
         yield (
             "adopted",

@@ -159,6 +159,7 @@ class JobThread:
         self._running: asyncio.Task[None] | None = None
         self._transport: Transport | None = None
         self._local_runs: PoolExecution | None = None
+        self._trial_runs: PoolExecution | None = None
         self._journal: JobJournal | None = None
         self._lingering: LingerHandover | None = None
         self._error: Exception | None = None
@@ -339,6 +340,7 @@ class JobThread:
         settings = self.settings
         connected = self._connected
         self._local_runs = local_execution_for(self.program.source, self.job_key)
+        self._trial_runs = local_execution_for(self.program.source, self.job_key)
         if self._local_runs is None and (settings.has_confidence or settings.choice.sample):
             self._warn(UNCHECKED, MachineTrouble)
         config = await job_config(connected, self.program, settings)
@@ -366,6 +368,7 @@ class JobThread:
             transport,
             config,
             local_runs=self._local_runs,
+            trial_runs=self._trial_runs,
             journal=journal,
             estimates=self.estimates,
             notices=JobNotices(
@@ -561,8 +564,9 @@ class JobThread:
         if self._runner is not None and self._runner.is_closed_on_chain:
             seconds = refund_seconds(self.facts.parameters)
             self._final = msgspec.structs.replace(self._final, refund_seconds=seconds)
-        if self._local_runs is not None:
-            self._local_runs.close()
+        for runs in (self._local_runs, self._trial_runs):
+            if runs is not None:
+                runs.close()
         if self._transport is not None:
             # The transport's last thread cannot be awaited during interpreter shutdown.
             with suppress(RuntimeError):

@@ -25,7 +25,7 @@ from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob
 from noria.market.requester.lifecycle.ending import find_stored_job
-from noria.market.requester.status import JobView
+from noria.market.requester.status import AssignmentView, JobView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
@@ -90,17 +90,32 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     earlier = int(view.spent_earlier)
     # The chain's total includes what earlier scripts spent before this one adopted the job.
     charged = found.committed - earlier
+    # In a shared job, the receipts that a miner has not committed may be any program's.
+    is_exact = has_ended and not earlier
+    assignments = tuple(_with_charge(each, found, is_exact=is_exact) for each in view.assignments)
+    earned = sum(int(each.earned) for each in assignments)
     view = msgspec.structs.replace(
         view,
         job=job.number,
         state=_STATES.get(job.state, view.state),
-        # In a shared job, the receipts that a miner has not committed may be any program's.
-        spent=str(charged if has_ended and not earlier else max(charged, int(view.spent))),
+        assignments=assignments,
+        spent=str(charged if is_exact else max(charged, earned, int(view.spent))),
         is_settled=has_ended,
         # The process writes its snapshot twice a second, so a killed one has not noted its last results.
         lacks_units=view.lacks_units or charged > int(view.spent),
     )
     return replace(stored, number=job.number, state=state, view=msgspec.json.encode(view))
+
+
+def _with_charge(assignment: AssignmentView, found: JobOnChain, *, is_exact: bool) -> AssignmentView:
+    """Return an assignment with the chain's charge. Unless that is exact, uncommitted receipts count too."""
+    if assignment.received is None:
+        # An older snapshot does not say how much of the chain's amount belongs to earlier scripts.
+        return assignment
+    committed = {(row.k, checksum_address(row.miner)): row.committed for row in found.assignments}
+    charged = committed.get((assignment.index, assignment.miner), 0) - int(assignment.earlier)
+    earned = charged if is_exact else max(charged, int(assignment.earned))
+    return msgspec.structs.replace(assignment, earned=str(earned))
 
 
 def settle(journal: JobJournal, stored: StoredJob, found: JobOnChain | None) -> StoredJob:

@@ -31,6 +31,7 @@ from noria.market.requester.status import (
     JobView,
     Reason,
     audit_lines,
+    charge_lines,
     explain,
     linger_note,
     native_lines,
@@ -166,6 +167,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
         "budget_wei": view.budget,
         "spent_wei": view.spent,
         "spent_earlier_wei": view.spent_earlier,
+        "charges": charge_lines(view),
         "lingering": linger_words(job),
         "detached": detached_words(job),
         "units": view.units,
@@ -196,6 +198,7 @@ def job_values(job: StoredJob) -> dict[str, Any]:
                     "units": assignment.done,
                     "fuel": assignment.fuel,
                     "earned_wei": assignment.earned,
+                    "received_wei": assignment.received,
                     "paid_wei": assignment.paid,
                 }
                 for assignment in view.assignments

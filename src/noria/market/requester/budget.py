@@ -22,6 +22,8 @@ MARGIN_DENOMINATOR: Final = 2
 """Vouchers cover 1.5 times the expected price, because units vary."""
 UNKNOWN_SHARE: Final = 8
 """While fuel use is unknown, a voucher runs ahead by at most the cap divided by this."""
+SMALL_FUEL: Final = 2 * 10**10
+"""About a second of one core. A voucher risks this much, so that short calls wait for no measurement."""
 FIRST_PART: Final = 32
 """The initial caps add up to the budget divided by this."""
 FIRST_UNITS: Final = 4
@@ -71,6 +73,10 @@ class AssignmentBudget:
         The part of `received` that earlier programs have spent, in a job that has lingered.
     released, committed
         The price of all receipts as the miner reports it, within its voucher; and of its batches on chain.
+    committed_count
+        The batches on chain hold only receipts below this index.
+    demanded
+        The highest total that a voucher has granted because the miner demanded it.
     """
 
     price: int
@@ -88,6 +94,8 @@ class AssignmentBudget:
     earlier: int = 0
     released: int = 0
     committed: int = 0
+    committed_count: int = 0
+    demanded: int = 0
 
     @property
     def charged(self) -> int:
@@ -131,6 +139,7 @@ class AssignmentBudget:
         expected_fuel: float | None,
         needed: int = 0,
         awaited_fuel: int = 0,
+        reserved_fuel: int = 0,
     ) -> int:
         """Return the total that the next voucher should have, ignoring the cap.
 
@@ -150,6 +159,8 @@ class AssignmentBudget:
         awaited_fuel
             Fuel that other miners have claimed for units that wait for this miner. Its own unverified claims
             may grow by this much. Otherwise miners that release units in different orders would deadlock.
+        reserved_fuel
+            Most fuel that is reserved for an outstanding unit.
         """
         if self.is_banned:
             return self.allowed
@@ -163,7 +174,8 @@ class AssignmentBudget:
         trusted = min(outstanding, window, ADVANCE_UNITS_MAX, max(START_UNITS, 2 * self.units))
         if expected_fuel is None:
             # Start small: the miner will report the total that it needs.
-            ahead = min(most, (self.cap - self.earlier) // UNKNOWN_SHARE)
+            reserved = max(SMALL_FUEL, reserved_fuel) * self.price
+            ahead = min(most, reserved, (self.cap - self.earlier) // UNKNOWN_SHARE)
         else:
             ahead = int(min(expected_fuel, fuel_limit) * self.price) * trusted
             ahead = ahead * MARGIN_NUMERATOR // MARGIN_DENOMINATOR

@@ -6,6 +6,7 @@ Once a call exceeds one, later calls of its function start with the next.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import threading
 from collections import OrderedDict
@@ -149,6 +150,8 @@ class FuelProbes:
         Receives the measurements.
     local_runs
         Runs units on this machine; None if that is impossible.
+    trial_runs
+        Runs the trials instead. Miners wait for a trial, so it must not queue behind a whole local run.
     spawn
         Starts a background task.
     found
@@ -162,6 +165,7 @@ class FuelProbes:
         estimates: FuelEstimates,
         local_runs: LocalExecution | None,
         *,
+        trial_runs: LocalExecution | None = None,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
         found: Callable[[Hashable], None],
         clock: Callable[[], float],
@@ -169,6 +173,7 @@ class FuelProbes:
         self.running_trials = 0
         self._estimates = estimates
         self._local_runs = local_runs
+        self._trial_runs = trial_runs or local_runs
         self._spawn = spawn
         self._found = found
         self._clock = clock
@@ -204,11 +209,11 @@ class FuelProbes:
         The trial ends without a finding after `most` fuel, or if the program is not compiled yet and
         `may_compile` is not set.
         """
-        if self._local_runs is None or not funded:
+        if self._trial_runs is None or not funded:
             return None
         trial = Trial()
         self.running_trials += 1
-        self._spawn(self._run_trial(unit, self._local_runs, funded, most, trial, may_compile))
+        self._spawn(self._run_trial(unit, self._trial_runs, funded, most, trial, may_compile))
         return trial
 
     async def _run_trial(
@@ -221,13 +226,18 @@ class FuelProbes:
         may_compile: bool,
     ) -> None:
         limit = min(funded, most)
-        outcome = await _run_locally(local_runs, unit, limit, may_compile=may_compile)
+        task = asyncio.current_task()
+        assert task is not None
+        trial.cancel = task.cancel
+        try:
+            outcome = await _run_locally(local_runs, unit, limit, may_compile=may_compile)
+        finally:
+            trial.is_over = True
+            self.running_trials -= 1
         if outcome is not None and outcome.status is not Status.OUT_OF_FUEL:
             trial.fuel = outcome.fuel
         elif outcome is not None:
             trial.is_unaffordable = limit == funded
-        trial.is_over = True
-        self.running_trials -= 1
         self._found(unit.kind)
 
     def ordered(self, unit: WorkUnit) -> None:

@@ -31,7 +31,7 @@ from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.rebalancing import Rebalancer
 from noria.market.requester.scheduling.scheduler import Scheduler
-from noria.market.requester.status import JobView
+from noria.market.requester.status import JobView, describe_charge
 from noria.market.requester.transfer.handover import quicker_miners
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution
@@ -53,8 +53,8 @@ class JobRunner:
     ----------
     chain, transport, config, journal, notices, clock
         See `JobLifecycle`.
-    local_runs
-        Runs units on this machine; None if that is impossible.
+    local_runs, trial_runs
+        Run units on this machine, see `FuelProbes`; None if that is impossible.
     estimates
         Known fuel use by kind of call.
     is_paused
@@ -68,6 +68,7 @@ class JobRunner:
         config: JobConfig,
         *,
         local_runs: LocalExecution | None = None,
+        trial_runs: LocalExecution | None = None,
         journal: JobJournal | None = None,
         estimates: FuelEstimates | None = None,
         notices: JobNotices = NO_NOTICES,
@@ -80,10 +81,12 @@ class JobRunner:
         self.assignments = self.lifecycle.roster.current
         self.budget = self.lifecycle.budget
         self._config = config
+        self._notices = notices
         self.scheduler = Scheduler(
             config.replicas,
             config.sample,
             local_runs=local_runs,
+            trial_runs=trial_runs,
             spawn=self.lifecycle.tasks.spawn,
             budget=self.budget,
             estimates=estimates,
@@ -166,6 +169,10 @@ class JobRunner:
             await self.lifecycle.run(self._watch_for_stall())
         finally:
             self.scheduler.reruns.close()
+        for assignment in self.assignments:
+            # A ban has been reported already.
+            if assignment.budget.committed > assignment.budget.received and not assignment.budget.is_banned:
+                self._notices.miners(describe_charge(assignment.view()))
 
     async def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget, or raise `JobError` or `ChainAccessError`."""
@@ -221,6 +228,7 @@ class JobRunner:
             self.lifecycle.end()
         elif self.assignments:
             for assignment in self.assignments:
+                assignment.check_charges()
                 # Under the lot, a false strike costs an honest miner its seats, which is worse than a delay.
                 if assignment.waits_for_client or (self.scheduler.is_lot and assignment.may_wait_for_client):
                     self.scheduler.excuse(assignment.index)

@@ -64,7 +64,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     price
         Wei per fuel, including the royalty.
     cap, allowed, earned, committed, paid
-        The cap, the voucher total, the price of released results, and the totals committed and paid on chain.
+        The cap, the voucher total, what the miner has charged, and the totals committed and paid on chain.
     state
         ``finding``, ``unreachable``, ``greeting``, ``attesting``,
         ``ready``, ``silent``, ``banned`` or ``closed``.
@@ -92,6 +92,12 @@ class AssignmentView(msgspec.Struct, frozen=True):
         Why the miner gets no files, or no large ones; empty if it gets all.
     sits_out
         Whether the miner gets no units now, because it has been late or was outvoted.
+    received
+        The price of the receipts that have arrived; None in a snapshot of release 0.5.0 or earlier.
+    demanded
+        The part of `allowed` that the miner has demanded.
+    earlier
+        What earlier programs have paid the miner in a job that has lingered. The other amounts leave it out.
     """
 
     index: int = msgspec.field(name="k")
@@ -121,6 +127,9 @@ class AssignmentView(msgspec.Struct, frozen=True):
     lacks_room: bool = False
     files_problem: str = ""
     sits_out: bool = False
+    received: str | None = None
+    demanded: str = "0"
+    earlier: str = "0"
 
     @property
     def k(self) -> int:
@@ -366,7 +375,34 @@ def shortfalls(view: JobView) -> list[str]:
         )
     if view.detached and int(view.detached.earlier):
         lines.append(f"the folder's earlier detached jobs have cost {_money(view.detached.earlier)}")
+    return [*lines, *charge_lines(view)]
+
+
+def charge_lines(view: JobView) -> list[str]:
+    """Name the miners of a finished job whose charges or demands differ from their receipts."""
+    # The receipts of a detached job's remaining calls are still at the miners.
+    if view.state not in ("closing", "closed", LINGERING) or (view.detached and view.detached.calls):
+        return []
+    lines = []
+    for each in view.assignments:
+        if each.received not in (None, each.earned):
+            lines.append(describe_charge(each))
+        # `shortfalls` counts the vouchers of banned miners.
+        if int(each.demanded) > int(each.earned) and view.state != "closed" and each.state != "banned":
+            rest = short_amount(int(each.allowed) - int(each.earned))
+            lines.append(
+                f"{each.miner} has demanded more than its receipts, and can charge another {rest} until the "
+                f"refund: `noria job show {view.job}` then gives the final cost"
+            )
     return lines
+
+
+def describe_charge(assignment: AssignmentView) -> str:
+    """Say by how much a miner's charge differs from its receipts."""
+    assert assignment.received is not None
+    excess = int(assignment.earned) - int(assignment.received)
+    difference = f"{short_amount(abs(excess))} {'more' if excess > 0 else 'less'}"
+    return f"{assignment.miner} has charged {difference} than the receipts that this machine has counted"
 
 
 def _miners_expected(view: JobView) -> int:

@@ -344,7 +344,7 @@ def count_seats(replicas: Iterable[Replica]) -> int:
 
 @dataclass(slots=True)
 class Trial:
-    """A local run that measures whether a unit is affordable.
+    """A local run that measures whether a unit needs more fuel than a budget or a demand suggests.
 
     Attributes
     ----------
@@ -353,12 +353,15 @@ class Trial:
     is_over
         Whether the run has ended.
     is_unaffordable
-        Whether the unit needs more fuel than the budget pays for.
+        Whether the unit needs more fuel than that.
+    cancel
+        Ends the run without a finding; None until it has begun.
     """
 
     fuel: int = 0
     is_over: bool = False
     is_unaffordable: bool = False
+    cancel: Callable[[], object] | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -389,16 +392,16 @@ class UnitState:
         Whether the unit has finished, failed or been restarted.
     is_started
         Whether `WorkUnit.on_start` has been called.
-    first_at
-        Time of the first order; 0 before it.
+    first_at, blocked_at
+        Times of the first order, and of the first wait for a drawn miner's room; 0 before them.
     failures, failed_by
         Reasons why replicas failed, and the keys of their assignments.
     age
         The unit's position in the order of submission.
     need
         Fuel for which money is reserved.
-    trial
-        The local measurement of the unit's fuel, if any.
+    trial, trial_failed
+        The local measurement of the unit's fuel, if any, and whether this machine has failed at one.
     confirmed_fuel
         The highest demand for payment that a partial local run has made credible.
     replicas_min
@@ -428,11 +431,13 @@ class UnitState:
     ended: bool = False
     is_started: bool = False
     first_at: float = 0.0
+    blocked_at: float = 0.0
     failures: list[str] = field(default_factory=list)
     failed_by: set[int] = field(default_factory=set)
     age: int = 0
     need: int = 0
     trial: Trial | None = None
+    trial_failed: bool = False
     confirmed_fuel: int = 0
     on_late: Callable[[Replica], None] | None = None
     is_audited: bool = False

@@ -58,6 +58,7 @@ class Driver:
         self.events = Mock(AssignmentEvents, expected_fuel=None)
         self.events.is_in_dispute.return_value = False
         self.events.is_covered.return_value = True
+        self.events.believed_fuel.return_value = FUEL_MAX
         terms = JobTerms(
             domain=DOMAIN,
             job=JOB,

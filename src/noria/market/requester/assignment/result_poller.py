@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -24,6 +25,8 @@ from noria.primitives.concurrency.background import BackgroundTasks, stop_tasks
 
 POLLS_MAX: Final = 4
 """Maximum number of polls in flight. The miner answers all but the newest immediately."""
+REPEAT_SECONDS: Final = 0.1
+"""Least time between two polls if the miner only repeats its answer, and this client has no news."""
 RESIZE_SECONDS: Final = 1.0
 """Least time between two questions about a large miner's workers."""
 
@@ -63,6 +66,8 @@ class ResultPoller:
         self._downloader = Downloader(Mover(connection, assignment.channel))
         self._woken = assignment.channel.has_news
         self._is_resizing = False
+        self._last_answer: Collected | None = None
+        self._repeat_at = 0.0
         self._downloads = BackgroundTasks(
             "assignment", expected=(NotReachable, MinerRefused, MalformedWorkMessage, JobError)
         )
@@ -77,6 +82,7 @@ class ResultPoller:
         try:
             while True:
                 if not polls or (self._woken.is_set() and len(polls) < POLLS_MAX):
+                    await self._pause_after_repetition()
                     if delay := self._assignment.poll_delay():
                         await asyncio.sleep(delay)
                     self._woken.clear()
@@ -86,6 +92,12 @@ class ResultPoller:
                     poll.result()
         finally:
             await stop_tasks(polls)
+
+    async def _pause_after_repetition(self) -> None:
+        if self._repeat_at > asyncio.get_running_loop().time():
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(self._repeat_at):
+                    await self._woken.wait()
 
     async def _wait(self, polls: set[asyncio.Task[None]]) -> Iterable[asyncio.Task[Any]]:
         """Wait for a poll to end or, if there is room for another, for news; return the finished tasks."""
@@ -100,7 +112,10 @@ class ResultPoller:
 
     async def _poll(self, request: Collect) -> None:
         timeout = request.wait_milliseconds / 1000 + ANSWER_SECONDS
+        sent_at = asyncio.get_running_loop().time()
         answer = await self._connection.ask(request, Collected, timeout_seconds=timeout)
+        self._repeat_at = sent_at + REPEAT_SECONDS if answer == self._last_answer else 0.0
+        self._last_answer = answer
         await self._logs.finish(answer.results)
         for result in self._assignment.on_collected(request, answer):
             self._downloads.spawn(self._download(result))

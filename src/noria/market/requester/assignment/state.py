@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from math import ceil
 from typing import Final
 
 from msgspec.structs import replace
@@ -182,6 +183,7 @@ class AssignmentState:
         if (
             self.is_over
             or self.retirement
+            or budget.committed > budget.received
             or not budget.received == budget.verified <= budget.allowed <= budget.cap
         ):
             return False
@@ -480,7 +482,9 @@ class AssignmentState:
             self._on_failure(failure)
         self._needed = int(answer.needed)
         if self.price:
-            self._events.on_asked(self.index, max(0, self._needed - self.budget.received) // self.price)
+            # Results that are still on their way are no part of the next one's price.
+            released = max(self.budget.received, self.budget.released)
+            self._events.on_asked(self.index, max(0, self._needed - released) // self.price)
         if self._raise_total() or len(self.channel.to_acknowledge) >= messages.UNITS_MAX:
             self.channel.has_news.set()
         self.channel.consider_offers(answer)
@@ -571,6 +575,17 @@ class AssignmentState:
 
     # ------------------------------------------------------------ payment vouchers
 
+    def check_charges(self) -> None:
+        """Ban the miner if its batches on chain cost more than their receipts.
+
+        Totals alone prove nothing, because an honest miner also commits results that have not arrived here.
+        """
+        budget = self.budget
+        has_all_receipts = budget.committed_count <= self.channel.receipts.count
+        # A charge above the voucher is another job's, which a reorganisation has given this number.
+        if has_all_receipts and budget.received < budget.committed <= budget.allowed and not budget.is_banned:
+            self.on_invalid_claim("its batches on chain cost more than their receipts")
+
     def refresh_voucher(self) -> None:
         """Poll at once if the miner is waiting for a voucher that it can have now."""
         if self._needed > self.channel.sent_total and self._raise_total():
@@ -590,19 +605,27 @@ class AssignmentState:
             window=self._pace.limit(),
             fuel_limit=max(map(self._possible_fuel, self._replicas.all.values()), default=0),
             expected_fuel=self.budget.expected_fuel or self._events.expected_fuel,
-            needed=self._needed if is_covered else 0,
+            needed=self._believed_total() if is_covered else 0,
             awaited_fuel=sum(claim.signed.receipt.fuel for claim in claims if claim is not None),
+            reserved_fuel=max((state.need for state in states), default=0),
         )
+
+    def _believed_total(self) -> int:
+        """Return the demanded total, as far as the receipts and a believed demand explain it."""
+        fuel = self._events.believed_fuel(self.index)
+        return min(self._needed, self.budget.received + fuel * self.price) if fuel else 0
 
     def _possible_fuel(self, replica: Replica) -> int:
         """Return the most fuel that a miner can have burned by now, so that it cannot bill a huge limit."""
-        burned = int((self._clock() - replica.ordered_at) * FUEL_PER_SECOND_MAX)
+        # Each new voucher causes a poll, so the amount grows only once a second.
+        burned = ceil(self._clock() - replica.ordered_at) * FUEL_PER_SECOND_MAX
         return min(replica.state.fuel_limit, max(LONG_FUEL_MIN, burned))
 
     def _raise_total(self) -> bool:
         """Update the authorised total; return whether it exceeds the last voucher sent."""
-        if not self.is_over:
-            self.budget.allow(self._target_total())
+        budget = self.budget
+        if not self.is_over and budget.allow(self._target_total()):
+            budget.demanded = max(budget.demanded, min(self._believed_total(), budget.allowed))
         return self.channel.has_voucher
 
     def next_voucher(self) -> Allow | None:

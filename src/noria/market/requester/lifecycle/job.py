@@ -418,6 +418,7 @@ class JobLifecycle(Generic[A]):
         for assignment, row in zip(self.roster.current, rows, strict=True):
             channel = assignment.channel
             channel.budget.committed = row.committed
+            channel.budget.committed_count = row.next_index
             if not channel.budget.raising and channel.budget.cap == former_caps.get(channel):
                 channel.set_cap(row.cap)
         if self._inherited_wei:

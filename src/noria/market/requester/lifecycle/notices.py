@@ -28,8 +28,8 @@ class JobNotices:
     waiting
         Called once, with the reason, when the job has made no progress for a while.
     miners
-        Called once for each unreachable miner, once if all are out of reach, and once if local runs
-        replace miners.
+        Called once for each unreachable miner, once if all are out of reach, once if local runs replace
+        miners, and at the end for each miner that the chain has paid more than its receipts.
     void
         Called for each returned result that turns out wrong or doubtful, in a job without audits.
     """

@@ -18,6 +18,7 @@ waits for this client, so its delay does not count. The *cover* is the most that
    believe.
 5. `timeouts` says when a replica is late, `overtaking` acts on it, and `bench` counts the strikes.
 6. A seat that is not drawn is *handed over* if it waits for an upload that an idle miner does not need.
+7. A unit that waits for a drawn miner's room is *blocked*. This machine runs it while most miners are idle.
 
 Invariants:
 

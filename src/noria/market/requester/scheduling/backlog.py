@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import deque
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Collection, Hashable, Iterator
 from typing import Final
 
 from noria.market.requester.units import UnitState, WorkUnit
@@ -57,6 +57,10 @@ class Backlog:
         if state is not None:
             del self._seated[state]
         return state
+
+    def blocked(self, usable: set[int]) -> Iterator[UnitState]:
+        """Return the waiting units whose assignments are all usable, oldest first. They stay queued."""
+        return (state for state, indexes in self._seated.items() if indexes <= usable and not state.ended)
 
     def unseat(self) -> None:
         """Queue the units that wait for assignments again, because their seats may have passed on."""

@@ -1,16 +1,17 @@
 """Decide how much of a miner's demand for payment to believe (protocol 5.2).
 
-A miner releases a result only for a voucher, so its cap must rise before anybody can check the result. Money
-never leaves a cap while the job is open, and a false demand could thus leave nothing for the other miners. A
-large demand therefore counts only as far as another miner of the unit, or a run on this machine, confirms it.
+A miner releases a result only for a voucher, and can collect that voucher whatever the result turns out to
+cost. A large demand therefore raises neither a cap nor a voucher until it has a *witness*. If this machine
+can run the unit, the only witness is a local *trial*, because another miner may be an accomplice.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from math import ceil
 from typing import Final
 
-from noria.market.requester.budget import JobBudget
+from noria.market.requester.budget import SMALL_FUEL, JobBudget
 from noria.market.requester.fuel_estimation import FuelProbes
 from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Replica, Trial, UnitState
@@ -21,7 +22,8 @@ RESERVED_FACTOR: Final = 2
 UNCONFIRMED_PART: Final = 2
 """A demand for up to a miner's share of the free budget, divided by this, needs no confirmation either.
 
-The rest of the budget is then left for the honest miners.
+The rest of the budget is then left for the honest miners. If a trial is possible, the demand must also be for
+at most `SMALL_FUEL`.
 """
 TRIAL_PART: Final = 8
 """A local run confirms a demand by burning its fuel divided by this. A whole run would double the wait."""
@@ -47,6 +49,8 @@ class PaymentDemands:
         self._probes = probes
         self._verifier = verifier
         self._fuel: dict[int, int] = {}
+        self._believed: dict[int, int] = {}
+        self._trials: Counter[int] = Counter()
         self._running: tuple[UnitState, int, Trial] | None = None
 
     def record(self, index: int, fuel: int) -> bool:
@@ -54,35 +58,47 @@ class PaymentDemands:
         self._fuel[index] = fuel
         return self._judge(index)
 
+    def believed_fuel(self, index: int) -> int:
+        """Return the fuel of a miner's demand if all of it is believed, or 0. A part would buy no result."""
+        return self._believed.get(index, 0)
+
     def tick(self) -> None:
         """Look again at the doubted demands. Call this periodically."""
-        if self._running is not None:
-            state, limit, trial = self._running
-            if trial.is_over:
-                self._running = None
-                if trial.fuel:
-                    state.trial = trial
-                else:
-                    state.confirmed_fuel = TRIAL_PART * limit
-        for index in sorted(self.doubted):
+        self._follow_trial()
+        # The miner with the fewest trials goes first, so that a cheat cannot keep the worker to itself.
+        for index in sorted(self.doubted, key=lambda index: (self._trials[index], index)):
             self._judge(index)
+
+    def _follow_trial(self) -> None:
+        if self._running is None:
+            return
+        state, limit, trial = self._running
+        if not trial.is_over:
+            if state.ended and trial.cancel is not None:
+                trial.cancel()
+            return
+        self._running = None
+        if trial.fuel:
+            state.trial = trial
+        elif trial.is_unaffordable:
+            state.confirmed_fuel = TRIAL_PART * limit
+        else:
+            state.trial_failed = True
 
     def _judge(self, index: int) -> bool:
         self.doubted.discard(index)
+        self._believed[index] = 0
         if not self._fuel[index] or not (owed := self._owed(index)):
             return False
-        # A demand names no unit. It is booked on the oldest, but any that the miner owes can justify it.
-        oldest = owed[0]
-        fuel = min(self._fuel[index], oldest.state.fuel_limit)
-        if not self._is_small(index, fuel, oldest.state):
-            confirmed = max(map(self._confirmed_fuel, owed))
-            alone = next((each.state for each in owed if each.state.required == 1), None)
-            # A job with one replica and no runtime has nothing but the miner's word.
-            if fuel > confirmed and (alone is None or self._verifier.can_run(alone)):
-                self.doubted.add(index)
-                if alone is not None:
-                    self._check_locally(alone, fuel)
-                fuel = confirmed
+        # A demand names no unit. Any with a high enough limit can justify it. It is booked on the oldest.
+        fuel = min(self._fuel[index], max(each.state.fuel_limit for each in owed))
+        possible = [each for each in owed if each.state.fuel_limit >= fuel]
+        if any(self._is_credible(each, fuel) for each in possible):
+            self._believed[index] = fuel
+        else:
+            self._doubt(index, [each.state for each in possible], fuel)
+            fuel = max(self._confirmed_fuel(each, fuel) for each in possible)
+        oldest = possible[0]
         has_changed = oldest.asked != fuel
         for replica in owed:
             replica.asked = fuel if replica is oldest else 0
@@ -95,25 +111,41 @@ class PaymentDemands:
             for state in self._table.active
             for replica in state.replicas
             if replica.index == index and replica.claim is None and not replica.is_dropped
-            if replica.reveal_requested or not replica.needs_commitment
+            if replica.announced is None and (replica.reveal_requested or not replica.needs_commitment)
         ]
 
-    def _is_small(self, index: int, fuel: int, state: UnitState) -> bool:
-        if self._budget is None or fuel <= RESERVED_FACTOR * state.need:
+    def _can_try(self, state: UnitState) -> bool:
+        return self._verifier.can_run(state) and not state.trial_failed
+
+    def _needs_trial(self, state: UnitState, fuel: int) -> bool:
+        # A trial may wait minutes for the compiler, so another miner may confirm the price of a short call.
+        return self._can_try(state) and (fuel > SMALL_FUEL or state.required == 1)
+
+    def _is_credible(self, replica: Replica, fuel: int) -> bool:
+        state = replica.state
+        # A job with one replica and no runtime has nothing but the miner's word.
+        if state.required == 1 and not self._can_try(state):
             return True
+        return self._is_small(replica.index, fuel, state) or fuel <= self._confirmed_fuel(replica, fuel)
+
+    def _is_small(self, index: int, fuel: int, state: UnitState) -> bool:
+        if self._budget is None or fuel <= RESERVED_FACTOR * (_measured_fuel(state) or state.need):
+            return True
+        if fuel > SMALL_FUEL and self._can_try(state):
+            return False
         assignments = self._table.assignments
         return fuel * assignments[index].price * UNCONFIRMED_PART * len(assignments) <= self._budget.available
 
-    def _confirmed_fuel(self, replica: Replica) -> int:
-        """Return the most fuel for which a replica's miner has a witness.
+    def _confirmed_fuel(self, replica: Replica, fuel: int) -> int:
+        """Return the most fuel for which a replica's miner, which demands `fuel`, has a witness.
 
         Honest miners that share units never wait for each other, because the lowest demand has a witness.
         """
         state = replica.state
-        if state.outcome is not None:
-            return state.outcome.fuel
-        if state.trial is not None and state.trial.fuel:
-            return state.trial.fuel
+        if measured := _measured_fuel(state):
+            return measured
+        if self._needs_trial(state, fuel):
+            return state.confirmed_fuel
         witnessed = [state.confirmed_fuel]
         for other in state.replicas:
             if other.index != replica.index and other.claim is not None:
@@ -122,14 +154,33 @@ class PaymentDemands:
                 witnessed.append(self._fuel.get(other.index, 0))
         return max(witnessed)
 
-    def _check_locally(self, state: UnitState, fuel: int) -> None:
-        """Measure a unit that has no second miner, or decide it here if it has turned out cheaper."""
+    def _doubt(self, index: int, states: list[UnitState], fuel: int) -> None:
+        """Look for a witness among the units that could justify a demand."""
+        undecided = [state for state in states if state.outcome is None]
+        if not undecided:
+            # The demand is refuted, so it no longer excuses the miner's delay.
+            return
+        self.doubted.add(index)
+        runnable = [state for state in undecided if self._needs_trial(state, fuel)]
+        if unmeasured := [state for state in runnable if not _measured_fuel(state)]:
+            self._start_trial(index, unmeasured[0], fuel)
+        elif runnable:
+            # A trial refutes nothing, because its lower fuel limit gives the unit other random numbers.
+            self._verifier.run_locally(runnable[0])
+
+    def _start_trial(self, index: int, state: UnitState, fuel: int) -> None:
+        # One trial at a time is enough: its unit's result raises the others' reservations.
+        if self._running is not None:
+            return
         assert state.unit is not None
-        if state.trial is not None and state.trial.fuel:
-            # The miner is not banned, because its demand may be for its next unit.
-            self._verifier.run_locally(state)
-        elif self._running is None:
-            # One measurement at a time is enough: its unit's result raises the others' reservations.
-            limit = ceil(fuel / TRIAL_PART)
-            if trial := self._probes.start_trial(state.unit, limit, may_compile=True, most=limit):
-                self._running = (state, limit, trial)
+        limit = ceil(fuel / TRIAL_PART)
+        if trial := self._probes.start_trial(state.unit, limit, may_compile=True, most=limit):
+            self._running = (state, limit, trial)
+            self._trials[index] += 1
+
+
+def _measured_fuel(state: UnitState) -> int:
+    """Return the fuel with which a unit has ended on this machine, or 0."""
+    if state.outcome is not None:
+        return state.outcome.fuel
+    return 0 if state.trial is None else state.trial.fuel

@@ -119,6 +119,9 @@ class AssignmentEvents(Protocol):
     def on_asked(self, index: int, fuel: int) -> None:
         """Record the fuel that the miner demands payment for before it releases its next result, or 0."""
 
+    def believed_fuel(self, index: int) -> int:
+        """Return the fuel of the miner's demand if a voucher may pay for it, or 0."""
+
     def assignment_lost(self, index: int) -> None:
         """Move the assignment's unanswered replicas to other miners."""
 

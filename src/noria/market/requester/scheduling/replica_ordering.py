@@ -27,6 +27,8 @@ LOOK_AHEAD: Final = 64
 """Maximum number of units with missing replicas to handle in one pass."""
 OVERDUE_SECONDS: Final = 30.0
 """Extra wait before a straggler justifies another draw, or a payment beyond the court's cover."""
+BLOCKED_SECONDS: Final = 5.0
+"""How long a unit waits for its miners' room before this machine may run it. Shorter waits are ordinary."""
 _UNPLACED: Final = object()
 """Takes the place of the kind for units that are deferred because too few miners take them."""
 
@@ -117,7 +119,8 @@ class ReplicaOrdering:
         backlog = self._table.backlog
         with_room = {each.index for each in free if each.room() > 0}
         while not self._is_paused() and (state := backlog.pop_seated(with_room) or backlog.pop()) is not None:
-            if state.ended or self._is_deferred(state, usable, now):
+            # A blocked unit whose local run has failed may have got its replicas meanwhile.
+            if state.ended or state.replicas or self._is_deferred(state, usable, now):
                 continue
             is_drawn = self._seating.is_drawn(state)
             if is_drawn and backlog.is_too_far_ahead(state):
@@ -127,6 +130,7 @@ class ReplicaOrdering:
                 holders = {each.index for each in self._holders(state)}
                 # Order all seats at once. Two miners could otherwise fill up with units that need the other.
                 if len(holders) == state.required and not holders <= with_room:
+                    state.blocked_at = state.blocked_at or now
                     backlog.wait_for(state, holders)
                     continue
             if not self._order_missing(state, free, funds, at_least=state.required):
@@ -222,7 +226,8 @@ class ReplicaOrdering:
         chosen = self._reservations.choose(state, assignments, missing, funds)
         if not chosen:
             return state.ended
-        if not state.replicas and not self._begin(state):
+        # A blocked unit keeps the fuel limit of its local run, which would otherwise refute honest miners.
+        if state not in self._table.active and not self._begin(state):
             return True
         for assignment in chosen:
             self._order(state, assignment, state.vacant_seat(), is_drawn=is_drawn)
@@ -326,6 +331,30 @@ class ReplicaOrdering:
         # The slow miner has not failed, and the unit may yet need it.
         replica.state.tried.discard(replica.index)
         replica.state.handovers += 1
+
+    def run_blocked(self, now: float) -> None:
+        """Run the oldest blocked unit on this machine, while most miners are idle.
+
+        One slow miner would otherwise set the job's pace, and passing its seats on would weaken the lot. The
+        unit stays queued for its miners, because this machine may be slower still.
+        """
+        table = self._table
+        if running := [state for state in table.active if state.local_running]:
+            # A dispute pauses miners, so it gets the worker first.
+            for state in running:
+                if not state.replicas and any(map(table.disputes.awaits_local_run, table.assignments)):
+                    table.withdraw(state)
+            return
+        # While data moves, this machine's own line may be what keeps the miners idle.
+        if self._is_paused() or self._stragglers.is_line_busy:
+            return
+        usable = {each.index for each in table.usable()}
+        oldest = next(table.backlog.blocked(usable), None)
+        if oldest is None or not self._verifier.can_run(oldest) or now - oldest.blocked_at < BLOCKED_SECONDS:
+            return
+        busy = {each.index for state in table.active for each in state.live() if each.waits_since is not None}
+        if 0 < len(busy) < len(usable) / 2 and self._begin(oldest):
+            self._verifier.run_locally(oldest)
 
     def duplicate_stragglers(self, now: float) -> None:
         """Give the seats of late replicas to a further miner each."""

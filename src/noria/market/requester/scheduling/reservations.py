@@ -16,6 +16,11 @@ SPENT_SECONDS: Final = 2.0
 """The budget counts as spent after this long with no affordable unit and none in flight."""
 UNAFFORDABLE_MAX: Final = 2
 """After this many unaffordable units in a row, only units that are surely affordable are ordered."""
+SHED_SECONDS: Final = 1.0
+"""No unit starts for this long after one was withdrawn for lack of money.
+
+A standing demand could otherwise have the same units ordered and withdrawn with every poll.
+"""
 UNLIMITED: Final = 1 << 96
 
 
@@ -48,6 +53,7 @@ class Reservations:
         self._probes = probes
         self._clock = clock
         self._spent_since: float | None = None
+        self._start_at = 0.0
         self._unaffordable = 0
 
     def funds(self) -> UnreservedFunds:
@@ -98,6 +104,8 @@ class Reservations:
         funds
             The current snapshot, from which the reservation is deducted.
         """
+        if not state.replicas and self._clock() < self._start_at:
+            return []
         state.need = self.need(state)
         chosen = assignments[:count]
         if not funds.can_pay(chosen, state.need):
@@ -176,6 +184,7 @@ class Reservations:
             ]
             if later:
                 self._table.withdraw(later[-1])
+                self._start_at = self._clock() + SHED_SECONDS
                 continue
             if states:
                 self._resolve_unaffordable(max(reversed(states), key=_highest_demand))
@@ -189,12 +198,14 @@ class Reservations:
         if stragglers := [each for each in replicas if each.seat in answered and not each.has_answered]:
             for replica in stragglers:
                 self._table.drop(replica)
+                # Its miner has not failed, and the unit needs it if the others' demands are false.
+                state.tried.discard(replica.index)
             return
         reported = [
             replica.asked if replica.claim is None else replica.claim.signed.receipt.fuel
             for replica in replicas
         ]
-        if not all(reported):
+        if not reported or not all(reported):
             return
         if min(reported) == max(reported):
             assert state.unit is not None

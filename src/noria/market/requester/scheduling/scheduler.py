@@ -47,8 +47,8 @@ class Scheduler:
         Number of claims that must agree.
     sample
         Share of the units to re-execute locally, 0 to 1.
-    local_runs
-        Runs units on this machine; None if that is impossible.
+    local_runs, trial_runs
+        Run units on this machine, see `FuelProbes`; None if that is impossible.
     spawn
         Starts a background task.
     budget
@@ -95,6 +95,7 @@ class Scheduler:
         *,
         local_runs: LocalExecution | None,
         spawn: Callable[[Coroutine[Any, Any, None]], object],
+        trial_runs: LocalExecution | None = None,
         budget: JobBudget | None = None,
         estimates: FuelEstimates | None = None,
         keep: Callable[[VerifiedResult], None] = lambda _: None,
@@ -118,7 +119,12 @@ class Scheduler:
         self._is_sampled = random_sampler(0 if local_runs is None else sample, source)
         self._estimates = estimates or FuelEstimates()
         self._probes = FuelProbes(
-            self._estimates, local_runs, spawn=spawn, found=self._on_estimate, clock=clock
+            self._estimates,
+            local_runs,
+            trial_runs=trial_runs,
+            spawn=spawn,
+            found=self._on_estimate,
+            clock=clock,
         )
         self._table = UnitTable(replicas, self._ended)
         self.assignments = self._table.assignments
@@ -276,12 +282,13 @@ class Scheduler:
         self._verifier.tick()
         if not self.is_covered():
             self._excuse_unpaid()
-        # A doubted demand may be true, and the unit's other miner may withhold its confirmation.
+        # A doubted demand may be true, and its miner cannot hurry the witness.
         for index in self._demands.doubted:
             self.excuse(index)
         self._late_replicas.tick()
         self.fill()
         self.ordering.duplicate_stragglers(now)
+        self.ordering.run_blocked(now)
 
     def _excuse_unpaid(self) -> None:
         """Excuse the miners that wait for money. One miner's demand must not excuse another's silence."""
@@ -466,6 +473,10 @@ class Scheduler:
         """Record the fuel that a miner demands payment for before it releases its next result, or 0."""
         if self._demands.record(index, fuel):
             self._reservations.shed_excess()
+
+    def believed_fuel(self, index: int) -> int:
+        """Return the fuel of a miner's demand if a voucher may pay for it, or 0."""
+        return self._demands.believed_fuel(index)
 
     def is_covered(self) -> bool:
         """Return whether the budget covers the estimated price of all in-flight units."""

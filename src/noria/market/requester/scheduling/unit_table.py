@@ -35,7 +35,7 @@ class UnitTable:
     under_replicated
         Units that lack a replica.
     active
-        Units sent to miners, in the order in which they started.
+        Units sent to miners or run on this machine, in the order in which they started.
     disputes
         Units with conflicting claims.
     bench
