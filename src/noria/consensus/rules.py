@@ -7,7 +7,7 @@ from noria.consensus.genesis import ChainDraft, Genesis, genesis_root
 from noria.consensus.signatures import BLS, SignatureScheme
 from noria.consensus.validity import ChainRules
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.execution.spec.forks import DEFENCES, SCIENCE, WAGES
+from noria.execution.spec.forks import DEFENCES, HANDOVER, SCIENCE, WAGES
 from noria.primitives.types import Hash32
 from noria.work.units.ids import ProgramId
 
@@ -47,4 +47,5 @@ def chain_rules(spec: ChainSpec, header: Header, scheme: SignatureScheme = BLS) 
         science_seconds=dict(spec.forks).get(SCIENCE),
         wages_seconds=dict(spec.forks).get(WAGES),
         defences_seconds=dict(spec.forks).get(DEFENCES),
+        handover_seconds=dict(spec.forks).get(HANDOVER),
     )

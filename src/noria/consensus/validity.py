@@ -138,6 +138,8 @@ class ChainRules:
     """The Unix time of the fork ``wages``, if the chain has scheduled it."""
     defences_seconds: int | None = None
     """The Unix time of the fork ``defences``, if the chain has scheduled it."""
+    handover_seconds: int | None = None
+    """The Unix time of the fork ``handover``, if the chain has scheduled it."""
 
     def allows_large_inputs(self, slot: int) -> bool:
         """Return whether the certificate of a block in this slot may list chunks (protocol 4.5)."""
@@ -153,6 +155,11 @@ class ChainRules:
         """Return whether the fork ``defences`` is active in this slot (protocol 4.5)."""
         begins = slot_start_seconds(self.parameters, self.genesis_seconds, slot)
         return self.defences_seconds is not None and self.defences_seconds <= begins
+
+    def has_handover(self, slot: int) -> bool:
+        """Return whether the fork ``handover`` is active in this slot (protocol 4.7)."""
+        begins = slot_start_seconds(self.parameters, self.genesis_seconds, slot)
+        return self.handover_seconds is not None and self.handover_seconds <= begins
 
     def snapshot_has_wages(self, epoch: int) -> bool:
         """Return whether an epoch's snapshot follows the fork ``wages`` (protocol 4.3).

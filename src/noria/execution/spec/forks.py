@@ -95,6 +95,9 @@ LACKS_DEFENCES: Final = (
     f"this chain lacks the fork {DEFENCES}, so a child's operator can take all of its child's money"
 )
 
+HANDOVER: Final = "handover"
+"""The fork that keeps finality safe while weight moves, by asking two sets of voters (protocol 4.7)."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fork:
@@ -174,6 +177,7 @@ FORKS: Final = {
             JOB_MARKET: "JobMarket.defences",
         }
     ),
+    HANDOVER: Fork(contracts={}),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
