@@ -9,8 +9,8 @@ use x509_cert::time::Time;
 
 use crate::InvalidQuote;
 
-/// The maximum size of the collateral. Real collateral has 7 to 11 KB, and Intel's lists grow.
-pub const MAX_COLLATERAL_BYTES: usize = 24 << 10;
+/// The maximum size of the collateral. Intel's lists grow: Ice Lake's had 8 KB in 2023 and 15 KB in 2026.
+pub const MAX_COLLATERAL_BYTES: usize = 48 << 10;
 /// Intel's documents nest six levels deep. The RLP list is flat, and the DER parsers follow fixed schemas.
 const MAX_JSON_DEPTH: usize = 16;
 /// Items in one array or object. Intel lists a few dozen advisories, which the library merges in quadratic time.

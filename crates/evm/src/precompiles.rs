@@ -33,7 +33,11 @@ const QUOTE_GAS: u64 = 150_000;
 const WORD_GAS: u64 = 6;
 const PUBLIC_KEY_BYTES: usize = 48;
 const SIGNATURE_BYTES: usize = 96;
-const QUOTE_INPUT_BYTES: std::ops::RangeInclusive<usize> = 12..=32 * 1024;
+const QUOTE_HEADER_BYTES: usize = 12;
+/// The limits of a quote's input and collateral, unless they are doubled.
+const QUOTE_INPUT_BYTES: usize = 32 << 10;
+const COLLATERAL_BYTES: usize = 24 << 10;
+const _: () = assert!(2 * COLLATERAL_BYTES <= noria_attestation::MAX_COLLATERAL_BYTES);
 
 fn words(bytes: usize) -> u64 {
     (bytes as u64).div_ceil(32)
@@ -69,20 +73,26 @@ fn bls_verify(input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput 
 }
 
 /// `time (8) ‖ quote length (4) ‖ quote ‖ collateral -> ten words, or the word 0`, 150,000 + 6 gas per word.
-fn verify_quote(root: &[u8], input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput {
-    if !QUOTE_INPUT_BYTES.contains(&input.len()) {
-        return PrecompileOutput::halt(PrecompileHalt::other("quote: input is not 12 to 32768 bytes"), reservoir);
+fn verify_quote(root: &[u8], doubled: bool, input: &[u8], gas_limit: u64, reservoir: u64) -> PrecompileOutput {
+    let factor = if doubled { 2 } else { 1 };
+    let max_bytes = factor * QUOTE_INPUT_BYTES;
+    if !(QUOTE_HEADER_BYTES..=max_bytes).contains(&input.len()) {
+        let reason = format!("quote: input is not {QUOTE_HEADER_BYTES} to {max_bytes} bytes");
+        return PrecompileOutput::halt(PrecompileHalt::other(reason), reservoir);
     }
     finish(QUOTE_GAS + WORD_GAS * words(input.len()), gas_limit, reservoir, || {
-        quote_claims(root, input).unwrap_or(Bytes::from_static(&[0; 32]))
+        quote_claims(root, input, factor * COLLATERAL_BYTES).unwrap_or(Bytes::from_static(&[0; 32]))
     })
 }
 
 /// The output for a valid quote.
-fn quote_claims(root: &[u8], input: &[u8]) -> Option<Bytes> {
+fn quote_claims(root: &[u8], input: &[u8], max_collateral_bytes: usize) -> Option<Bytes> {
     let (time, rest) = input.split_first_chunk()?;
     let (length, rest) = rest.split_first_chunk()?;
     let (quote, collateral) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+    if collateral.len() > max_collateral_bytes {
+        return None;
+    }
     let claims = noria_attestation::verify(quote, collateral, root, u64::from_be_bytes(*time)).ok()?;
     let word = |number: u64| U256::from(number).to_be_bytes::<32>();
     let fields: [&[u8]; 9] = [
@@ -111,6 +121,8 @@ fn metered(name: &str, result: Result<(Bytes, u64), BlockError>, reservoir: u64)
 }
 
 /// One of Noria's precompiles, with its settings.
+///
+/// Stores hash the JSON of their forks, so a setting that a later fork has added is omitted while it has its default.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "name", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Precompile {
@@ -122,17 +134,24 @@ pub enum Precompile {
     Quote {
         /// The trusted root certificate, in DER.
         root: Bytes,
+        /// Whether the input and the collateral may be twice as large.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        doubled: bool,
     },
     /// At [`EXECUTE_ADDRESS`].
     Execute {
         /// The code of every child's `Gateway`.
         gateway: Bytes,
-        /// Whether blocks can take letters. Stores hash the JSON of earlier forks, which lacks this field.
+        /// Whether blocks can take letters.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         letters: bool,
     },
     /// At [`BLOCKS_ADDRESS`].
-    Blocks,
+    Blocks {
+        /// The price of a call, in addition to that of its words and blocks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        base_gas: Option<u64>,
+    },
 }
 
 impl Precompile {
@@ -142,7 +161,7 @@ impl Precompile {
             Self::BlsVerify => BLS_VERIFY_ADDRESS,
             Self::Quote { .. } => QUOTE_ADDRESS,
             Self::Execute { .. } => EXECUTE_ADDRESS,
-            Self::Blocks => BLOCKS_ADDRESS,
+            Self::Blocks { .. } => BLOCKS_ADDRESS,
         }
     }
 
@@ -152,7 +171,7 @@ impl Precompile {
             Self::BlsVerify => "NORIA_BLS_VERIFY",
             Self::Quote { .. } => "NORIA_QUOTE",
             Self::Execute { .. } => "NORIA_EXECUTE",
-            Self::Blocks => "NORIA_BLOCKS",
+            Self::Blocks { .. } => "NORIA_BLOCKS",
         }
     }
 
@@ -160,11 +179,13 @@ impl Precompile {
         match self {
             Self::Blake3 => blake3(input, gas_limit, reservoir),
             Self::BlsVerify => bls_verify(input, gas_limit, reservoir),
-            Self::Quote { root } => verify_quote(root, input, gas_limit, reservoir),
+            Self::Quote { root, doubled } => verify_quote(root, *doubled, input, gas_limit, reservoir),
             Self::Execute { gateway, letters } => {
                 metered("EXECUTE", proof::execute(input, gateway, *letters, gas_limit, now), reservoir)
             }
-            Self::Blocks => metered("BLOCKS", posted::summarise(input, gas_limit), reservoir),
+            Self::Blocks { base_gas } => {
+                metered("BLOCKS", posted::summarise(input, base_gas.unwrap_or(0), gas_limit), reservoir)
+            }
         }
     }
 }

@@ -90,8 +90,9 @@ pub(super) fn charge(gas: u64, price: u64) -> Result<u64, BlockError> {
 }
 
 /// `BLOCKS`: returns root, count, first time, last time, entries taken and work, and the gas used.
-pub fn summarise(input: &[u8], gas_limit: u64) -> Result<(Bytes, u64), BlockError> {
-    let gas = charge(gas_limit, input_gas(input))?;
+pub fn summarise(input: &[u8], base_gas: u64, gas_limit: u64) -> Result<(Bytes, u64), BlockError> {
+    let gas = charge(gas_limit, base_gas)?;
+    let gas = charge(gas, input_gas(input))?;
     let blocks = split(input)?;
     let gas = charge(gas, BLOCK_GAS * blocks.len() as u64)?;
     let parent = |left, right| keccak256(join(&[left, right]));
