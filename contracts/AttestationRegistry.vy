@@ -95,17 +95,14 @@ CONSENSUS: constant(address) = 0x4E6f726961000000000000000000000000000001
 MINER_REGISTRY: constant(address) = 0x4E6f726961000000000000000000000000000002
 VERIFY_QUOTE: constant(address) = 0x4E6F726961000000000000000000000000000103
 
-# Maximum age of collateral, and maximum duration of a registration, in seconds.
-FRESH: constant(uint256) = 7 * 86400
+# Maximum duration of a registration, in seconds.
 LIFE: constant(uint256) = 7 * 86400
 QUOTE_BLOCKS: constant(uint256) = 256
 LIVE_STATUS_MAX: constant(uint256) = 1
 PAGE: constant(uint256) = 256
 
 QUOTE_BYTES_MAX: constant(uint256) = 8192
-COLLATERAL_BYTES_MAX: constant(uint256) = 24576
-# The precompile's input limit, less time and quote length.
-EVIDENCE_BYTES_MAX: constant(uint256) = 32768 - 12
+COLLATERAL_BYTES_MAX: constant(uint256) = 49152
 CLAIMS_BYTES: constant(uint256) = 320
 
 KIND_AT: constant(uint256) = 160
@@ -160,7 +157,6 @@ def register(
     assert ask_price <= LOW_96, "Attestation: a price has 96 bits"
     assert block_number < block.number, "Attestation: the quote names a block that is not complete yet"
     assert block.number - block_number <= QUOTE_BLOCKS, "Attestation: the quote names a block that is too old"
-    assert len(quote) + len(collateral) <= EVIDENCE_BYTES_MAX, "Attestation: quote and collateral are too large"
     answer: Bytes[CLAIMS_BYTES] = raw_call(
         VERIFY_QUOTE,
         concat(
@@ -174,9 +170,7 @@ def register(
     )
     assert len(answer) == CLAIMS_BYTES, "Attestation: the quote or its collateral is not valid at this time"
     claims: Claims = abi_decode(answer, Claims)
-    assert (
-        block.timestamp <= claims.issued + FRESH and block.timestamp < claims.expires
-    ), "Attestation: the quote or its collateral is not valid at this time"
+    assert block.timestamp < claims.expires, "Attestation: the quote or its collateral is not valid at this time"
     assert claims.keys_hash == keccak256(
         concat(
             b"noria/enclave/1",

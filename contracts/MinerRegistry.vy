@@ -116,6 +116,8 @@ BLS_VERIFY: constant(address) = 0x4E6f726961000000000000000000000000000102
 SIZE: constant(uint256) = 65536
 LEVELS: constant(uint256) = 17
 PAGE: constant(uint256) = 256
+# The search for a remaining miner reads at most this many indices, so that it fits into a transaction.
+SEARCH_MAX: constant(uint256) = 1024
 LOW_96: constant(uint256) = 2**96 - 1
 LOW_128: constant(uint256) = 2**128 - 1
 
@@ -239,13 +241,15 @@ def unbond(amount: uint256):
     """
     @notice Start unbonding. The amount has no weight from the next snapshot on, can be withdrawn after WINDOW + 4
             epochs, and stays slashable until its withdrawal. Another call restarts the wait for the whole amount.
-    @param amount Amount in wei. The remaining bond must be 0 (to leave) or at least BOND_MIN.
+    @param amount Amount in wei. The remaining bond must be 0 (to leave) or at least BOND_MIN. The last active miner
+           cannot leave, because the chain would end before anybody could withdraw or register.
     """
     self._require_early()
     self._require_registered(msg.sender)
     bond: uint256 = self._miners[msg.sender].bond
     assert amount > 0 and amount <= bond, "MinerRegistry: not an amount that the bond has"
     assert amount == bond or bond - amount >= BOND_MIN, "MinerRegistry: what stays is below the least bond"
+    assert amount < bond or not self._is_last(msg.sender), "MinerRegistry: no other miner is active"
     self._miners[msg.sender].bond = bond - amount
     self._miners[msg.sender].unbonding += amount
     self._miners[msg.sender].free_epoch = self._epoch() + UNBONDING_EPOCHS
@@ -324,7 +328,8 @@ def claim():
 def slash(miner: address, prover: address):
     """
     @notice Confiscate a miner's bond and unbonding amount, and jail it. Never fails if Consensus calls it.
-    @param prover Receives half, rounded down. The rest is burned.
+    @param prover Receives half, rounded down, but at most half of BOND_MIN, so that one large offender cannot pay
+           for a stranger's bonds. The rest is burned.
     """
     assert msg.sender == CONSENSUS, "MinerRegistry: only Consensus slashes"
     if self._miners[miner].bls_head == empty(bytes32):
@@ -341,7 +346,7 @@ def slash(miner: address, prover: address):
     self._miners[miner].times = max(times & LOW_128, epoch + JAIL_EPOCHS) | (times & ~LOW_128)
     self._miners[miner].slashed = epoch + 1
     self._fit_capacity(miner)
-    self._divide(miner, True, taken, empty(address), 0, prover)
+    self._divide(miner, True, taken, min(taken, BOND_MIN) // 2, empty(address), 0, prover)
 
 @external
 def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, prover: address) -> uint256:
@@ -367,7 +372,7 @@ def penalise(miner: address, penalty: uint256, wronged: address, loss: uint256, 
         # Unless the miner restores its bond within this wait, `withdraw` frees its index.
         self._miners[miner].free_epoch = self._epoch() + UNBONDING_EPOCHS
     self._fit_capacity(miner)
-    self._divide(miner, False, taken, wronged, loss, prover)
+    self._divide(miner, False, taken, taken // 2, wronged, loss, prover)
     return taken
 
 @external
@@ -419,6 +424,14 @@ def terms(who: address) -> Drawn:
     @notice A miner's price and eligibility. An unregistered account is not eligible.
     """
     return self._offer(who)
+
+@external
+@view
+def is_last(miner: address) -> bool:
+    """
+    @notice Whether `unbond` refuses this miner's whole bond, because no other miner is active.
+    """
+    return self._is_last(miner)
 
 @external
 @view
@@ -587,6 +600,24 @@ def _has_vote(bond: uint256) -> bool:
 
 @internal
 @view
+def _is_last(miner: address) -> bool:
+    # Whether it is certain that no other miner can be in the next snapshots.
+    epoch: uint256 = self._epoch()
+    given: uint256 = self.indices
+    for index: uint256 in range(min(given, SEARCH_MAX), bound=SEARCH_MAX):
+        other: address = self._at[index]
+        if (
+            other != miner
+            and self._has_vote(self._miners[other].bond)
+            and epoch >= self._miners[other].times & LOW_128
+            and not staticcall Consensus(CONSENSUS).is_asleep(index)
+        ):
+            return False
+    # An incomplete search refuses nobody, or idle miners at the first indices could lock all other bonds.
+    return given <= SEARCH_MAX
+
+@internal
+@view
 def _cover(bond: uint256) -> uint256:
     if bond < BOND_MIN:
         return 0
@@ -617,13 +648,13 @@ def _set_capacity(miner: address, capacity: uint256):
         i += i & (~i + 1)
 
 @internal
-def _divide(miner: address, full: bool, taken: uint256, wronged: address, loss: uint256, prover: address):
-    burned: uint256 = taken - taken // 2
-    whole: uint256 = min(taken // 2, loss)
+def _divide(miner: address, full: bool, taken: uint256, paid: uint256, wronged: address, loss: uint256, prover: address):
+    burned: uint256 = taken - paid
+    whole: uint256 = min(paid, loss)
     if burned > 0:
         raw_call(BURNED, b"", value=burned)
     self._pay(wronged, whole)
-    self._pay(prover, taken // 2 - whole)
+    self._pay(prover, paid - whole)
     log Slashed(miner=miner, full=full, taken=taken, burned=burned, wronged=whole)
     self._log_bond(miner)
 

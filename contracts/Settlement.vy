@@ -180,7 +180,8 @@ def commit(
         )
         if hired.is_public:
             shown = weight
-    fee: uint256 = self._fee(fuel * hired.price) + self._fee(fuel * hired.royalty)
+    # A royalty earns no credit. A requester can pay it to itself, and would raise any miner's weight for the fee alone.
+    fee: uint256 = self._fee(fuel * hired.price)
     flags: uint256 = PAID
     if extcall WorkLedger(WORK_LEDGER).credit(msg.sender, root, fee) > 0:
         flags |= CREDITED

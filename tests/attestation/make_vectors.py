@@ -107,6 +107,9 @@ def collateral():
     }.items():
         yield name, replace(SGX, collateral=encoded), "malformed-collateral"
     room = 24576 - len(reissue(SIMULATED, "tcb_info", extra="").collateral)
+    yield "collateral of 24 KiB", reissue(SIMULATED, "tcb_info", extra="x" * room), "UpToDate"
+    yield "collateral above 24 KiB", reissue(SIMULATED, "tcb_info", extra="x" * (room + 1)), "UpToDate"
+    room += 24576
     yield "largest collateral", reissue(SIMULATED, "tcb_info", extra="x" * room), "UpToDate"
     yield "oversized collateral", reissue(SIMULATED, "tcb_info", extra="x" * (room + 1)), "too-large"
     yield "lists of 256 items", reissue(SIMULATED, "qe_identity", extra=[[","] * 256] * 2), "UpToDate"

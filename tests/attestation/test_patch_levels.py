@@ -11,7 +11,7 @@ from noria.attestation.download import CollateralUnavailable
 from noria.attestation.patch_levels import EVALUATIONS, describe_level
 from noria.attestation.quotes import TEST_ROOT, verify_quote
 from noria.attestation.simulator import SimulatedMachine
-from noria.enclave.collateral_cache import CollateralCache
+from noria.enclave.collateral_cache import OLD_COLLATERAL, CollateralCache
 from noria.market.enclaves.evidence import EnclaveRejected, Objection, apply_rule
 
 SINCE, NEWEST = EVALUATIONS[-1]
@@ -27,9 +27,10 @@ def claims_of(status="UpToDate", advisories=None, evaluation=NEWEST, issued=SINC
     return replace(claims, simulated=False)
 
 
-def objection(claims, **settings):
+def objection(claims, at=SINCE, **settings):
+    enclave = SimpleNamespace(claims=claims, verified_at=at)
     try:
-        apply_rule(EnclaveRule(anybody=True, codes=[claims.code], **settings), SimpleNamespace(claims=claims))
+        apply_rule(EnclaveRule(anybody=True, codes=[claims.code], **settings), enclave)
     except EnclaveRejected as rejection:
         return rejection.objection
     return None
@@ -64,6 +65,13 @@ def test_a_status_counts_only_in_a_recent_evaluation():
     )
     # An old receipt is judged by the evaluations of its own time.
     assert describe_level(claims_of(evaluation=17, issued=1_750_000_000)) == "UpToDate in TCB evaluation 17"
+
+
+def test_only_a_rule_that_says_so_limits_the_age_of_collateral():
+    claims, week = claims_of(), 7 * 86_400
+    assert objection(claims, SINCE + 4 * week) is None
+    assert objection(claims, SINCE + week, max_collateral_days=7) is None
+    assert objection(claims, SINCE + week + 1, max_collateral_days=7) is Objection.OLD_COLLATERAL
 
 
 class Source:
@@ -112,3 +120,9 @@ async def test_an_outage_does_not_replace_early_collateral_with_older_requiremen
     source.early, now = None, now + 86_400
     assert await offered(cache) == 22
     assert "will retry" in cache.problem
+
+
+async def test_a_miner_offers_old_collateral_and_says_who_refuses_it():
+    cache = CollateralCache(Source("UpToDate"), lambda: time.time() + 8 * 86_400)
+    assert await offered(cache) == 22
+    assert cache.problem == OLD_COLLATERAL

@@ -20,7 +20,7 @@ from noria.consensus.validity import Rejected
 from noria.consensus.votes import AGGREGATES_MAX
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.chain_spec import GenesisAccount
-from noria.execution.spec.forks import FORKS_AT_GENESIS
+from noria.execution.spec.forks import HANDOVER
 from noria.execution.system_contracts import NORIA_CONTRACTS, SYSTEM_CALLER
 from noria.node.logs import configure_logging
 from noria.node.services.market_access import NodeAccess
@@ -34,6 +34,7 @@ from tests.chain.any_transactions import BURNER, CODES
 from tests.chain.harness import address
 from tests.chain.histories import EPOCH, MINERS, SMALL, Histories
 from tests.chain.transfers import transfer
+from tests.contracts.network import with_handover
 from tests.differential.assembly import assemble
 
 MANY_LOGS, LONG_LOGS = b"\xd0" * 20, b"\xd1" * 20
@@ -43,6 +44,8 @@ LOGGERS = {
     ),  # Empty logs, until 20,000 gas are left.
     LONG_LOGS: assemble("JUMPDEST 8000 0 LOG0 GAS 66000 LT 0 JUMPI STOP"),
 }
+HANDOVER_SLOTS = (0, EPOCH + 1, 10**6)
+"""The fork begins at genesis, during a history, or after it."""
 TRANSACTION_GAS_MAX = 2**24
 FILLINGS = {
     "most transactions": lambda gas: {"gas": 21_000, "tip": 0},
@@ -92,16 +95,20 @@ class Choices:
 
 
 class ExtremeBlocks(Histories):
-    """A history under all forks. `gas_max` bounds the transactions of an extreme block, to save time."""
+    """A history under all forks. Proposers can move the gas limit only before `handover_slot`.
 
-    def __init__(self, gas_max):
+    `gas_max` bounds the transactions of an extreme block, to save time.
+    """
+
+    def __init__(self, gas_max, handover_slot):
         super().__init__()
+        self.handover_slot = handover_slot
         self.gas_max = gas_max
 
     def specification(self):
         spec = super().specification()
         loggers = {account: GenesisAccount(nonce=1, code=code) for account, code in LOGGERS.items()}
-        return replace(spec, alloc={**spec.alloc, **loggers}, forks=FORKS_AT_GENESIS)
+        return with_handover(replace(spec, alloc={**spec.alloc, **loggers}), self.handover_slot)
 
     def round(self):
         """Make a few extreme blocks in a row, and demand that the honest nodes go on."""
@@ -144,7 +151,9 @@ class ExtremeBlocks(Histories):
     async def build(self, node, choices, fields, *, deadline_seconds):
         """Build a payload from transactions that need not pass a mempool."""
         parent = node.execution.pool_head
-        limit = parent.gas_limit + choices.gas_step * (parent.gas_limit // 1024 - 1)
+        limit = fields["gas_limit"]
+        if not self.network.spec.is_active(HANDOVER, fields["timestamp"]):
+            limit = parent.gas_limit + choices.gas_step * (parent.gas_limit // 1024 - 1)
         fields |= {
             "gas_limit": limit,
             "fee_recipient": choices.fee_recipient,
@@ -265,7 +274,7 @@ async def read_over_rpc(node, block_hash):
 @contextmanager
 def history(seed, gas_max=2**64):
     """Give a running network. At the end, new nodes sync its blocks and verify them."""
-    machine = ExtremeBlocks(gas_max)
+    machine = ExtremeBlocks(gas_max, HANDOVER_SLOTS[seed % len(HANDOVER_SLOTS)])
     try:
         machine.begin(seed)
         yield machine

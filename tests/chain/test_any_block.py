@@ -28,5 +28,6 @@ def test_a_block_with_more_logs_than_a_range_may_have_is_readable(gas):
 @pytest.mark.soak
 def test_the_search_finds_the_halt_of_miners_that_insist_on_their_gas_limit(monkeypatch):
     monkeypatch.setattr(validator_duties, "next_gas_limit", lambda parent, target: target)
+    monkeypatch.setattr("tests.chain.extreme_blocks.HANDOVER_SLOTS", [10**6])
     with pytest.raises(AssertionError, match="finality has halted"):
         search(20)

@@ -5,9 +5,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.chain import validator_duties
-from noria.execution.gas_limit import next_gas_limit
+from noria.consensus.payloads import next_gas_limit
+from noria.consensus.validity import Rejected
 from noria.execution.spec.chain_spec import MAX_GAS_LIMIT, MIN_GAS_LIMIT
 from tests.chain.harness import fast_network, running
+from tests.contracts.network import with_handover
 from tests.virtual_time import run_virtually
 
 
@@ -43,6 +45,30 @@ def test_miners_undo_the_largest_steps_of_other_proposers(tmp_path, monkeypatch,
             for node in network.nodes:
                 assert node.engine.is_canonical(moved.parent_hash)
                 assert node.engine.head.gas_limit == target
+        finally:
+            await network.stop()
+
+    run_virtually(story())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("error", [-1, 1])
+def test_from_handover_on_a_drifted_limit_returns_and_no_other_is_valid(tmp_path, monkeypatch, error):
+    async def story():
+        network = fast_network(tmp_path, 2)
+        network.spec = with_handover(network.spec, 13)
+        first, second = (await running(network)).nodes
+        target = network.spec.gas_limit
+        try:
+            with monkeypatch.context() as patch:
+                patch.setattr(validator_duties, "next_gas_limit", lambda parent, _: parent + error * 30_000)
+                await network.run_to(12)
+            assert abs(first.engine.head.gas_limit - target) > target // 1024
+            await network.run_until(lambda: first.engine.head.gas_limit == target, 60)
+            monkeypatch.setattr(validator_duties, "next_gas_limit", lambda *_: target + error)
+            reason = f"the gas limit is {target + error}, not {target}"
+            rejection = Rejected("WrongPayload", reason, remember=True)
+            await network.run_until(lambda: rejection in first.findings + second.findings, 60)
         finally:
             await network.stop()
 

@@ -23,7 +23,7 @@ from noria.datasets.hub.views import read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.execution.dev.chain import DevChain
-from noria.execution.spec.forks import DEFENCES, FORKS, LACKS_DEFENCES, REPAIRS
+from noria.execution.spec.forks import DEFENCES, FORKS, HANDOVER, LACKS_DEFENCES, REPAIRS
 from noria.execution.system_contracts import GATEWAY
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.content import Content
@@ -85,7 +85,7 @@ async def test_the_later_forks_change_contracts_and_none_of_their_records(stored
     with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
         old = engine.head
     run = noria("chain", "upgrade", "--data-dir", folder.path, "--at", str(old.timestamp + 60))
-    assert "the forks repairs and defences" in run.stdout, run.stderr
+    assert "the forks repairs, defences and handover" in run.stdout, run.stderr
     with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
         access = reading.EngineAccess(engine)
         app = await read_app(access, app_id("notes"))
@@ -94,7 +94,7 @@ async def test_the_later_forks_change_contracts_and_none_of_their_records(stored
         assert await read_app(access, app.id) == app
         assert await read_founders(access) == founders
         assert await read_retired(access) == []
-        for address in FORKS[REPAIRS].contracts | FORKS[DEFENCES].contracts:
+        for address in FORKS[REPAIRS].contracts | FORKS[DEFENCES].contracts | FORKS[HANDOVER].contracts:
             before, after = (engine.account(block.hash, address) for block in (old, engine.head))
             assert (after.storage_root, after.balance) == (before.storage_root, before.balance)
             assert after.code_hash != before.code_hash

@@ -22,7 +22,7 @@ from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.block_start import Ballot, SlotStart
 from noria.execution.consensus_state import ConsensusState
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
-from noria.execution.spec.forks import DEFENCES, FORKS, FORKS_AT_GENESIS, WAGES
+from noria.execution.spec.forks import DEFENCES, FORKS, FORKS_AT_GENESIS, HANDOVER, WAGES
 from noria.execution.spec.genesis import GenesisMiner, GenesisWork, origin_root, possession_message
 from noria.execution.spec.parameters import DEVNET, ChainParameters
 from noria.execution.system_contracts import (
@@ -132,8 +132,13 @@ def with_defences(spec: ChainSpec, slot: int = 0) -> ChainSpec:
     return _from_fork(spec, DEFENCES, slot)
 
 
+def with_handover(spec: ChainSpec, slot: int = 0) -> ChainSpec:
+    """Like `with_wages`, for the fork `handover`."""
+    return _from_fork(spec, HANDOVER, slot)
+
+
 def _from_fork(spec: ChainSpec, fork: str, slot: int) -> ChainSpec:
-    time = slot and GENESIS_SECONDS + slot * spec.parameters.slot_seconds
+    time = slot and spec.timestamp + slot * spec.parameters.slot_seconds
     first = list(FORKS).index(fork)
     return _with_forks(spec, [(name, time * (index >= first)) for index, name in enumerate(FORKS)])
 
@@ -500,6 +505,13 @@ def calldata(signature: str, *arguments: object) -> bytes:
     """Input of a call by signature."""
     inner = signature[signature.index("(") + 1 : -1]
     return keccak256(signature.encode())[:4] + encode(inner.split(",") if inner else [], arguments)
+
+
+def let_sleep(network, miners):
+    """Pass epochs in which the miners in this bitfield miss their votes."""
+    for _ in range(network.spec.parameters.leak_epochs + 1):
+        network.extend(slot=(network.epoch + 1) * network.spec.parameters.epoch_slots, members=miners)
+    assert network.state().inactive == miners
 
 
 def call_request(to: bytes, data: bytes, sender: bytes, value: int = 0) -> bytes:

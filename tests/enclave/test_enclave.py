@@ -109,7 +109,7 @@ async def test_old_collateral_bridges_an_outage(start: Any, monkeypatch: pytest.
         assert ["the cache is away" in line for line in lines] == [True]
         await crash(enclave)
         assert "killed by signal 9" in lines[1]
-        await chain.advance(7 * DAY)
+        await chain.advance(30 * DAY)
         assert "the cache is away" in enclave.waiting
         is_down = False
         await chain.advance(3_600)

@@ -181,11 +181,11 @@ def test_a_quote_that_requesters_reject_fails(sgx, pccs, properties, name, words
 
 
 @pytest.mark.long
-def test_foreign_stale_and_missing_collateral_fail(sgx, pccs):
+def test_foreign_expired_and_missing_collateral_fail(sgx, pccs):
     with quoting(sgx, pccs):
         assert "production processor" in first_failure(check(sgx, pccs, INTEL_ROOT))[1]
-        pccs.collateral = pccs.machine.collateral(int(time.time()) - 8 * 86_400)
-        assert "refresh the PCCS" in first_failure(check(sgx, pccs))[1]
+        pccs.collateral = pccs.machine.collateral(int(time.time()) - 31 * 86_400)
+        assert "expired" in first_failure(check(sgx, pccs))[1]
         pccs.overrides["tcb"] = lambda request: request.reply(b"", status=503)
         assert "HTTP 503" in first_failure(check(sgx, pccs))[1]
 

@@ -11,6 +11,7 @@ from noria._core import Engine
 from noria.attestation.quotes import INTEL_ROOT, KINDS, STATUSES, TEST_ROOT
 from noria.attestation.simulator import SimulatedMachine
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
+from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.system_contracts import QUOTE_PRECOMPILE
 from tests.attestation.vectors import inputs, verdicts
 from tests.cases import CASES
@@ -54,14 +55,17 @@ def test_a_valid_quote_gives_ten_words(engine: Engine, number: int, kind: str) -
 
 
 @pytest.mark.parametrize("root", [INTEL_ROOT, TEST_ROOT], ids=["real", "simulated"])
-def test_each_vector_has_its_verdict(spec: ChainSpec, engine_path: Path, root: bytes) -> None:
+@pytest.mark.parametrize("factor", [1, 2], ids=["enclaves", "handover"])
+def test_each_vector_has_its_verdict(spec: ChainSpec, engine_path: Path, root: bytes, factor: int) -> None:
+    if factor == 2:
+        spec = replace(spec, forks=FORKS_AT_GENESIS)
     genesis, lengths = replace(spec, simulated_enclaves=root == TEST_ROOT).engine_json(), set()
     with closing(Engine(str(engine_path), genesis, sync=False)) as engine:
         for name, case in inputs().items():
             data, claims, expected = framed(case.quote, case.collateral, case.at), verdicts()[name], INVALID
-            if case.root != root or len(data) > 32_768:
+            if case.root != root or len(data) > factor * 32_768:
                 continue
-            if isinstance(claims, dict):
+            if isinstance(claims, dict) and len(case.collateral) <= factor * 24_576:
                 expected = (
                     words(1, KINDS.index(claims["kind"]), STATUSES.index(claims["status"]))
                     + b"".join(bytes.fromhex(claims[key][2:]) for key in ("code", "report_data", "platform"))
@@ -88,10 +92,14 @@ def test_damaged_input_never_gives_other_claims(engine: Engine) -> None:
         assert verdict(engine, data[:at] + rng.randbytes(1) + data[at + 1 :]) in (valid, INVALID)
 
 
-def test_the_input_has_12_bytes_to_32_kib(engine: Engine) -> None:
-    for length in 12, 32_768:
+@pytest.mark.parametrize(
+    ("spec", "limit"),
+    [(with_enclaves(dev_spec([], 1)), 32_768), (replace(dev_spec([], 1), forks=FORKS_AT_GENESIS), 65_536)],
+)
+def test_the_input_has_12_bytes_to_the_forks_limit(engine: Engine, limit: int) -> None:
+    for length in 12, limit:
         assert verdict(engine, bytes(length)) == INVALID
-    for length in 0, 11, 32_769:
+    for length in 0, 11, limit + 1:
         assert precompile(engine, QUOTE_PRECOMPILE, bytes(length)).status == "halt"
 
 

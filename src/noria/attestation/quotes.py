@@ -20,7 +20,7 @@ TEST_ROOT: Final = _core.TEST_ROOT
 MAX_QUOTE_BYTES: Final = _core.MAX_QUOTE_BYTES
 MAX_COLLATERAL_BYTES: Final = _core.MAX_COLLATERAL_BYTES
 FRESH_SECONDS: Final = 7 * 86400
-"""The maximum age of the collateral that requesters and the registry accept."""
+"""The maximum age of the collateral for the registry before the fork ``handover``, and for release 0.5.0."""
 SIMULATED_NOTICE: Final = "simulated: nothing is secret here"
 _RETIRED_TCB_INFO: Final = re.compile(rb'\{"version":([12]),"issueDate":"[^"]*","nextUpdate":"[^"]*","fmspc"')
 """The start of the TCB info of Intel's retired APIs. The verifier takes it for damage."""

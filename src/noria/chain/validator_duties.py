@@ -31,7 +31,7 @@ from noria.consensus.finality import enter_epoch
 from noria.consensus.large_inputs import check_chunks, split_input
 from noria.consensus.lottery import after_block, draw, eta_for, tie_break, vrf_message, wins
 from noria.consensus.parameters import ChainParameters
-from noria.consensus.payloads import read_payload_header
+from noria.consensus.payloads import next_gas_limit, read_payload_header
 from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slashing import Evidence
 from noria.consensus.slots import epoch_of, slot_start_seconds
@@ -41,7 +41,6 @@ from noria.consensus.votes import AggregatedVote, SignedVote, encode_signed_vote
 from noria.consensus.voting import Abstain, Cast, WouldBeSlashable, decide_vote, due_tally
 from noria.consensus.weight import SnapshotRow
 from noria.execution.block_start import SlotStart
-from noria.execution.gas_limit import next_gas_limit
 from noria.primitives.types import Address, BlsSignature, Hash32
 from noria.work.units.ids import blob_id
 

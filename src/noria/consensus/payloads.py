@@ -21,6 +21,8 @@ HEADER_BYTES_MAX: Final = 1024
 """An Osaka header has about 640 bytes."""
 BLOOM_BYTES: Final = 256
 EXTRA_DATA_BYTES_MAX: Final = 32
+GAS_BOUND_DIVISOR: Final = 1024
+"""A valid block's gas limit differs from its parent's by less than the parent's over this (EIP-1559)."""
 
 
 class PayloadError(Error, ValueError):
@@ -43,6 +45,10 @@ class WrongBeaconRoot(PayloadError):
     """parentBeaconBlockRoot is not the envelope's parent root."""
 
 
+class WrongGasLimit(PayloadError):
+    """The gas limit is not the one that the fork ``handover`` prescribes."""
+
+
 @dataclass(frozen=True, slots=True)
 class PayloadHeader:
     """The payload header fields that consensus uses (protocol 4.1).
@@ -61,6 +67,7 @@ class PayloadHeader:
     timestamp: int
     prev_randao: Hash32
     parent_beacon_block_root: Hash32
+    gas_limit: int = 0
 
 
 def read_payload_header(payload: bytes) -> PayloadHeader:
@@ -124,6 +131,23 @@ def check_links(
         )
 
 
+def next_gas_limit(parent_gas: int, target_gas: int) -> int:
+    """Return the gas limit nearest to the target that Ethereum allows after a parent's (protocol 4.1).
+
+    Before the fork ``handover``, any proposer may move the limit, so the target itself can be out of reach.
+    The step is the largest valid one, so that a minority of the proposers cannot drag the limit away.
+    """
+    step = parent_gas // GAS_BOUND_DIVISOR - 1
+    return min(max(target_gas, parent_gas - step), parent_gas + step)
+
+
+def check_gas_limit(header: PayloadHeader, parent_payload: PayloadHeader, target_gas: int) -> None:
+    """Raise `WrongGasLimit` unless the gas limit is as near to the target as it can be (protocol 4.1)."""
+    expected = next_gas_limit(parent_payload.gas_limit, target_gas)
+    if header.gas_limit != expected:
+        raise WrongGasLimit(f"the gas limit is {header.gas_limit}, not {expected}")
+
+
 def decode_payload_header(raw: bytes) -> PayloadHeader:
     """Decode the RLP of a header alone, or raise `InvalidMessage`."""
     reader = Reader.open(raw, "payload header", max_bytes=HEADER_BYTES_MAX)
@@ -136,7 +160,7 @@ def decode_payload_header(raw: bytes) -> PayloadHeader:
     reader.fixed("logsBloom", BLOOM_BYTES)
     reader.integer("difficulty", 256)
     number = reader.integer("number", 64)
-    reader.integer("gasLimit", 64)
+    gas_limit = reader.integer("gasLimit", 64)
     reader.integer("gasUsed", 64)
     timestamp = reader.integer("timestamp", 64)
     reader.blob("extraData", max_bytes=EXTRA_DATA_BYTES_MAX)
@@ -158,4 +182,5 @@ def decode_payload_header(raw: bytes) -> PayloadHeader:
         timestamp=timestamp,
         prev_randao=Hash32(randao),
         parent_beacon_block_root=Hash32(beacon_root),
+        gas_limit=gas_limit,
     )

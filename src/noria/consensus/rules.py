@@ -48,4 +48,5 @@ def chain_rules(spec: ChainSpec, header: Header, scheme: SignatureScheme = BLS) 
         wages_seconds=dict(spec.forks).get(WAGES),
         defences_seconds=dict(spec.forks).get(DEFENCES),
         handover_seconds=dict(spec.forks).get(HANDOVER),
+        gas_limit=spec.gas_limit,
     )

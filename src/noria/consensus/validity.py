@@ -21,7 +21,13 @@ from noria.consensus.certificate import Certificate, CertificateError, check_cer
 from noria.consensus.finality import FinalityState, ForeignVote, count_vote, enter_epoch, tally_for
 from noria.consensus.lottery import Randomness, after_block, draw, eta_for, vrf_message, wins
 from noria.consensus.parameters import ChainParameters
-from noria.consensus.payloads import PayloadError, PayloadHeader, check_links, read_payload_header
+from noria.consensus.payloads import (
+    PayloadError,
+    PayloadHeader,
+    check_gas_limit,
+    check_links,
+    read_payload_header,
+)
 from noria.consensus.signatures import SignatureScheme
 from noria.consensus.slots import epoch_of, first_slot, held_milliseconds, slot_start_seconds
 from noria.consensus.state import StateView
@@ -140,6 +146,8 @@ class ChainRules:
     """The Unix time of the fork ``defences``, if the chain has scheduled it."""
     handover_seconds: int | None = None
     """The Unix time of the fork ``handover``, if the chain has scheduled it."""
+    gas_limit: int | None = None
+    """The specification's gas limit, which binds proposers from the fork ``handover`` on."""
 
     def allows_large_inputs(self, slot: int) -> bool:
         """Return whether the certificate of a block in this slot may list chunks (protocol 4.5)."""
@@ -307,14 +315,17 @@ def check_before_forwarding(
         raise WrongLotteryProof(f"the proof is not that of 0x{header.proposer.hex()} for slot {header.slot}")
     if not wins(parameters, header.vrf_proof, row.weight, total_weight):
         raise LotteryLost(f"weight {row.weight} of {total_weight} does not win slot {header.slot}")
+    payload = read_payload_header(block.payload)
     try:
         check_links(
-            read_payload_header(block.payload),
+            payload,
             parent_payload=parent.block.payload,
             parent_root=header.parent_root,
             vrf_proof=header.vrf_proof,
             slot_seconds=slot_start_seconds(parameters, rules.genesis_seconds, header.slot),
         )
+        if rules.gas_limit is not None and rules.has_handover(header.slot):
+            check_gas_limit(payload, parent.block.payload, rules.gas_limit)
     except PayloadError as error:
         raise WrongPayload(str(error)) from error
     if block.certificate and block.certificate.chunks and not rules.allows_large_inputs(header.slot):

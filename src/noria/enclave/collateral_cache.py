@@ -17,6 +17,10 @@ from noria.primitives.concurrency.daemon_calls import call_in_daemon
 
 REFRESH_SECONDS: Final = 86_400
 RETRY_SECONDS: Final = (5.0, 1_800.0)
+OLD_COLLATERAL: Final = (
+    "the source's collateral is over seven days old, so some requesters refuse it, as does a chain without"
+    " the fork handover: refresh the PCCS, if you use one"
+)
 
 
 class CollateralCache:
@@ -44,7 +48,7 @@ class CollateralCache:
     def verify(self, quote: bytes, collateral: bytes) -> Claims:
         """Verify a quote as a requester would now, or raise `InvalidQuote`."""
         now = int(self._clock())
-        return verify_quote(quote, collateral, now, root=self._host.root, max_age_seconds=FRESH_SECONDS)
+        return verify_quote(quote, collateral, now, root=self._host.root)
 
     def expire(self) -> None:
         """Bring the next refresh forward."""
@@ -63,7 +67,9 @@ class CollateralCache:
         else:
             left = min(claims.expires, claims.issued + FRESH_SECONDS) - now
             self.data = data
-            # Refresh after half of the remaining validity at the latest, which leaves time for retries.
+            if now > claims.issued + FRESH_SECONDS and not self.problem:
+                self.problem = OLD_COLLATERAL
+            # Refresh after half of the time for which everybody accepts it, which leaves time for retries.
             self._due = now + min(REFRESH_SECONDS, left / 2)
         self._retry.delay(self._clock())
         return True

@@ -9,7 +9,7 @@ from typing import Final
 from noria.attestation.download import CollateralUnavailable, download_collateral
 from noria.attestation.outdated import outdated_components
 from noria.attestation.patch_levels import Shortfall, find_shortfall
-from noria.attestation.quotes import FRESH_SECONDS, INTEL_ROOT, Claims, InvalidQuote, verify_quote
+from noria.attestation.quotes import INTEL_ROOT, Claims, InvalidQuote, verify_quote
 from noria.enclave.image import REBUILD, Image, Launch, image_folder, load_images
 from noria.enclave.image_tools import GRAMINE_VERSION, EnclaveUnavailable, Gramine
 from noria.enclave.machine import fitting_images
@@ -117,7 +117,7 @@ def _evaluate(quote: bytes, pccs: str, root: bytes, *, early: bool) -> tuple[Cla
     """Verify a quote as a requester does. Return its claims and the machine's outdated components."""
     try:
         collateral = download_collateral(quote, pccs, early=early)
-        claims = verify_quote(quote, collateral, int(time.time()), root=root, max_age_seconds=FRESH_SECONDS)
+        claims = verify_quote(quote, collateral, int(time.time()), root=root)
         return claims, outdated_components(quote, collateral)
     except CollateralUnavailable as error:
         raise EnclaveUnavailable(str(error), "try again later, or name another source with --pccs") from error

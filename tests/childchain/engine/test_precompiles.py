@@ -7,6 +7,7 @@ import pytest
 
 from noria._core import keccak256, split_blocks
 from noria.childchain.messages import BlockLeaf, blocks_root
+from noria.execution.spec.forks import FORKS, FORKS_AT_GENESIS, HANDOVER
 from noria.execution.system_contracts import BLOCKS_PRECOMPILE, EXECUTE_PRECOMPILE
 from tests.childchain.engine.harness import (
     BOB,
@@ -74,11 +75,16 @@ def test_blocks_summarises_a_batch_for_its_price(engine, count):
     blocks = [posted(number) for number in range(count)]
     data = b"".join(blocks)
     root = blocks_root([BlockLeaf(word(number), keccak256(each)) for number, each in enumerate(blocks)])
-    price = 12 * -(-len(data) // 32) + 150 * count
+    price = 600 + 12 * -(-len(data) // 32) + 150 * count
     expected = arguments(root, count, NOW, NOW + count - 1, 2 * count, 5 * count)
     assert call(engine, BLOCKS_PRECOMPILE, data, price) == (expected, price)
     assert call(engine, BLOCKS_PRECOMPILE, data, price - 1) == (None, price - 1)
     assert [row[0] for row in split_blocks(data)] == blocks
+
+
+@pytest.mark.parametrize("spec", [parent_spec(forks=FORKS_AT_GENESIS[: list(FORKS).index(HANDOVER)])])
+def test_blocks_has_no_base_price_before_the_fork_handover(engine):
+    assert call(engine, BLOCKS_PRECOMPILE, posted())[1] == 2 * 12 + 150
 
 
 MALFORMED = {

@@ -467,7 +467,7 @@ def test_every_altered_field_of_the_evidence_is_noticed(world):
         "block_hash": own["platform"],
         "collateral": "0x",
         "kind": 7,
-        "verified_at": own["verified_at"] + 8 * 86_400,
+        "verified_at": own["verified_at"] + 31 * 86_400,
         "received_at": 10**18,
     }
     for entry in [other, None, *(own | {name: value} for name, value in changes.items())]:

@@ -44,6 +44,8 @@ def test_a_file_is_read_as_editors_save_it(tmp_path, monkeypatch, encoding):
         ('simulated = true\nstatuses = ["Revoked"]', "UpToDate"),
         ('simulated = true\nadvisories = ["00334"]', "like INTEL-SA-00334"),
         ('simulated = true\nmin_evaluation = "22"', "without quotes"),
+        ("simulated = true\nmax_collateral_days = 0", "positive whole number"),
+        ("simulated = true\nmax_collateral_days = true", "positive whole number"),
         ("simulated = true\nmin_evaluation = true", "number of a TCB evaluation"),
         pytest.param("a = " + "[" * 5000, "not valid TOML", id="deep"),
         pytest.param("#" * (2 << 20), "longer than", id="long"),

@@ -79,7 +79,6 @@ def choose(world, rule=SIMULATED, warn=print, **options):
         ({"status": "OutOfDate"}, "1 is out of date"),
         ({"status": "ConfigurationNeeded"}, "1 has another status"),
         ({"measurement": bytes(32)}, "1 runs other code"),
-        ({"issued": int(time.time()) - 8 * DAY}, "1 has an invalid quote"),
         ({"issued": int(time.time()) - 2 * DAY, "lifetime": DAY}, "expired"),
         ({"named": {"miner": address(1)}}, "names other keys"),
         ({"named": {"genesis_root": bytes(32)}}, "names other keys"),

@@ -20,6 +20,7 @@ from tests.contracts.network import (
     address,
     bls_key,
     calldata,
+    let_sleep,
     network_spec,
     possession,
     up_to_wages,
@@ -31,13 +32,6 @@ LATE = "MinerRegistry: not in the last quarter of an epoch"
 
 def suspend(network, miner):
     return network.send_data(STRANGER, MINER_REGISTRY, calls.suspend_call(address(miner)))
-
-
-def let_sleep(network, miners):
-    """Pass epochs in which the miners in this bitfield miss their votes."""
-    for _ in range(network.spec.parameters.leak_epochs + 1):
-        network.extend(slot=(network.epoch + 1) * network.spec.parameters.epoch_slots, members=miners)
-    assert network.state().inactive == miners
 
 
 # ---------------------------------------------------------------- the seed

@@ -32,7 +32,16 @@ from tests.contracts.market import (
     key_of,
     made,
 )
-from tests.contracts.network import CREDIT_FEE, SMALL, Reverted, address, network_spec, root, up_to_wages
+from tests.contracts.network import (
+    CREDIT_FEE,
+    SMALL,
+    Reverted,
+    address,
+    network_spec,
+    root,
+    up_to_wages,
+    with_handover,
+)
 from tests.contracts.real_work import real_batch
 
 FLOOR, FUEL = DEVNET.floor_min_wei, 10**9
@@ -77,7 +86,7 @@ def test_a_commit_pays_and_credits_at_once(court):
     events = court.market.commit(job, 0, 0, batch, 2 * NOR, approval=approval(court, job, batch))
 
     split = split_price(batch.fuel, PRICE, 333, FEE)
-    earned = split.fee * 10_000 // (FEE * FLOOR)
+    earned = split_price(batch.fuel, PRICE, 0, FEE).fee * 10_000 // (FEE * FLOOR)
     assert events == [
         Credited(address(0), batch.root, earned, earned),
         Committed(job, address(0), 0, batch.root, 0, 3, batch.fuel, 5),
@@ -158,6 +167,19 @@ def test_an_invalid_approval_reverts(court, public):
 
 
 # ---------------------------------------------------------------- royalties
+
+
+@pytest.mark.parametrize("court", [lambda: with_handover(court_spec(), FORK_SLOT)], indirect=True, ids=[""])
+def test_a_royalty_earns_credit_only_before_the_fork_handover(court):
+    market = court.market
+    market.publish(7 * PRICE)
+    terms = {"program_id": PROGRAM, "developer": address(DEVELOPER), "max_price": 8 * PRICE}
+    job = market.open(named=[0, 1], value=24 * NOR, share=8 * NOR, **terms)
+    events = market.commit(job, 0, 0, made(1, fuel=FUEL), 8 * NOR)
+    court.network.extend(slot=FORK_SLOT)
+    events += market.commit(job, 1, 1, made(2, fuel=FUEL), 8 * NOR)
+    assert [each.credit for each in events if isinstance(each, Credited)] == [8 * NOR // FLOOR, NOR // FLOOR]
+    assert [each.fee for each in events if isinstance(each, Settled)] == [8 * NOR * FEE // 10_000] * 2
 
 
 @pytest.mark.parametrize("named", [None, [0, 1]], ids=["drawn", "directed"])

@@ -21,6 +21,8 @@ from noria.execution.contract import AttestationRegistry
 from noria.execution.system_contracts import ATTESTATION_REGISTRY, JOB_MARKET, MINER_REGISTRY
 from noria.primitives.hashes import keccak256
 from noria.primitives.hexes import format_data
+from tests.attestation.forgeries import reissue
+from tests.attestation.vectors import Case
 from tests.contracts.conftest import Start
 from tests.contracts.enclaves import (
     ASK_PRICE,
@@ -33,7 +35,7 @@ from tests.contracts.enclaves import (
     with_enclaves,
 )
 from tests.contracts.market import CHALLENGE, CLOSE, FEE, PRICE, Market, made, market_spec
-from tests.contracts.network import GENESIS_SECONDS, SMALL, Network, Reverted, address
+from tests.contracts.network import GENESIS_SECONDS, SMALL, Network, Reverted, address, with_handover
 from tests.market.chains import EngineAccess
 
 MINER, RIVAL = 4, 5
@@ -179,7 +181,7 @@ def test_a_quote_is_good_for_256_blocks(market: Market, network: Network) -> Non
         attest(network, MINER, arguments)
 
 
-def test_a_revoked_machine_stays_registered_for_14_days_with_its_last_collateral(network: Network) -> None:
+def test_before_handover_a_revoked_machine_stays_registered_for_14_days(network: Network) -> None:
     revoked, day = network.engine.head.timestamp, 86_400
     collateral = MACHINE.collateral(revoked, lifetime_seconds=30 * day)
     advance_to(network, revoked + 7 * day - 1)
@@ -191,7 +193,30 @@ def test_a_revoked_machine_stays_registered_for_14_days_with_its_last_collateral
     assert not is_live(network)
 
 
-def test_collateral_must_be_fresh(network: Network) -> None:
+def test_from_handover_on_collateral_counts_until_it_expires(start: Start) -> None:
+    network = start(with_handover(with_enclaves(market_spec()), 4))
+    network.extend()
+    month, expiry = 30 * 86_400, GENESIS_SECONDS + 8
+    old = {"collateral": MACHINE.collateral(expiry - month, lifetime_seconds=month)}
+    assert_refused(network, NOT_VALID, quoted(network, MINER) | old)
+    advance_to(network, expiry - 2)
+    attest(network, MINER, quoted(network, MINER) | old)
+    assert is_live(network)
+    assert_refused(network, NOT_VALID, quoted(network, MINER) | old)
+    assert not is_live(network)
+
+
+def test_from_handover_on_collateral_may_have_48_kib(start: Start) -> None:
+    network = start(with_handover(with_enclaves(market_spec())))
+    network.extend()
+    arguments = quoted(network, MINER)
+    case = Case(quote=b"", collateral=arguments["collateral"], root=TEST_ROOT, at=0)
+    room = 49_152 - len(reissue(case, "tcb_info", extra="").collateral)
+    attest(network, MINER, arguments | {"collateral": reissue(case, "tcb_info", extra="x" * room).collateral})
+    assert is_live(network)
+
+
+def test_before_handover_collateral_must_be_fresh(network: Network) -> None:
     now = network.engine.head.timestamp + 1
     arguments = quoted(network, MINER) | {"collateral": MACHINE.collateral(now - FRESH_SECONDS)}
     attest(network, MINER, arguments)

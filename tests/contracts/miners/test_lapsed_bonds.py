@@ -1,6 +1,6 @@
 """Under the fork `defences`, a place in the registry needs a bond that gives a vote."""
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from types import SimpleNamespace
 
 import pytest
@@ -116,5 +116,5 @@ async def test_a_newcomer_frees_a_lapsed_place_and_a_lapsed_miner_is_told_what_h
     assert await restore_bond(access, key_of(2), BOND, 0, 16, lambda *each: reports.append(each)) == 0
     assert reports == [("warning", NOT_REGISTERED)]
 
-    access.facts = SimpleNamespace(epoch_seconds=16)
+    access.facts = SimpleNamespace(epoch_seconds=16, parameters=asdict(network.spec.parameters))
     assert await pay_out(access, key_of(3), print) == BOND + 1

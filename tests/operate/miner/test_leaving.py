@@ -9,16 +9,17 @@ import pytest
 
 from noria.client.providers.rpc_access import ChainFacts
 from noria.execution.system_contracts import MINER_REGISTRY
-from noria.operate.miner.leaving import ENDS_THE_CHAIN, leave_registry
+from noria.operate.miner.leaving import ENDS_THE_CHAIN, leave_registry, start_unbonding
 from noria.primitives.errors import OperationError
 from tests.contracts.market import Market, key_of, market_spec
-from tests.contracts.network import address
+from tests.contracts.network import address, up_to_wages, with_handover
 from tests.market.chains import EngineAccess
 
 
 @pytest.fixture
-def access(tmp_path):
-    market = Market.start(tmp_path, market_spec(2))
+def access(tmp_path, request):
+    with_forks = getattr(request, "param", up_to_wages)
+    market = Market.start(tmp_path, with_forks(market_spec(2)))
     access = EngineAccess(market)
     access.facts = ChainFacts(
         access.chain_id, access.genesis_root, asdict(market.network.spec.parameters), {}
@@ -38,6 +39,18 @@ async def test_the_announced_date_is_the_registrys_and_only_the_last_miner_is_wa
     with pytest.raises(OperationError, match="declined"):
         await leave_registry(access, key_of(1), lambda *each: reports.append(each), agree)
     assert reports == [("warning", ENDS_THE_CHAIN)]
+
+
+@pytest.mark.parametrize("access", [with_handover], indirect=True)
+async def test_the_last_miner_learns_of_the_refusal_before_any_question_or_transaction(access):
+    await leave_registry(access, key_of(0), print)
+    head, agree = await access.head(), AsyncMock()
+    with pytest.raises(OperationError, match=r"registry refuses.*Let another miner join"):
+        await leave_registry(access, key_of(1), print, agree)
+    with pytest.raises(OperationError, match="registry refuses"):
+        await start_unbonding(access, key_of(1), None, agree, print)
+    agree.assert_not_called()
+    assert await access.head() == head
 
 
 async def test_a_miner_that_becomes_the_last_during_the_question_keeps_its_bond(access):

@@ -81,7 +81,9 @@ def _notice(is_simulated: bool) -> str:
 def _rows(claims: Claims, outdated: list[str], moment: int) -> list[tuple[str, str]]:
     shortfall = find_shortfall(claims)
     refused = " (confidential jobs refuse this by default)" if shortfall else ""
-    stale = " (too old for confidential jobs)" if moment - claims.issued > FRESH_SECONDS else ""
+    stale = (
+        " (too old for a chain without the fork handover)" if moment - claims.issued > FRESH_SECONDS else ""
+    )
     return [
         ("kind", claims.kind.upper()),
         ("status", claims.status + refused),

@@ -46,6 +46,8 @@ MAX_ROOT_BYTES: Final = 4096
 PARENT_GAS_LIMIT_MIN: Final = 2**24
 FOUNDERS_MAX: Final = 64
 """`Members` knows this many genesis miners."""
+BLOCKS_BASE_GAS: Final = 600
+"""The price of the twelve levels of hashes that even the smallest call of ``BLOCKS`` needs."""
 
 HARDFORKS: Final = ("cancun", "prague", "osaka")
 """Ethereum's hardforks, oldest first. Earlier ones lack the parent beacon block root that all blocks need."""
@@ -177,7 +179,14 @@ FORKS: Final = {
             JOB_MARKET: "JobMarket.defences",
         }
     ),
-    HANDOVER: Fork(contracts={}),
+    HANDOVER: Fork(
+        contracts={
+            MINER_REGISTRY: "MinerRegistry.handover",
+            SETTLEMENT: "Settlement.handover",
+            ATTESTATION_REGISTRY: "AttestationRegistry.handover",
+        },
+        precompiles=("quote.doubled", "blocks.priced"),
+    ),
 }
 """Noria's forks, oldest first. Each builds on all earlier ones."""
 
@@ -206,6 +215,8 @@ def engine_forks(
     execute = {"name": "execute", "gateway": artifact("Gateway").runtime_bytecode}
     settings: dict[str, Mapping[str, object]] = {
         "quote": {"root": format_data(root)},
+        "quote.doubled": {"name": "quote", "root": format_data(root), "doubled": True},
+        "blocks.priced": {"name": "blocks", "base_gas": BLOCKS_BASE_GAS},
         "execute": execute,
         "execute.letters": {**execute, "letters": True},
     }

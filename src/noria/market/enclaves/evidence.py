@@ -9,7 +9,6 @@ from enum import Enum
 from noria.attestation.identities import report_data
 from noria.attestation.patch_levels import find_shortfall
 from noria.attestation.quotes import (
-    FRESH_SECONDS,
     INTEL_ROOT,
     KINDS,
     TEST_ROOT,
@@ -42,6 +41,7 @@ class Objection(Enum):
     SIMULATED = "is simulated", "are simulated"
     INVALID = "has an invalid quote", "have invalid quotes"
     OLD = "has an old quote", "have old quotes"
+    OLD_COLLATERAL = "has old collateral", "have old collateral"
     OTHER_CODE = "runs other code", "run other code"
     OUT_OF_DATE = "is out of date", "are out of date"
     OTHER_STATUS = "has another status", "have another status"
@@ -135,7 +135,7 @@ def verify_attestation(
     quote = attestation.quote
     root = TEST_ROOT if simulated else INTEL_ROOT
     try:
-        claims = verify_quote(quote, attestation.collateral, at, root=root, max_age_seconds=FRESH_SECONDS)
+        claims = verify_quote(quote, attestation.collateral, at, root=root)
     except InvalidQuote as error:
         if not simulated and is_simulated(quote):
             raise EnclaveRejected(
@@ -174,6 +174,13 @@ def apply_rule(rule: EnclaveRule, enclave: VerifiedEnclave) -> None:
         )
     if claims.code not in rule.codes:
         raise EnclaveRejected(Objection.OTHER_CODE, f"the rule does not list code 0x{claims.code.hex()}")
+    age_days = (enclave.verified_at - claims.issued) / 86_400
+    if rule.max_collateral_days is not None and age_days > rule.max_collateral_days:
+        raise EnclaveRejected(
+            Objection.OLD_COLLATERAL,
+            f"the collateral is {age_days:.1f} days old, but the rule's key `max_collateral_days` allows "
+            f"{rule.max_collateral_days}",
+        )
     shortfall = find_shortfall(
         claims, statuses=rule.statuses, advisories=rule.advisories, min_evaluation=rule.min_evaluation
     )

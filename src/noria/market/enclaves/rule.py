@@ -55,6 +55,9 @@ class EnclaveRule:
     min_evaluation
         The oldest of Intel's TCB evaluations to which a status may refer; defaults to the newest that this
         release knows.
+    max_collateral_days
+        The highest age of Intel's collateral, and so the longest delay of a revocation. By default,
+        collateral counts until it expires, which takes about 30 days.
     codes
         Ids of the accepted enclave programs; defaults to those that this release lists.
 
@@ -72,6 +75,7 @@ class EnclaveRule:
     codes: tuple[bytes, ...]
     advisories: tuple[str, ...] | None
     min_evaluation: int | None
+    max_collateral_days: int | None
 
     def __init__(
         self,
@@ -84,6 +88,7 @@ class EnclaveRule:
         codes: Iterable[str | bytes] | None = None,
         advisories: Iterable[str] | None = None,
         min_evaluation: int | None = None,
+        max_collateral_days: int | None = None,
     ) -> None:
         values: dict[str, object] = {
             "miners": None if miners is None else _list("miners", miners, _address),
@@ -93,6 +98,7 @@ class EnclaveRule:
             "statuses": _list("statuses", statuses, _status),
             "advisories": None if advisories is None else _parsed("advisories", advisories, _advisory),
             "min_evaluation": None if min_evaluation is None else _evaluation(min_evaluation),
+            "max_collateral_days": None if max_collateral_days is None else _days(max_collateral_days),
         }
         names_machines = miners is not None or platforms is not None
         if anybody and names_machines:
@@ -147,6 +153,12 @@ def _flag(name: str, value: object) -> bool:
 def _evaluation(value: object) -> int:
     if type(value) is not int or not 0 <= value < 1 << 32:
         raise InvalidRule("min_evaluation must be the number of a TCB evaluation without quotes, such as 22")
+    return value
+
+
+def _days(value: object) -> int:
+    if type(value) is not int or value < 1:
+        raise InvalidRule("max_collateral_days must be a positive whole number without quotes, such as 7")
     return value
 
 

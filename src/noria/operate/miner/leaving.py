@@ -12,7 +12,9 @@ from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, read_encla
 from noria.bindings.market.views import has_wages, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
 from noria.bindings.sending import send_transaction
+from noria.bindings.views import read_view
 from noria.client.providers.rpc_access import RpcAccess
+from noria.execution.contract import MinerRegistry
 from noria.execution.spec.parameters import unbonding_epochs
 from noria.market.standing import MinerStanding
 from noria.operate.miner.folder import ACCOUNT, PASSWORD, known_folders
@@ -66,6 +68,8 @@ async def leave_registry(
     """Retire a miner's seat and enclave, unbond everything, and withdraw the bond if it is free."""
     shown = checksum_address(account.address)
     standing = await standing_of(access, account.address)
+    if standing.bond:
+        await _require_successor(access, account.address)
     if standing.bond and agree is not None:
         await _announce(access, standing, standing.bond, agree, report)
     if seat := await leave_oracle(access, account):
@@ -106,9 +110,21 @@ async def start_unbonding(
             f"cannot unbond {exact_amount(wei)} of {exact_amount(standing.bond)}: take a part that leaves "
             f"the minimum of {exact_amount(standing.bond_min)}, or pass --all"
         )
+    if wei == standing.bond:
+        await _require_successor(access, account.address)
     await _announce(access, standing, wei, agree, report)
     await send_to_registry(access, account, unbond_call(wei), report=report, bond=standing.bond)
     return await standing_of(access, account.address)
+
+
+async def _require_successor(access: RpcAccess, miner: Address) -> None:
+    """Raise `OperationError` if the registry would refuse to unbond a miner's whole bond."""
+    try:
+        is_refused = await read_view(access, MinerRegistry, "is_last", miner)
+    except CallReverted:
+        return  # The fork ``handover`` adds this view and the refusal.
+    if is_refused:
+        raise OperationError(f"the registry refuses to unbond the whole bond: {ENDS_THE_CHAIN}")
 
 
 async def _announce(
