@@ -22,6 +22,9 @@
      with index 256·w + i in MinerRegistry. A word of `_members` is valid below `_member_words`. A word of
      `_voted` is valid if its bit in `_touched` is set. Ignoring and overwriting stale words is cheaper than
      clearing them.
+
+     Pairs: a target needs a quorum in the two snapshots of its source's pair, called rear and front. A pair is
+     the word 2^128 + rear·2^64 + front. The first term tells the pair (0, 0) from 0, which means no pair.
 """
 
 interface MinerRegistry:
@@ -39,7 +42,7 @@ struct Checkpoint:
     epoch: uint256
     root: bytes32
 
-# The vote of one target epoch, and the epoch whose snapshot gives the weights.
+# The vote of one target epoch, and the epoch of the newest snapshot that gives weights.
 struct Tally:
     target: Checkpoint
     source: Checkpoint
@@ -88,6 +91,8 @@ GENESIS_SECONDS: immutable(uint256)
 SLOT_SECONDS: immutable(uint256)
 EPOCH_SLOTS: immutable(uint256)
 LEAK_EPOCHS: immutable(uint256)
+# The first epoch that begins under the fork `handover`. This code may still open or count earlier tallies.
+HANDOVER_EPOCH: immutable(uint256)
 
 # The ring must occupy the first 8192 slots. Declare new storage variables after the existing ones.
 _ring: bytes32[HISTORY]
@@ -124,12 +129,19 @@ _epoch_start: uint256
 # Snapshot root of each epoch e, available from the first block of epoch e - 1.
 snapshot_root: public(HashMap[uint256, bytes32])
 
+# The pair of the justified checkpoint, and by row that of each tally's source.
+justified_pair: public(uint256)
+_pairs: uint256[65538]
+
 @deploy
-def __init__(genesis_seconds: uint256, slot_seconds: uint256, epoch_slots: uint256, leak_epochs: uint256):
+def __init__(
+    genesis_seconds: uint256, slot_seconds: uint256, epoch_slots: uint256, leak_epochs: uint256, handover_epoch: uint256
+):
     GENESIS_SECONDS = genesis_seconds
     SLOT_SECONDS = slot_seconds
     EPOCH_SLOTS = epoch_slots
     LEAK_EPOCHS = leak_epochs
+    HANDOVER_EPOCH = handover_epoch
 
 # ---------------------------------------------------------------- the block-start call
 
@@ -238,17 +250,21 @@ def _open(before: uint256, epoch: uint256, members: DynArray[DynArray[uint256, W
     assert start + len(members) == epoch + 1, "Consensus: not the voters of each epoch that begins"
     target_root: bytes32 = self._parent_root()
     justified: Checkpoint = self._justified
-    finalised: uint256 = self._finalised.epoch
+    pair: uint256 = self.justified_pair
+    if pair == 0:
+        pair = self._pair(self._finalised.epoch, self._finalised.epoch)
     n: uint256 = self.ballots
     for i: uint256 in range(len(members), bound=2):
         row: uint256 = (n + i) % (LEAK_EPOCHS + 2)
         number: uint256 = start + i
-        voting_epoch: uint256 = finalised
-        if number - finalised > LEAK_EPOCHS:
+        voting_epoch: uint256 = self._front(pair)
+        if number - voting_epoch > LEAK_EPOCHS:
             voting_epoch = number
         self._tallies[row] = Tally(
             target=Checkpoint(epoch=number, root=target_root), source=justified, voting_epoch=voting_epoch
         )
+        if number >= HANDOVER_EPOCH:
+            self._pairs[row] = pair
         self._touched[row] = 0
         self._member_words[row] = len(members[i])
         for w: uint256 in range(len(members[i]), bound=WORDS):
@@ -287,9 +303,14 @@ def _count(ballot: Ballot):
         self._asleep_words = still_asleep
     if ballot.justified:
         tally: Tally = self._tallies[row]
+        is_direct: bool = tally.source.epoch + 1 == tally.target.epoch
         if tally.target.epoch > self._justified.epoch:
             self._justified = tally.target
-        if tally.source.epoch + 1 == tally.target.epoch and tally.source.epoch > self._finalised.epoch:
+            pair: uint256 = self._pairs[row]
+            if pair != 0 and is_direct:
+                pair = self._pair(self._front(pair), tally.source.epoch)
+            self.justified_pair = pair
+        if is_direct and tally.source.epoch > self._finalised.epoch:
             self._finalised = tally.source
 
 @external
@@ -362,6 +383,14 @@ def tally(n: uint256) -> Tally:
 
 @external
 @view
+def tally_pair(n: uint256) -> uint256:
+    """
+    @notice The pair of the n-th tally's source; 0 if the target's epoch began before the fork `handover`.
+    """
+    return self._pairs[self._row(n)]
+
+@external
+@view
 def members(n: uint256, words: uint256) -> DynArray[uint256, WORDS]:
     """
     @notice The first `words` bitfield words of the n-th tally's voting set.
@@ -412,6 +441,16 @@ def is_asleep(index: uint256) -> bool:
     return (self._asleep[index // 256] >> (index % 256)) & 1 == 1
 
 # ---------------------------------------------------------------- internal functions
+
+@internal
+@pure
+def _pair(rear: uint256, front: uint256) -> uint256:
+    return (1 << 128) | (rear << 64) | front
+
+@internal
+@pure
+def _front(pair: uint256) -> uint256:
+    return pair % (1 << 64)
 
 @internal
 @view

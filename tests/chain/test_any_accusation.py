@@ -39,7 +39,7 @@ from noria.consensus.slashing import (
     slashable,
 )
 from noria.consensus.slots import slot_start_seconds
-from noria.consensus.validity import NotYet, snapshot_of
+from noria.consensus.validity import NotYet, voting_set_of
 from noria.consensus.votes import (
     Checkpoint,
     SignedVote,
@@ -241,7 +241,7 @@ class Accusations(NetworkMachine):
         self.archive.add_header(block.signed_header)
         for aggregate in block.votes:
             tally = tally_for(known.state.finality, aggregate.vote)
-            signers = voters(snapshot_of(view, tally.voting_epoch), aggregate)
+            signers = voters(voting_set_of(view, tally), aggregate)
             self.archive.add_vote(AttributedVote(aggregate.vote, tuple(sorted(signers)), aggregate.signature))
         if block.header.proposer == address(ADVERSARY):
             self.own_slots.add(block.header.slot)

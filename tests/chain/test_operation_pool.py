@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import replace
-from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +26,8 @@ from noria.consensus.slots import epoch_of
 from noria.consensus.state import MinerRecord
 from noria.consensus.validity import Accepted, Postponed
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, vote_message
+from noria.consensus.voting_sets import VotingSet
+from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.primitives.types import BlsSignature, Hash32
 from tests.chain import harness
 from tests.chain.harness import FakeKey, Network, Node, chain_of, fast_network, running, state_of
@@ -83,14 +84,28 @@ def test_votes_that_count_stay_however_many_vote_for_something_else(before: int,
     assert pool.has(signed(0, vote(0, 5)))
 
 
+def weighing(*weights: int) -> Snapshot:
+    rows = [SnapshotRow(MINERS[n], bls_key(n), 0, 0, each, each) for n, each in enumerate(weights) if each]
+    return Snapshot(0, tuple(sorted(rows, key=lambda row: row.miner)))
+
+
 def test_pooled_votes_justify_above_two_thirds_and_each_counts_once() -> None:
-    pool = VotePool()
-    for number in (0, 1, 1):
-        pool.add(signed(number, vote(0, 5)), counts=True, share=Fraction(1, 3))
-    pool.add(signed(2, vote(0, 5, 1)), counts=False, share=Fraction(1, 6))
-    assert not pool.justifies(vote(0, 5))
-    pool.add(signed(3, vote(0, 5)), counts=True, share=Fraction(1, 6))
-    assert pool.justifies(vote(0, 5))
+    pool, voting_set = VotePool(), VotingSet([weighing(2, 2, 1, 1)])
+    for number, which in (2, 1), (0, 0), (1, 0), (1, 0):
+        pool.add(signed(number, vote(0, 5, which)), counts=not which)
+        assert not pool.justifies(vote(0, 5), voting_set)
+    pool.add(signed(3, vote(0, 5)), counts=True)
+    assert pool.justifies(vote(0, 5), voting_set)
+
+
+def test_pooled_votes_need_both_snapshots_and_are_weighed_again_for_another_set() -> None:
+    pool, rear, front = VotePool(), weighing(7, 0, 3), weighing(0, 7, 3)
+    both = VotingSet([rear, front])
+    pool.add(signed(0, vote(0, 5)), counts=True)
+    assert pool.justifies(vote(0, 5), VotingSet([rear]))
+    assert not pool.justifies(vote(0, 5), both)
+    pool.add(signed(1, vote(0, 5)), counts=True)
+    assert pool.justifies(vote(0, 5), both)
 
 
 def test_of_other_votes_those_stay_on_which_most_agree() -> None:

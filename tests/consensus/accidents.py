@@ -1,7 +1,8 @@
 """Honest miners' accidents in the consensus simulation: restarts, backups, snapshots and late peers.
 
 No key ever runs twice at once, so no key may send conflicting messages, and finality must return without any
-owner's word. To search the seeds 1 to 2,000:
+owner's word. Half of the chains begin with the fork ``handover``, and a quarter cross it during the storm.
+To search the seeds 1 to 2,000:
 
     python -m tests.consensus.accidents 1 2000 [--unguarded]
 """
@@ -85,7 +86,10 @@ class AccidentStorm(Simulation):
         )
         weather = Weather(loss=random.choice([0, 0.1]), partitions=late)
         epochs = STORM_EPOCHS + CALM_EPOCHS_MAX
-        super().__init__(Plan(nodes, epochs, seed, weather, parameters=PARAMETERS, drawn=0))
+        fork = random.choice([0, 0, random.randrange(STORM_EPOCHS * EPOCH), None])
+        super().__init__(
+            Plan(nodes, epochs, seed, weather, parameters=PARAMETERS, drawn=0, handover_slot=fork)
+        )
         self.restores = 0
         self._copies = {}
         self._restored: Node | None = None

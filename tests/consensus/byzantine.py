@@ -328,6 +328,7 @@ class ForeignReplay:
             block.slot,
             block.finality,
             slot // node.world.parameters.epoch_slots,
+            handover_epoch=node.world.rules.handover_epoch,
         )
         if found is not None:
             voter = node.simulation.random.randrange(node.simulation.plan.nodes)
@@ -370,7 +371,12 @@ class TwoFaced:
         for tip, receivers in self._faces(node):
             block = node.links[tip].block
             found = due_tally(
-                node.world.parameters, block.root, block.slot, block.finality, tally.target.epoch
+                node.world.parameters,
+                block.root,
+                block.slot,
+                block.finality,
+                tally.target.epoch,
+                handover_epoch=node.world.rules.handover_epoch,
             )
             if found is not None:
                 signed = node.world.vote(node.number, found.vote)

@@ -16,7 +16,8 @@ from noria.consensus import lottery
 from noria.consensus.finality import Tally, count_vote, enter_epoch, genesis_finality
 from noria.consensus.state import MinerRecord
 from noria.consensus.votes import AggregatedVote
-from noria.consensus.weight import Snapshot, bond_weight_limit, take_snapshot
+from noria.consensus.voting_sets import VotingSet
+from noria.consensus.weight import bond_weight_limit, take_snapshot
 from noria.execution.consensus_state import ConsensusState, TallyState
 from noria.execution.spec.parameters import ChainParameters
 from noria.node.group.public_genesis import CAPACITY_BONDS, FOUNDER_BOND, FOUNDERS_MIN, PUBLIC, founder_stake
@@ -183,7 +184,7 @@ class EpochChain:
     miner = credits = commitment = NotImplemented
 
 
-def _index_bits(snapshot: Snapshot, selects: Callable[[int], bool] = lambda _: True) -> tuple[int, int]:
+def _index_bits(snapshot: VotingSet, selects: Callable[[int], bool] = lambda _: True) -> tuple[int, int]:
     """Return the selected rows as a bitfield of registry indices, and as one of rows."""
     indices = rows = 0
     for position, row in enumerate(snapshot.rows):
@@ -254,10 +255,10 @@ class EpochSimulation:
         # The state is now the one after the last block before this epoch.
         self.snapshots[epoch + 1] = take_snapshot(parameters, chain, self.grants, epoch + 1)
         self.snapshots.pop(epoch - parameters.leak_epochs - 3, None)
-        entered = enter_epoch(parameters, chain.finality, ROOT, chain.head_epoch, epoch)
+        entered = enter_epoch(parameters, chain.finality, ROOT, chain.head_epoch, epoch, handover_epoch=0)
         tally = entered.tallies[-1]
         voters = online & set(range(FOUNDERS_MIN)) if self.scenario.are_hostile else online
-        self.pooled[epoch] = (tally, *_index_bits(self.snapshots[tally.voting_epoch], voters.__contains__))
+        self.pooled[epoch] = (tally, *_index_bits(self._voting_set(tally), voters.__contains__))
         self.pooled.pop(epoch - 2, None)
 
         snapshot = self.snapshots[epoch]
@@ -275,7 +276,7 @@ class EpochSimulation:
         self.outcome.inactivations += chain.tallies.mark_inactive().bit_count()
         for opened in entered.tallies:
             if opened.target.epoch > chain.head_epoch:
-                members, _ = _index_bits(self.snapshots[opened.voting_epoch])
+                members, _ = _index_bits(self._voting_set(opened))
                 stored = TallyState(opened.target, opened.source, opened.voting_epoch, members, 0)
                 chain.tallies.voting_history.append(stored)
         chain.finality = entered
@@ -284,6 +285,9 @@ class EpochSimulation:
         if has_late_block:
             self._include_votes(epoch, -1)
         self._transact(epoch, online)
+
+    def _voting_set(self, tally: Tally) -> VotingSet:
+        return VotingSet(self.snapshots[epoch] for epoch in tally.voting_epochs)
 
     def _online(self, day: float) -> set[int]:
         for each in self.everyone:
@@ -303,7 +307,7 @@ class EpochSimulation:
         if not rows or all(tally.vote != each.vote for each in chain.finality.tallies):
             return
         aggregate = AggregatedVote(tally.vote, rows, bytes(96))
-        chain.finality = count_vote(chain.finality, aggregate, self.snapshots[tally.voting_epoch])
+        chain.finality = count_vote(chain.finality, aggregate, self._voting_set(tally))
         history = chain.tallies.voting_history
         history[position] = replace(history[position], voted=indices)
         chain.tallies.inactive &= ~indices

@@ -163,11 +163,16 @@ class Node:
         parameters, before = self.world.parameters, parent.block
         epoch = epoch_of(parameters, slot)
         state = enter_epoch(
-            parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch
+            parameters,
+            before.finality,
+            before.root,
+            epoch_of(parameters, before.slot),
+            epoch,
+            handover_epoch=self.world.rules.handover_epoch,
         )
         made: list[AggregatedVote] = []
         for tally in state.tallies:
-            voting_set = parent.taken(tally.voting_epoch)
+            voting_set = parent.voting_set(tally)
             new = []
             for miner, vote in self.votes.get(tally.vote, {}).items():
                 position = voting_set.position(miner)
@@ -203,8 +208,8 @@ class Node:
         tally = self.tally(epoch)
         record = self.record
         if self.absence.may_hide_votes(record):
-            voting_set = self.links[self.head].taken(tally.voting_epoch)
-            if not self.absence.allows_source(tally.source.epoch, voting_set):
+            voting_set = self.links[self.head].voting_set(tally)
+            if not self.absence.allows_source(tally.source.epoch, *voting_set.snapshots):
                 return
             record = self.absence.cautious_record(record, self.tree, self.final)
         decision = decide_vote(
@@ -229,11 +234,18 @@ class Node:
     def tally(self, epoch: int) -> Tally | None:
         """The tally that is due in an epoch."""
         block = self.links[self.head].block
-        return due_tally(self.world.parameters, block.root, block.slot, block.finality, epoch)
+        return due_tally(
+            self.world.parameters,
+            block.root,
+            block.slot,
+            block.finality,
+            epoch,
+            handover_epoch=self.world.rules.handover_epoch,
+        )
 
     def _voter(self, tally: Tally, slot: int) -> bool:
         head = self.links[self.head]
-        voting_set = head.taken(tally.voting_epoch)
+        voting_set = head.voting_set(tally)
         return voting_set.row(address(self.number)) is not None and not self._jailed(head, self.number, slot)
 
     def _jailed(self, link: Link, number: int, slot: int) -> bool:
@@ -442,7 +454,7 @@ class Node:
         assert link.parent is not None
         for aggregate in block.votes:
             tally = next(tally for tally in link.block.finality.tallies if tally.vote == aggregate.vote)
-            signers = voters(link.parent.taken(tally.voting_epoch), aggregate)
+            signers = voters(link.parent.voting_set(tally), aggregate)
             self._note_heard(aggregate.vote, signers)
             noted = AttributedVote(aggregate.vote, signers, aggregate.signature)
             for vote, others in self.included.items():

@@ -81,6 +81,8 @@ class Plan:
     parameters: ChainParameters = DEVNET
     drawn: float = 1.0
     """Share of the certificates that a node checks without an alarm."""
+    handover_slot: int | None = 0
+    """The slot of the fork ``handover``, or `None` for a chain without it."""
 
 
 class Diverged(AssertionError):
@@ -103,6 +105,7 @@ class Simulation:
             work=plan.work,
             liars=liars,
             name=f"run {plan.seed}",
+            handover_slot=plan.handover_slot,
         )
         self.now = GENESIS_SECONDS * SLOT_MILLISECONDS
         self._queue: list[tuple[int, int, Callable[[], None]]] = []

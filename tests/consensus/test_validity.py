@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from noria.consensus.blocks import Block, make_block
+from noria.consensus.finality import Tally
 from noria.consensus.payloads import read_payload_header
 from noria.consensus.slashing import ProposalEvidence
 from noria.consensus.state import StateView
@@ -39,6 +40,7 @@ from noria.consensus.validity import (
     outcome_of,
 )
 from noria.consensus.votes import AggregatedVote, Checkpoint
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import WrongShape
 from noria.primitives.types import ZERO_HASH, BlsSignature, Hash32
@@ -66,6 +68,10 @@ class View:
     block: BlockState = PARENT.block
     state: StateView = PARENT.state
     missing: tuple[int, ...] = ()
+
+    def voting_set(self, tally: Tally) -> VotingSet | None:
+        snapshots = [self.snapshot(epoch) for epoch in tally.voting_epochs]
+        return None if None in snapshots else VotingSet(snapshots)
 
     def snapshot(self, epoch: int) -> Snapshot | None:
         return None if epoch in self.missing else PARENT.snapshot(epoch)

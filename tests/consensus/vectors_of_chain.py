@@ -52,6 +52,7 @@ from noria.consensus.votes import (
     vote_message,
     votes_hash,
 )
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import (
     Snapshot,
     SnapshotRow,
@@ -222,7 +223,7 @@ def finality() -> dict[str, Any]:
         SnapshotRow(miner, BlsPublicKey(bytes(48)), 0, 0, weight, weight)
         for miner, weight in zip(sorted(Address(word(f"v{n}")[:20]) for n in range(5)), weights, strict=True)
     )
-    voting_set = Snapshot(0, rows)
+    voting_set = VotingSet([Snapshot(0, rows)])
     # Per block: epoch, and per vote the target's epoch and bits.
     story = [
         (0, []),
@@ -240,7 +241,7 @@ def finality() -> dict[str, Any]:
     ]
     state, epoch, root, steps = genesis_finality(ROOT), 0, ROOT, []
     for n, (now, cast) in enumerate(story):
-        state = enter_epoch(DEVNET, state, root, epoch, now)
+        state = enter_epoch(DEVNET, state, root, epoch, now, handover_epoch=None)
         for target, bits in cast:
             tally = next(tally for tally in state.tallies if tally.target.epoch == target)
             state = count_vote(state, AggregatedVote(tally.vote, bits, BlsSignature(bytes(96))), voting_set)

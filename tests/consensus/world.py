@@ -10,6 +10,7 @@ from typing import Final
 
 from noria.consensus.blocks import Block, encode_block, make_block, signed
 from noria.consensus.certificate import Certificate, SelectedReceipt, selected_work
+from noria.consensus.finality import Tally
 from noria.consensus.fork_choice import BlockNode
 from noria.consensus.genesis import ChainDraft, Genesis, genesis_root, genesis_states
 from noria.consensus.lottery import draw, eta_for, prev_randao, tie_break, vrf_message, wins
@@ -23,6 +24,7 @@ from noria.consensus.state import CreditEntry, MinerRecord, StateView
 from noria.consensus.validity import BlockState, ChainRules, check_all_evidence, check_contents, check_result
 from noria.consensus.votes import AggregatedVote, SignedVote, Vote, aggregate_votes, vote_message, voters
 from noria.consensus.voting import due_tally
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow, take_snapshot
 from noria.primitives import rlp
 from noria.primitives.hashes import blake3, keccak256
@@ -300,6 +302,9 @@ class Link:
     def snapshot(self, epoch: int) -> Snapshot | None:
         return self.world.snapshot(self.at(epoch), epoch)
 
+    def voting_set(self, tally: Tally) -> VotingSet:
+        return self.world.voting_set(self, tally)
+
     def taken(self, epoch: int) -> Snapshot:
         snapshot = self.snapshot(epoch)
         assert snapshot is not None
@@ -349,6 +354,7 @@ class World:
         work: Mapping[int, Sequence[int]] | None = None,
         liars: Collection[int] = (),
         name: str = "test",
+        handover_slot: int | None = None,
     ) -> None:
         self.parameters = parameters
         shares = dict.fromkeys(range(miners), grant) if grants is None else grants
@@ -390,6 +396,10 @@ class World:
             self, BlockState(self.genesis_root, 0, 0, header, randomness, finality), state, None
         )
         self.rules = ChainRules(self.genesis_root, GENESIS_SECONDS, parameters, frozenset({PROGRAM}), FAKE)
+        if handover_slot is not None:
+            seconds = slot_start_seconds(parameters, GENESIS_SECONDS, handover_slot)
+            self.rules = replace(self.rules, handover_seconds=seconds)
+        self._voting_sets: dict[Vote, VotingSet] = {}
         self._snapshots: dict[tuple[Hash32, int], Snapshot] = {}
 
     def snapshot(self, link: Link, epoch: int) -> Snapshot:
@@ -397,6 +407,11 @@ class World:
         if key not in self._snapshots:
             self._snapshots[key] = take_snapshot(self.parameters, link.state, self.grants, epoch)
         return self._snapshots[key]
+
+    def voting_set(self, link: Link, tally: Tally) -> VotingSet:
+        if tally.vote not in self._voting_sets:
+            self._voting_sets[tally.vote] = VotingSet(map(link.taken, tally.voting_epochs))
+        return self._voting_sets[tally.vote]
 
     def proof(self, parent: Link, miner: int, slot: int) -> BlsSignature:
         """A miner's proof for a slot on a parent."""
@@ -492,11 +507,11 @@ def state_after(world: World, parent: Link, after: BlockState, block: Block) -> 
     known = {tally.target for tally in parent.block.finality.tallies}
     for tally in after.finality.tallies:
         if tally.target not in known:
-            for row in parent.taken(tally.voting_epoch).rows:
+            for row in parent.voting_set(tally).rows:
                 silent[row.miner] = silent.get(row.miner, 0) + 1
     for aggregate in block.votes:
         tally = next(tally for tally in after.finality.tallies if tally.vote == aggregate.vote)
-        for miner in voters(parent.taken(tally.voting_epoch), aggregate):
+        for miner in voters(parent.voting_set(tally), aggregate):
             records[miner] = replace(records[miner], last_active_epoch=epoch)
             silent[miner] = 0
     for miner in check_all_evidence(world.rules, block, parent):
@@ -509,11 +524,18 @@ def aggregate_all(
 ) -> tuple[AggregatedVote, ...]:
     """The votes of all miners, or of some, for an epoch's target on a parent's chain."""
     block = parent.block
-    tally = due_tally(world.parameters, block.root, block.slot, block.finality, epoch)
+    tally = due_tally(
+        world.parameters,
+        block.root,
+        block.slot,
+        block.finality,
+        epoch,
+        handover_epoch=world.rules.handover_epoch,
+    )
     assert tally is not None
     numbers = sorted(world.numbers.values()) if miners is None else miners
     votes = [world.vote(number, tally.vote) for number in numbers]
-    return aggregate_votes(FAKE, parent.taken(tally.voting_epoch), votes)
+    return aggregate_votes(FAKE, parent.voting_set(tally), votes)
 
 
 def selected_receipt(

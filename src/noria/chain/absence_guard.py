@@ -13,7 +13,7 @@ from noria.consensus.absence import MinerAbsence
 from noria.consensus.blocks import Block
 from noria.consensus.finality import Tally
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import snapshot_of
+from noria.consensus.validity import snapshot_of, voting_set_of
 from noria.consensus.votes import SignedVote
 from noria.consensus.voting import SigningRecord
 from noria.primitives.types import Address
@@ -91,13 +91,17 @@ class AbsenceGuard:
     async def _allows_source(self, tally: Tally, view: BlockView) -> bool:
         chain = self._chain
         absence = self._absence
-        voting_set = await chain.importer.thread(snapshot_of, view, tally.voting_epoch)
-        if absence.allows_source(tally.source.epoch, voting_set):
+        voting_set = await chain.importer.thread(voting_set_of, view, tally)
+        if absence.allows_source(tally.source.epoch, *voting_set.snapshots):
             return True
+        if any(map(absence.weight_of_others, voting_set.snapshots)):
+            return False
         # A miner that stays cut off becomes the only voter of its own branch, but not of the final epoch.
         final_set = await chain.importer.thread(snapshot_of, view, chain.tree.final.epoch)
-        if absence.weight_of_others(voting_set) or absence.weight_of_others(final_set):
-            return False
+        if absence.weight_of_others(final_set):
+            # A pair can be older than the final epoch. The miners that have joined since are then witnesses.
+            asks_pair = tally.pair is not None and tally.voting_epoch == tally.pair.front
+            return asks_pair and absence.allows_source(tally.source.epoch, final_set)
         protection = self._protection
         if protection.is_new and tally.target.epoch < protection.first_vote_epoch + BRANCH_WAIT_EPOCHS:
             return False

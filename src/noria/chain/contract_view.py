@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from functools import cached_property
 from typing import Any, final, overload
 
@@ -10,12 +11,13 @@ from noria.consensus.finality import FinalityState, Tally
 from noria.consensus.lottery import Randomness
 from noria.consensus.state import CreditEntry, MinerRecord
 from noria.consensus.votes import Checkpoint
+from noria.consensus.voting_sets import Pair
 from noria.execution.consensus_state import CheckpointState, ConsensusState, CreditLine, MinerState
 from noria.primitives.types import Address, Hash32
 from noria.work.units.batches import BatchCommitment
 
-PositionsOf = Callable[[int, int], int]
-"""Maps a snapshot's epoch and a bitfield of registry indices to a bitfield of that snapshot's rows."""
+PositionsOf = Callable[[Tally, int], int]
+"""Maps a tally and a bitfield of registry indices to a bitfield of its voting set's rows."""
 
 
 @final
@@ -110,19 +112,24 @@ class ContractView:
         Parameters
         ----------
         positions
-            Converts registry indices to rows of an epoch's snapshot.
+            Converts registry indices to rows of a tally's voting set.
         """
-        tallies = tuple(
-            Tally(
-                target=_checkpoint(tally.target),
-                source=_checkpoint(tally.source),
-                voting_epoch=tally.voting_epoch,
-                bits=positions(tally.voting_epoch, tally.voted),
+        contracts = self.contracts
+        tallies = []
+        for stored in contracts.open_tallies:
+            tally = Tally(
+                target=_checkpoint(stored.target),
+                source=_checkpoint(stored.source),
+                voting_epoch=stored.voting_epoch,
+                pair=_pair(stored.pair),
+                rear_epoch=stored.rear_epoch,
             )
-            for tally in self.contracts.open_tallies
-        )
+            tallies.append(replace(tally, bits=positions(tally, stored.voted)))
         return FinalityState(
-            _checkpoint(self.contracts.justified), _checkpoint(self.contracts.finalised), tallies
+            justified=_checkpoint(contracts.justified),
+            finalised=_checkpoint(contracts.finalised),
+            tallies=tuple(tallies),
+            pair=_pair(contracts.justified_pair),
         )
 
     @cached_property
@@ -146,6 +153,10 @@ def _record(found: MinerState, last_active_epoch: int) -> MinerRecord:
 
 def _checkpoint(found: CheckpointState) -> Checkpoint:
     return Checkpoint(found.epoch, found.root)
+
+
+def _pair(found: tuple[int, int] | None) -> Pair | None:
+    return None if found is None else Pair(*found)
 
 
 class _Credits(Sequence[CreditEntry]):

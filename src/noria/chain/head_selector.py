@@ -352,7 +352,7 @@ class HeadSelector:
         last = self._majorities[parent_root]
         for tally in known.state.finality.tallies:
             if tally.target.epoch > last and tally.bits and tally not in parent.state.finality.tallies:
-                voting_set = self._tree.snapshot(root, tally.voting_epoch)
+                voting_set = self._tree.voting_set(root, tally)
                 if voting_set is not None and has_majority(tally, voting_set, trusted):
                     last = tally.target.epoch
         return last

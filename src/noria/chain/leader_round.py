@@ -8,6 +8,7 @@ from noria.chain.blocks.tree import KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.consensus.lottery import eta_for
 from noria.consensus.slots import vote_slot
+from noria.consensus.validity import finality_in
 from noria.consensus.vote_leader import (
     FREEZE_SLOTS,
     STALLED_EPOCHS,
@@ -17,7 +18,6 @@ from noria.consensus.vote_leader import (
     vote_leader,
 )
 from noria.consensus.votes import SignedVote, Vote
-from noria.consensus.voting import due_tally
 from noria.primitives.types import Address
 
 
@@ -100,6 +100,5 @@ class LeaderRound:
         return False
 
     def _vote_on(self, block: KnownBlock) -> Vote | None:
-        parameters = self._chain.rules.parameters
-        tally = due_tally(parameters, block.root, block.node.slot, block.state.finality, self.epoch)
-        return None if tally is None else tally.vote
+        tallies = finality_in(self._chain.rules, block.state, self.epoch).tallies
+        return tallies[-1].vote if tallies else None

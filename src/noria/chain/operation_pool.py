@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from fractions import Fraction
 from typing import Final, Protocol
 
 import structlog
@@ -34,7 +33,7 @@ from noria.consensus.alarms import (
     record_false_alarms,
 )
 from noria.consensus.blocks import Block
-from noria.consensus.finality import Tally, enter_epoch, tally_for
+from noria.consensus.finality import Tally, tally_for
 from noria.consensus.slashing import (
     AttributedVote,
     Evidence,
@@ -47,15 +46,26 @@ from noria.consensus.slashing import (
     epoch_of_offence,
 )
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import Accepted, NotYet, Postponed, Rejected, snapshot_of
+from noria.consensus.validity import (
+    Accepted,
+    BlockState,
+    NotYet,
+    Postponed,
+    Rejected,
+    finality_in,
+    snapshot_of,
+    voting_set_of,
+)
 from noria.consensus.votes import (
     SignedVote,
     UnknownVoter,
+    Vote,
     WrongVoteSignature,
     check_signed_vote,
     decode_signed_vote,
     voters,
 )
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.wire import InvalidMessage
 from noria.primitives.types import Address, BlsSignature, Hash32
 
@@ -174,12 +184,12 @@ class OperationPool:
         now = self._epoch
         if not now - 1 <= target <= now + 1:
             return Ignored(f"a vote for epoch {target} in epoch {now}")
-        tally = self._tally(target)
+        tally = self._tally(chain.head.state, target)
         view = chain.tree.view(chain.head.root)
         if tally is None or view is None:
             return Postponed("TargetUnknown", f"epoch {target} has not begun on this chain")
         try:
-            share = await chain.importer.thread(self._check_vote, vote, view, tally)
+            voting_set = await chain.importer.thread(self._check_vote, vote, view, tally)
         except UnknownVoter as error:
             return Ignored(str(error))
         except WrongVoteSignature as error:
@@ -197,29 +207,35 @@ class OperationPool:
         # A listener may protect the vote, which a full pool could otherwise evict at once.
         for listener in self.vote_listeners:
             listener(vote)
-        self.votes.add(vote, counts=vote.vote == tally.vote, share=share)
-        if self.votes.justifies(vote.vote):
+        self.votes.add(vote, counts=vote.vote == tally.vote)
+        # This may compute a snapshot, so it follows the slasher, which passes one vote of a miner per epoch.
+        if vote.vote != tally.vote and tally.pair is not None:
+            voting_set = await self._rival_voting_set(vote.vote) or voting_set
+        if self.votes.justifies(vote.vote, voting_set):
             chain.on_voted(vote.vote.target)
         return Accepted()
 
-    def _tally(self, epoch: int) -> Tally | None:
-        """Return the canonical chain's tally for a target epoch."""
-        head = self._chain.head
-        parameters = self._chain.rules.parameters
-        head_epoch = epoch_of(parameters, head.node.slot)
-        finality = head.state.finality
-        if epoch > head_epoch:
-            finality = enter_epoch(parameters, finality, head.root, head_epoch, epoch)
+    def _tally(self, block: BlockState, epoch: int) -> Tally | None:
+        """Return the tally for a target epoch on a block's chain."""
+        rules = self._chain.rules
+        finality = finality_in(rules, block, max(epoch, epoch_of(rules.parameters, block.slot)))
         return next((tally for tally in finality.tallies if tally.target.epoch == epoch), None)
 
-    def _check_vote(self, vote: SignedVote, view: BlockView, tally: Tally) -> Fraction:
-        """Verify a vote, and return its signer's share of the voting set."""
+    def _check_vote(self, vote: SignedVote, view: BlockView, tally: Tally) -> VotingSet:
+        """Verify a vote, and return the tally's voting set."""
         rules = self._chain.rules
-        voting_set = snapshot_of(view, tally.voting_epoch)
+        voting_set = voting_set_of(view, tally)
         check_signed_vote(rules.scheme, rules.genesis_root, voting_set, vote)
-        row = voting_set.row(vote.miner)
-        assert row is not None
-        return Fraction(row.weight, voting_set.total_weight)
+        return voting_set
+
+    async def _rival_voting_set(self, vote: Vote) -> VotingSet | None:
+        """Return the voting set that counts a vote on its target's branch, if the node knows one."""
+        chain = self._chain
+        target = chain.tree.get(vote.target.root)
+        tally = None if target is None else self._tally(target.state, vote.target.epoch)
+        if tally is None or tally.vote != vote:
+            return None
+        return await chain.importer.thread(chain.tree.voting_set, vote.target.root, tally)
 
     # ------------------------------------------------------------ evidence
 
@@ -386,7 +402,7 @@ class OperationPool:
             return
         for aggregate in block.votes:
             tally = tally_for(known.state.finality, aggregate.vote)
-            signers = voters(snapshot_of(view, tally.voting_epoch), aggregate)
+            signers = voters(voting_set_of(view, tally), aggregate)
             vote = AttributedVote(aggregate.vote, tuple(sorted(signers)), aggregate.signature)
             self._report_offences(self._slasher.vote(vote))
 

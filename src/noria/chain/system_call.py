@@ -7,31 +7,29 @@ from typing import Protocol
 
 from noria.chain.contract_view import ContractView
 from noria.consensus.bitfield import bits_of, positions_of
-from noria.consensus.finality import FinalityState, count_vote, enter_epoch, tally_for
+from noria.consensus.finality import FinalityState, count_vote, tally_for
 from noria.consensus.lottery import prev_randao
 from noria.consensus.slots import epoch_of
-from noria.consensus.validity import BlockState, ChainRules, snapshot_of
+from noria.consensus.validity import (
+    ChainRules,
+    ParentView,
+    finality_in,
+    snapshot_of,
+    voting_set_of,
+)
 from noria.consensus.votes import AggregatedVote
-from noria.consensus.weight import Snapshot, snapshot_root
+from noria.consensus.voting_sets import VotingSet
+from noria.consensus.weight import snapshot_root
 from noria.execution.block_start import Ballot, SlotStart
 from noria.primitives.types import Address, BlsSignature
 
 
-class Parent(Protocol):
+class Parent(ParentView, Protocol):
     """A `noria.consensus.validity.ParentView` whose state comes from the system contracts."""
-
-    @property
-    def block(self) -> BlockState:
-        """The consensus state after the parent."""
-        ...
 
     @property
     def state(self) -> ContractView:
         """The system contracts' state after the parent."""
-        ...
-
-    def snapshot(self, epoch: int) -> Snapshot | None:
-        """Return an epoch's snapshot on the parent's chain."""
         ...
 
 
@@ -39,14 +37,10 @@ def finality_with(
     rules: ChainRules, parent: Parent, slot: int, votes: Sequence[AggregatedVote]
 ) -> FinalityState:
     """Return the finality state after a child block with these verified votes (protocol 4.7)."""
-    before = parent.block
-    epoch = epoch_of(rules.parameters, slot)
-    finality = enter_epoch(
-        rules.parameters, before.finality, before.root, epoch_of(rules.parameters, before.slot), epoch
-    )
+    finality = finality_in(rules, parent.block, epoch_of(rules.parameters, slot))
     for aggregate in votes:
-        voting_epoch = tally_for(finality, aggregate.vote).voting_epoch
-        finality = count_vote(finality, aggregate, snapshot_of(parent, voting_epoch))
+        voting_set = voting_set_of(parent, tally_for(finality, aggregate.vote))
+        finality = count_vote(finality, aggregate, voting_set)
     return finality
 
 
@@ -90,9 +84,9 @@ def slot_start(
             for number in range(start, epoch + 2)
         ]
     if epoch > before:
-        voting = {tally.target.epoch: tally.voting_epoch for tally in finality.tallies}
+        tallies = {tally.target.epoch: tally for tally in finality.tallies}
         for number in range(max(before + 1, epoch - 1), epoch + 1):
-            rows = snapshot_of(parent, voting[number]).rows
+            rows = voting_set_of(parent, tallies[number]).rows
             members.append(parent.state.contracts.index_bits(row.miner for row in rows))
         inactive = parent.state.contracts.newly_inactive
     return SlotStart(
@@ -107,10 +101,10 @@ def slot_start(
     )
 
 
-def positions_in(snapshot: Snapshot, state: ContractView, indices: int) -> int:
-    """Convert a bitfield of registry indices to a bitfield of snapshot rows."""
+def positions_in(voting_set: VotingSet, state: ContractView, indices: int) -> int:
+    """Convert a bitfield of registry indices to a bitfield of a voting set's rows."""
     by_index = {found.index: address for address, found in state.contracts.miners.items()}
-    rows = (snapshot.position(by_index[index]) for index in positions_of(indices) if index in by_index)
+    rows = (voting_set.position(by_index[index]) for index in positions_of(indices) if index in by_index)
     return bits_of(row for row in rows if row is not None)
 
 
@@ -119,10 +113,10 @@ def _ballots(parent: Parent, votes: Sequence[AggregatedVote], finality: Finality
     justified: dict[int, bool] = {}
     for aggregate in votes:
         tally = tally_for(finality, aggregate.vote)
-        voting_set = snapshot_of(parent, tally.voting_epoch)
+        voting_set = voting_set_of(parent, tally)
         miners = [voting_set.rows[position].miner for position in positions_of(aggregate.bits)]
         target = tally.target.epoch
         voters[target] = voters.get(target, 0) | parent.state.contracts.index_bits(miners)
         # The tally already includes all votes of this block.
-        justified[target] = 3 * voting_set.weight_of(tally.bits) > 2 * voting_set.total_weight
+        justified[target] = voting_set.has_quorum(tally.bits)
     return tuple(Ballot(target, voters[target], justified[target]) for target in sorted(voters))

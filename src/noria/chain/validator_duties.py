@@ -27,7 +27,7 @@ from noria.chain.system_call import finality_with, slot_start
 from noria.chain.work_archive import WorkArchive, WorkArchiveError
 from noria.consensus.blocks import Block, encode_block, make_block, signed
 from noria.consensus.certificate import Certificate, CertificateError, PaidBatch, WrongInput, selected_work
-from noria.consensus.finality import enter_epoch
+from noria.consensus.finality import Tally
 from noria.consensus.large_inputs import check_chunks, split_input
 from noria.consensus.lottery import after_block, draw, eta_for, tie_break, vrf_message, wins
 from noria.consensus.parameters import ChainParameters
@@ -36,7 +36,7 @@ from noria.consensus.sent_block import SentBlock, encode_sent_block
 from noria.consensus.slashing import Evidence
 from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.state import MinerRecord
-from noria.consensus.validity import BlockState, NotYet, snapshot_of
+from noria.consensus.validity import BlockState, NotYet, finality_in, snapshot_of, voting_set_of
 from noria.consensus.votes import AggregatedVote, SignedVote, encode_signed_vote, vote_message
 from noria.consensus.voting import Abstain, Cast, WouldBeSlashable, decide_vote, due_tally
 from noria.consensus.weight import SnapshotRow
@@ -234,11 +234,18 @@ class ValidatorDuties:
         head = await self._block_to_vote_on(slot, leader)
         if head is None or head.node.slot > slot:
             return None
-        tally = due_tally(parameters, head.root, head.node.slot, head.state.finality, epoch)
+        tally = due_tally(
+            parameters,
+            head.root,
+            head.node.slot,
+            head.state.finality,
+            epoch,
+            handover_epoch=chain.rules.handover_epoch,
+        )
         view = chain.tree.view(head.root)
         assert tally is not None, "only epoch 0 has no tally"
         assert view is not None
-        position = await chain.importer.thread(self._voting_position, view, tally.voting_epoch, epoch)
+        position = await chain.importer.thread(self._voting_position, view, tally, epoch)
         decision = decide_vote(
             parameters,
             slot=slot,
@@ -314,10 +321,10 @@ class ValidatorDuties:
         if epoch_of(self._chain.rules.parameters, self._chain.slot) - last.vote.target.epoch <= 1:
             await self._send_vote(last)
 
-    def _voting_position(self, view: BlockView, voting_epoch: int, epoch: int) -> int | None:
+    def _voting_position(self, view: BlockView, tally: Tally, epoch: int) -> int | None:
         """Return the miner's row in the voting set, or `None` if it may not vote."""
         record = view.state.miner(self._address)
-        position = snapshot_of(view, voting_epoch).position(self._address)
+        position = voting_set_of(view, tally).position(self._address)
         may_vote = record is not None and self._has_registered_key(record) and not record.jailed(epoch)
         return position if may_vote else None
 
@@ -440,17 +447,14 @@ class ValidatorDuties:
         if not wins(parameters, proof, row.weight, snapshot.total_weight):
             return None
         certificate, data, chunks = self._certificate(view, row, proof, slot)
-        before = view.block
-        entered = enter_epoch(
-            parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch
-        )
+        entered = finality_in(rules, view.block, epoch)
 
         def may_vote(miner: Address) -> bool:
             found = view.state.miner(miner)
             return found is not None and not found.jailed(epoch)
 
         votes = self._operations.votes.select(
-            rules.scheme, entered, lambda number: snapshot_of(view, number), may_vote
+            rules.scheme, entered, lambda tally: voting_set_of(view, tally), may_vote
         )
         evidence, guilty = self._operations.evidence.select(
             parameters, rules.scheme, rules.genesis_root, view.state, epoch

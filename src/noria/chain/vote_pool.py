@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from fractions import Fraction
+from dataclasses import dataclass
+from itertools import islice
 from typing import Final
 
-from noria.consensus.finality import FinalityState
+from noria.consensus.finality import FinalityState, Tally
 from noria.consensus.signatures import SignatureScheme
 from noria.consensus.votes import (
     AGGREGATES_MAX,
@@ -15,12 +16,21 @@ from noria.consensus.votes import (
     Vote,
     aggregate_votes,
 )
-from noria.consensus.weight import Snapshot
+from noria.consensus.voting_sets import VotingSet
 from noria.primitives.types import Address
 
 VOTES_MAX: Final = 64
 """Maximum number of (source, target) pairs. A voter can name any pair; a chain counts one per target epoch.
 """
+
+
+@dataclass(slots=True)
+class _WeighedVotes:
+    """The weight of a group's first `count` voters in each snapshot of a voting set."""
+
+    voting_set: VotingSet
+    weights: list[int]
+    count: int = 0
 
 
 class VotePool:
@@ -29,7 +39,7 @@ class VotePool:
     def __init__(self) -> None:
         self._votes: dict[Vote, dict[Address, SignedVote]] = {}
         self._counting: set[Vote] = set()
-        self._shares: dict[Vote, Fraction] = {}
+        self._weighed: dict[Vote, _WeighedVotes] = {}
 
     def __len__(self) -> int:
         """Return the number of votes."""
@@ -39,7 +49,7 @@ class VotePool:
         """Return whether the pool contains a vote."""
         return vote.miner in self._votes.get(vote.vote, ())
 
-    def add(self, vote: SignedVote, *, counts: bool, share: Fraction = Fraction(0)) -> None:
+    def add(self, vote: SignedVote, *, counts: bool) -> None:
         """Add a verified vote.
 
         A full pool evicts one group of votes. It prefers to keep groups that count, then groups with more
@@ -51,11 +61,7 @@ class VotePool:
             A vote whose signature the caller has verified.
         counts
             Whether the canonical chain counts this source and target.
-        share
-            The voter's share of the canonical chain's voting set.
         """
-        if not self.has(vote):
-            self._shares[vote.vote] = self._shares.get(vote.vote, 0) + share
         self._votes.setdefault(vote.vote, {})[vote.miner] = vote
         if counts:
             self._counting.add(vote.vote)
@@ -66,9 +72,20 @@ class VotePool:
         """Keep a vote like one that counts, because miners may cast it before their heads change."""
         self._counting.add(vote)
 
-    def justifies(self, vote: Vote) -> bool:
-        """Return whether the pool holds this vote from more than two thirds of the weight."""
-        return 3 * self._shares.get(vote, 0) > 2
+    def justifies(self, vote: Vote, voting_set: VotingSet) -> bool:
+        """Return whether the pool holds this vote from a quorum of a voting set."""
+        signers = self._votes.get(vote)
+        if signers is None:
+            return False
+        weighed = self._weighed.get(vote)
+        if weighed is None or weighed.voting_set is not voting_set:
+            weighed = self._weighed[vote] = _WeighedVotes(voting_set, voting_set.weights(()))
+        # Weighing all signers after each vote would take quadratic time.
+        new = list(islice(reversed(signers), len(signers) - weighed.count))
+        for index, weight in enumerate(voting_set.weights(new)):
+            weighed.weights[index] += weight
+        weighed.count = len(signers)
+        return voting_set.is_quorum(weighed.weights)
 
     def prune(self, first_epoch: int) -> None:
         """Remove the votes for targets before an epoch."""
@@ -76,14 +93,15 @@ class VotePool:
             self._forget(vote)
 
     def _forget(self, vote: Vote) -> None:
-        del self._votes[vote], self._shares[vote]
+        del self._votes[vote]
+        self._weighed.pop(vote, None)
         self._counting.discard(vote)
 
     def select(
         self,
         scheme: SignatureScheme,
         finality: FinalityState,
-        snapshot: Callable[[int], Snapshot],
+        voting_set_of: Callable[[Tally], VotingSet],
         may_vote: Callable[[Address], bool],
     ) -> tuple[AggregatedVote, ...]:
         """Return the aggregated votes for a new block.
@@ -94,14 +112,14 @@ class VotePool:
             Aggregates the voters' signatures.
         finality
             The finality state at the start of the block, after entering its epoch.
-        snapshot
-            Returns an epoch's snapshot on the block's chain.
+        voting_set_of
+            Returns a tally's voters on the block's chain.
         may_vote
             Returns whether a miner is out of jail in the state after the parent.
         """
         chosen: list[AggregatedVote] = []
         for tally in finality.tallies:
-            voting_set = snapshot(tally.voting_epoch)
+            voting_set = voting_set_of(tally)
             new = []
             # Copy the items: the event loop may add votes while this thread iterates.
             for miner, vote in list(self._votes.get(tally.vote, {}).items()):

@@ -15,6 +15,7 @@ The files follow the life of a block:
    ``validity.py`` checks it, and ``wire.py`` reads peers' bytes within strict bounds.
 4. Miners vote once in each epoch (``voting.py``, ``votes.py``). ``finality.py`` counts the votes: more than
    two thirds of the weight *justify* a checkpoint, and justifying the next one from it makes it *final*.
+   ``voting_sets.py`` says whose weight that is.
 5. ``fork_choice.py`` chooses the head. ``vote_leader.py`` and ``majority.py`` apply when finality stalls.
 6. ``slashing.py`` defines the offences that cost a miner its bond.
 

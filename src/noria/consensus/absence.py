@@ -10,6 +10,7 @@ snapshot. After a start or a gap in its slots, the key may thus have signed mess
 
 Half is the right share for a miner with up to a third of the weight. Its witnesses then hold more than a
 third, so one of them took part in every justification. And if they are away, its vote could justify nothing.
+A forgotten justification may share just one snapshot with the voting set, so each snapshot needs witnesses.
 """
 
 from __future__ import annotations
@@ -86,13 +87,18 @@ class MinerAbsence:
         """Discard what `hear` has noted."""
         self._witnesses.clear()
 
-    def allows_source(self, source_epoch: int, voting_set: Snapshot) -> bool:
+    def allows_source(self, source_epoch: int, *snapshots: Snapshot) -> bool:
         """Return whether a source is recent, or witnesses or the owner say that no higher one was used."""
         if source_epoch >= latest_source(self.first_epoch) or self.is_vouched_for:
             return True
         agreeing = {miner for miner, justified in self._witnesses.items() if justified <= source_epoch}
-        weight = sum(row.weight for row in voting_set.rows if row.miner in agreeing)
-        return 2 * weight > self.weight_of_others(voting_set)
+        # A snapshot in which the miner is alone has no witness to wait for.
+        shared = [snapshot for snapshot in snapshots if self.weight_of_others(snapshot)]
+        for snapshot in shared:
+            weight = sum(row.weight for row in snapshot.rows if row.miner in agreeing)
+            if 2 * weight <= self.weight_of_others(snapshot):
+                return False
+        return bool(shared)
 
     def weight_of_others(self, snapshot: Snapshot) -> int:
         """Return the weight of all possible witnesses in a snapshot."""

@@ -16,17 +16,18 @@ from noria.consensus.finality import Tally
 from noria.consensus.fork_choice import KNOWN_EPOCHS, Blocks, with_ancestors
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.votes import Checkpoint
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.primitives.types import Hash32
 
 
-def has_majority(tally: Tally, voting_set: Snapshot, trusted: Snapshot) -> bool:
+def has_majority(tally: Tally, voting_set: Snapshot | VotingSet, trusted: Snapshot) -> bool:
     """Return whether a tally's signers hold more than half of a trusted snapshot's weight (protocol 4.7).
 
     Parameters
     ----------
     voting_set
-        Snapshot of the tally's ``voting_epoch``, on the tally's chain. It only names the signers.
+        The tally's voters, on the tally's chain. It only names the signers.
     trusted
         Snapshot of the node's final epoch, which no branch can change.
     """

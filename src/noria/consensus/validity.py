@@ -18,7 +18,7 @@ from typing import ClassVar, Protocol
 from noria.consensus import slashing
 from noria.consensus.blocks import Block
 from noria.consensus.certificate import Certificate, CertificateError, check_certificate
-from noria.consensus.finality import FinalityState, ForeignVote, count_vote, enter_epoch, tally_for
+from noria.consensus.finality import FinalityState, ForeignVote, Tally, count_vote, enter_epoch, tally_for
 from noria.consensus.lottery import Randomness, after_block, draw, eta_for, vrf_message, wins
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.payloads import (
@@ -32,8 +32,10 @@ from noria.consensus.signatures import SignatureScheme
 from noria.consensus.slots import epoch_of, first_slot, held_milliseconds, slot_start_seconds
 from noria.consensus.state import StateView
 from noria.consensus.votes import VoteError, check_aggregate, voters
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.consensus.wire import InvalidMessage
+from noria.execution.spec.forks import first_epoch_from
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, Hash32
 from noria.work.units.ids import BlobId, ProgramId
@@ -149,6 +151,14 @@ class ChainRules:
     gas_limit: int | None = None
     """The specification's gas limit, which binds proposers from the fork ``handover`` on."""
 
+    @property
+    def handover_epoch(self) -> int | None:
+        """The first epoch that begins under the fork ``handover``, if it is scheduled (protocol 4.7)."""
+        if self.handover_seconds is None:
+            return None
+        epoch_seconds = self.parameters.epoch_slots * self.parameters.slot_seconds
+        return first_epoch_from(self.handover_seconds, self.genesis_seconds, epoch_seconds)
+
     def allows_large_inputs(self, slot: int) -> bool:
         """Return whether the certificate of a block in this slot may list chunks (protocol 4.5)."""
         begins = slot_start_seconds(self.parameters, self.genesis_seconds, slot)
@@ -212,6 +222,10 @@ class ParentView(Protocol):
     @property
     def state(self) -> StateView:
         """The system contracts' state after the parent."""
+        ...
+
+    def voting_set(self, tally: Tally) -> VotingSet | None:
+        """Return a tally's voters on the parent's chain, or `None` if a snapshot is not available yet."""
         ...
 
     def snapshot(self, epoch: int) -> Snapshot | None:
@@ -369,6 +383,15 @@ def check_contents(
     return state, guilty
 
 
+def finality_in(rules: ChainRules, block: BlockState, epoch: int) -> FinalityState:
+    """Return the finality state in which a block's child begins, in the same or a later epoch (4.7)."""
+    parameters = rules.parameters
+    block_epoch = epoch_of(parameters, block.slot)
+    return enter_epoch(
+        parameters, block.finality, block.root, block_epoch, epoch, handover_epoch=rules.handover_epoch
+    )
+
+
 def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> FinalityState:
     """Check a block's votes and count them (protocol 4.6, 4.7).
 
@@ -377,13 +400,11 @@ def check_votes(rules: ChainRules, block: Block, parent: ParentView) -> Finality
     WrongVotes, VoterInJail, SnapshotMissing
         If a vote cannot be counted.
     """
-    parameters = rules.parameters
-    before = parent.block
-    epoch = epoch_of(parameters, block.header.slot)
-    finality = enter_epoch(parameters, before.finality, before.root, epoch_of(parameters, before.slot), epoch)
+    epoch = epoch_of(rules.parameters, block.header.slot)
+    finality = finality_in(rules, parent.block, epoch)
     for aggregate in block.votes:
         try:
-            voting_set = snapshot_of(parent, tally_for(finality, aggregate.vote).voting_epoch)
+            voting_set = voting_set_of(parent, tally_for(finality, aggregate.vote))
             for miner in voters(voting_set, aggregate):
                 _require_free(parent.state, miner, epoch)
             check_aggregate(rules.scheme, rules.genesis_root, voting_set, aggregate)
@@ -459,3 +480,11 @@ def snapshot_of(parent: ParentView, epoch: int) -> Snapshot:
     if snapshot is None:
         raise SnapshotMissing(f"the snapshot of epoch {epoch} has not been computed")
     return snapshot
+
+
+def voting_set_of(parent: ParentView, tally: Tally) -> VotingSet:
+    """Return a tally's voters on the parent's chain, or raise `SnapshotMissing` (protocol 4.7)."""
+    voting_set = parent.voting_set(tally)
+    if voting_set is None:
+        raise SnapshotMissing(f"a snapshot of the epochs {list(tally.voting_epochs)} has not been computed")
+    return voting_set

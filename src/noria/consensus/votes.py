@@ -8,6 +8,7 @@ from typing import Final
 
 from noria.consensus.bitfield import bits_of, positions_of
 from noria.consensus.signatures import SignatureScheme
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.consensus.wire import FieldOutOfRange, FieldTooLong, InvalidMessage, Reader, integer_to_bytes
 from noria.primitives import rlp
@@ -110,7 +111,7 @@ def vote_message(genesis_root: Hash32, vote: Vote) -> bytes:
 
 
 def check_signed_vote(
-    scheme: SignatureScheme, genesis_root: Hash32, voting_set: Snapshot, vote: SignedVote
+    scheme: SignatureScheme, genesis_root: Hash32, voting_set: Snapshot | VotingSet, vote: SignedVote
 ) -> None:
     """Check one gossiped vote's voter and signature (protocol 4.7).
 
@@ -127,7 +128,7 @@ def check_signed_vote(
 
 
 def aggregate_votes(
-    scheme: SignatureScheme, voting_set: Snapshot, votes: Iterable[SignedVote]
+    scheme: SignatureScheme, voting_set: Snapshot | VotingSet, votes: Iterable[SignedVote]
 ) -> tuple[AggregatedVote, ...]:
     """Aggregate verified, identical votes in groups of at most `SIGNERS_MAX` (protocol 4.7).
 
@@ -159,7 +160,7 @@ def aggregate_votes(
     return tuple(joined)
 
 
-def voters(voting_set: Snapshot, aggregate: AggregatedVote) -> tuple[Address, ...]:
+def voters(voting_set: Snapshot | VotingSet, aggregate: AggregatedVote) -> tuple[Address, ...]:
     """Return the signers of an aggregated vote (protocol 4.7).
 
     Raises
@@ -172,7 +173,7 @@ def voters(voting_set: Snapshot, aggregate: AggregatedVote) -> tuple[Address, ..
 
 
 def check_aggregate(
-    scheme: SignatureScheme, genesis_root: Hash32, voting_set: Snapshot, aggregate: AggregatedVote
+    scheme: SignatureScheme, genesis_root: Hash32, voting_set: Snapshot | VotingSet, aggregate: AggregatedVote
 ) -> None:
     """Check an aggregated vote's voters and signature (protocol 4.7).
 
@@ -189,7 +190,7 @@ def check_aggregate(
         raise WrongVoteSignature(f"the aggregate signature of {len(keys)} votes is invalid")
 
 
-def _require_rows(voting_set: Snapshot, aggregate: AggregatedVote) -> None:
+def _require_rows(voting_set: Snapshot | VotingSet, aggregate: AggregatedVote) -> None:
     if not 0 < aggregate.bits < 1 << len(voting_set.rows):
         raise UnknownVoter(
             f"bits up to {aggregate.bits.bit_length()} do not fit the {len(voting_set.rows)} voters of epoch"

@@ -112,7 +112,13 @@ def record_proposal(record: SigningRecord, slot: int) -> SigningRecord:
 
 
 def due_tally(
-    parameters: ChainParameters, head_root: Hash32, head_slot: int, state: FinalityState, epoch: int
+    parameters: ChainParameters,
+    head_root: Hash32,
+    head_slot: int,
+    state: FinalityState,
+    epoch: int,
+    *,
+    handover_epoch: int | None,
 ) -> Tally | None:
     """Return the target, source and voting set of an epoch on the head's chain (protocol 4.7).
 
@@ -124,13 +130,17 @@ def due_tally(
         Finality state after the head.
     epoch
         Target epoch of the vote.
+    handover_epoch
+        See `noria.consensus.finality.enter_epoch`.
 
     Returns
     -------
     Tally or None
         `None` in epoch 0, which has no vote.
     """
-    entered = enter_epoch(parameters, state, head_root, epoch_of(parameters, head_slot), epoch)
+    entered = enter_epoch(
+        parameters, state, head_root, epoch_of(parameters, head_slot), epoch, handover_epoch=handover_epoch
+    )
     return entered.tallies[-1] if entered.tallies else None
 
 
@@ -186,7 +196,7 @@ def decide_vote(
     tally
         Result of `due_tally` for the head.
     voter
-        Whether the miner is in the snapshot of the tally's ``voting_epoch`` and not in jail.
+        Whether the miner is in the tally's voting set and not in jail.
     blocks, final, refuted
         See `noria.consensus.fork_choice.unviable`.
     unchecked

@@ -83,6 +83,20 @@ class TallyState:
     """Bitfield of the voting set."""
     voted: int
     """Bitfield of the miners that have voted."""
+    pair: tuple[int, int] | None = None
+    """The source's rear and front epoch; `None` if the target's epoch began before the fork ``handover``."""
+    rear_epoch: int | None = None
+    """The rear epoch, unless it equals the front or is older than ``LEAK``."""
+
+    @property
+    def voting_epochs(self) -> tuple[int, ...]:
+        """The epochs of the snapshots that this tally asks, oldest first."""
+        return (self.voting_epoch,) if self.rear_epoch is None else (self.rear_epoch, self.voting_epoch)
+
+
+def unpack_pair(word: int) -> tuple[int, int] | None:
+    """Return the rear and the front epoch in a storage word of `Consensus`, or `None` if it is empty."""
+    return divmod(word % 2**128, 2**64) if word else None
 
 
 ClosedTallies = MutableMapping[tuple[int, Hash32], TallyState]
@@ -190,6 +204,21 @@ class ConsensusState:
         return self._finality[1]
 
     @cached_property
+    def justified_pair(self) -> tuple[int, int] | None:
+        """The justified checkpoint's rear and front epoch, if it has a pair."""
+        return self._pair("justified_pair")
+
+    def _pair(self, function: str, *arguments: int) -> tuple[int, int] | None:
+        if not self._has_pairs:
+            return None
+        return unpack_pair(_integer(self._view(Consensus, function, *arguments)))
+
+    @cached_property
+    def _has_pairs(self) -> bool:
+        """Whether the contract is that of the fork ``handover``, which adds this view."""
+        return self._call(Consensus, "justified_pair").status == "success"
+
+    @cached_property
     def _finality(self) -> tuple[CheckpointState, CheckpointState]:
         words = _words(self._view(Consensus, "finality"))
         return _checkpoint(words[:2]), _checkpoint(words[2:])
@@ -229,12 +258,18 @@ class ConsensusState:
 
     def _tally(self, n: int) -> TallyState:
         words = _words(self._view(Consensus, "tally", n))
+        target = _checkpoint(words[0:2])
+        pair = self._pair("tally_pair", n)
+        rear, front = pair or (0, 0)
+        asks_rear = rear < front and target.epoch - rear <= self._leak_epochs
         return TallyState(
-            target=_checkpoint(words[0:2]),
+            target=target,
             source=_checkpoint(words[2:4]),
             voting_epoch=_integer(words[4]),
             members=self._bits("members", n, self._set_words),
             voted=self._bits("voted", n, self._set_words),
+            pair=pair,
+            rear_epoch=rear if asks_rear else None,
         )
 
     @cached_property

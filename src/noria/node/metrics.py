@@ -11,8 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
-from noria.consensus.finality import enter_epoch
 from noria.consensus.slots import epoch_of
+from noria.consensus.validity import finality_in
 from noria.market.standing import StandingState
 from noria.node.services.market_metrics import market_metrics
 from noria.node.sync.progress import sync_progress
@@ -129,21 +129,22 @@ async def render(node: FullNode) -> tuple[str, bytes]:
 async def voting_share(chain: ConsensusChain) -> float | None:
     """Return the share of the voting weight whose votes for the last epoch are on the head's chain.
 
-    Return `None` if that epoch has no vote, or if the node lacks its voting set.
+    Of two snapshots, the smaller share counts. Return `None` if that epoch has no vote, or if the node lacks
+    its voting set.
     """
     parameters = chain.rules.parameters
     head = chain.head
     head_epoch = epoch_of(parameters, head.node.slot)
     epoch = max(chain.status.epoch, head_epoch)
     # Epochs without a block get empty tallies, so a halted chain does not keep its last good share.
-    state = enter_epoch(parameters, head.state.finality, head.root, head_epoch, epoch)
+    state = finality_in(chain.rules, head.state, epoch)
     tally = next((each for each in state.tallies if each.target.epoch == epoch - 1), None)
     if tally is None:
         return None
-    voters = await asyncio.to_thread(chain.tree.snapshot, head.root, tally.voting_epoch)
-    if voters is None or not voters.total_weight:
+    voters = await asyncio.to_thread(chain.tree.voting_set, head.root, tally)
+    if voters is None or not voters.rows:
         return None
-    return voters.weight_of(tally.bits) / voters.total_weight
+    return float(voters.share(tally.bits))
 
 
 def _gauge(name: str, text: str, value: float | None) -> GaugeMetricFamily:

@@ -1,6 +1,8 @@
 """A block tree with the real voting rules, and a seeded search for two final chains in it.
 
 python -m tests.consensus.votes.safety_model --moving-weight --seconds 3600
+
+With ``--old-rules``, the chain lacks the fork ``handover``, and moving weight finalises two chains.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from noria.consensus.finality import FinalityState, count_vote, enter_epoch, gen
 from noria.consensus.parameters import DEVNET
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
 from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.world import address, bls_key
@@ -48,6 +51,7 @@ class Model:
     honest: int
     weights: list[list[int]] = field(default_factory=list)
     """Each epoch's weights, with the honest voters first. The last ones stay. By default all are equal."""
+    handover_epoch: int | None = 0
     blocks: list[ModelBlock] = field(default_factory=list)
     records: dict[int, SigningRecord] = field(default_factory=dict)
     cast: dict[Vote, int] = field(default_factory=dict)
@@ -69,13 +73,15 @@ class Model:
     def extend(self, parent: ModelBlock, ahead: int, seen: int) -> ModelBlock:
         """A block with all Byzantine votes that its chain can count, and those of the honest in `seen`."""
         epoch = parent.epoch + ahead
-        state = enter_epoch(DEVNET, parent.state, parent.root, parent.epoch, epoch)
+        state = enter_epoch(
+            DEVNET, parent.state, parent.root, parent.epoch, epoch, handover_epoch=self.handover_epoch
+        )
         byzantine_bits = ((1 << self.byzantine) - 1) << self.honest
         for tally in state.tallies:
             bits = byzantine_bits | (self.cast.get(tally.vote, 0) & seen)
             if bits:
                 aggregate = AggregatedVote(tally.vote, bits, BlsSignature(bytes(96)))
-                state = count_vote(state, aggregate, self.snapshot(tally.voting_epoch))
+                state = count_vote(state, aggregate, VotingSet(map(self.snapshot, tally.voting_epochs)))
         root = Hash32(len(self.blocks).to_bytes(32, "big"))
         block = ModelBlock(root, parent, epoch, state)
         self.blocks.append(block)
@@ -83,7 +89,14 @@ class Model:
 
     def vote(self, voter: int, head: ModelBlock, ahead: int) -> bool:
         """An honest vote on a head, unless the record forbids it."""
-        tally = due_tally(DEVNET, head.root, head.epoch * EPOCH_SLOTS, head.state, head.epoch + ahead)
+        tally = due_tally(
+            DEVNET,
+            head.root,
+            head.epoch * EPOCH_SLOTS,
+            head.state,
+            head.epoch + ahead,
+            handover_epoch=self.handover_epoch,
+        )
         if tally is None:
             return False
         try:
@@ -121,14 +134,14 @@ def random_weights(dice: Random, byzantine: int, honest: int) -> list[int]:
     return weights + [(sum(weights) - 1) // (2 * byzantine) for _ in range(byzantine)]
 
 
-def random_history(seed: int, *, moves_weight: bool) -> Model:
+def random_history(seed: int, *, moves_weight: bool, handover_epoch: int | None = 0) -> Model:
     """Let branches begin anywhere, voters change between them, and blocks include votes late or never."""
     dice = Random(seed)
     sizes = dice.choice([(0, 3), (0, 4), (1, 3), (2, 5)])
     weights = [random_weights(dice, *sizes)]
     for _ in range(EPOCHS if moves_weight else 0):
         weights.append(random_weights(dice, *sizes) if dice.random() < 0.5 else weights[-1])
-    model = Model(*sizes, weights)
+    model = Model(*sizes, weights, handover_epoch)
     heads = [model.blocks[0]]
     sides = [0] * model.honest
 
@@ -154,13 +167,15 @@ def random_history(seed: int, *, moves_weight: bool) -> Model:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Search for two final chains.")
     parser.add_argument("--moving-weight", action="store_true")
+    parser.add_argument("--old-rules", action="store_true", help="leave out the fork handover")
     parser.add_argument("--first-seed", type=int, default=0)
     parser.add_argument("--seconds", type=float, default=60)
     options = parser.parse_args()
     end = time.monotonic() + options.seconds
     seed = options.first_seed
+    handover_epoch = None if options.old_rules else 0
     while time.monotonic() < end:
-        model = random_history(seed, moves_weight=options.moving_weight)
+        model = random_history(seed, moves_weight=options.moving_weight, handover_epoch=handover_epoch)
         if model.conflict():
             sys.exit(f"{model.describe()}\nseed {seed} finalises two chains")
         seed += 1

@@ -14,10 +14,10 @@ from noria.consensus.finality import (
     enter_epoch,
     genesis_finality,
     tally_for,
-    voting_epoch,
 )
 from noria.consensus.parameters import DEVNET
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.votes.voter_sets import voters
@@ -36,12 +36,14 @@ FOUR = voters(1, 1, 1, 1)
 def entered(
     epoch: int, state: FinalityState | None = None, parent: int = 0, parent_epoch: int = 0
 ) -> FinalityState:
-    return enter_epoch(DEVNET, state or genesis_finality(root(0)), root(parent), parent_epoch, epoch)
+    return enter_epoch(
+        DEVNET, state or genesis_finality(root(0)), root(parent), parent_epoch, epoch, handover_epoch=None
+    )
 
 
 def votes(state: FinalityState, epoch: int, bits: int, voting_set: Snapshot = FOUR) -> FinalityState:
     tally = next(tally for tally in state.tallies if tally.target.epoch == epoch)
-    return count_vote(state, AggregatedVote(tally.vote, bits, NO_SIGNATURE), voting_set)
+    return count_vote(state, AggregatedVote(tally.vote, bits, NO_SIGNATURE), VotingSet([voting_set]))
 
 
 def test_genesis_is_final() -> None:
@@ -143,9 +145,10 @@ def test_votes_for_another_chain_are_foreign(vote: Vote) -> None:
 
 def test_the_voting_set_is_that_of_the_final_checkpoint_until_it_is_too_old() -> None:
     final = Checkpoint(10, root(1))
-    assert voting_epoch(DEVNET, final, 11) == 10
-    assert voting_epoch(DEVNET, final, 10 + DEVNET.leak_epochs) == 10
-    assert voting_epoch(DEVNET, final, 11 + DEVNET.leak_epochs) == 11 + DEVNET.leak_epochs
+    last = 10 + DEVNET.leak_epochs
+    for epoch, voting_epoch in {11: 10, last: 10, last + 1: last + 1}.items():
+        state = enter_epoch(DEVNET, FinalityState(final, final), root(1), 10, epoch, handover_epoch=None)
+        assert state.tallies[-1].voting_epochs == (voting_epoch,)
 
 
 def test_a_slashed_miner_stays_in_the_total() -> None:

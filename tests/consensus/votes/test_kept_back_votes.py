@@ -12,6 +12,7 @@ from noria.consensus.parameters import DEVNET
 from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
 from noria.consensus.voting import SigningRecord, WouldBeSlashable, due_tally, record_vote
+from noria.consensus.voting_sets import VotingSet
 from noria.primitives.types import BlsSignature, Hash32
 from tests.consensus.votes.voter_sets import voters
 
@@ -23,7 +24,7 @@ class Story:
     """A block tree that all voters see, and three voters that never sign slashable votes."""
 
     def __init__(self, *weights: int) -> None:
-        self.voting_set = voters(*weights)
+        self.voting_set = VotingSet([voters(*weights)])
         genesis = genesis_node(Hash32(bytes(32)))
         self.blocks = {genesis.root: genesis}
         self.states: dict[Hash32, FinalityState] = {genesis.root: genesis_finality(genesis.root)}
@@ -34,7 +35,7 @@ class Story:
         """Add a block with the votes of the given miners."""
         before = self.blocks[parent]
         epochs = epoch_of(DEVNET, before.slot), epoch_of(DEVNET, slot)
-        state = enter_epoch(DEVNET, self.states[parent], parent, *epochs)
+        state = enter_epoch(DEVNET, self.states[parent], parent, *epochs, handover_epoch=None)
         if vote is not None:
             bits = sum(1 << voter for voter in by)
             state = count_vote(state, AggregatedVote(vote, bits, BlsSignature(bytes(96))), self.voting_set)
@@ -48,7 +49,7 @@ class Story:
 
     def vote(self, head: Hash32, epoch: int, voter: int) -> Vote | None:
         """Let a miner vote on a head; return None if its signing record forbids it."""
-        tally = due_tally(DEVNET, head, self.blocks[head].slot, self.states[head], epoch)
+        tally = due_tally(DEVNET, head, self.blocks[head].slot, self.states[head], epoch, handover_epoch=None)
         assert tally is not None
         try:
             self.records[voter] = record_vote(self.records[voter], tally.vote)

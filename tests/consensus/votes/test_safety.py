@@ -109,8 +109,14 @@ def test_a_vote_that_would_surround_is_what_keeps_a_final_checkpoint(order: tupl
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("moves_weight", [False, True])
-def test_late_votes_finalise_two_chains_only_if_weight_moves(moves_weight: bool) -> None:
-    """This is the limit of invariant 5: two branches can count their votes with different snapshots."""
-    histories = (random_history(seed, moves_weight=moves_weight) for seed in range(200 * CASES))
-    assert any(model.conflict() for model in histories) == moves_weight
+@pytest.mark.parametrize(
+    ("moves_weight", "handover_epoch", "is_safe"), [(True, 0, True), (False, 4, True), (True, None, False)]
+)
+def test_moving_weight_finalises_two_chains_only_without_the_fork(
+    moves_weight, handover_epoch, is_safe
+) -> None:
+    seeds = range(200 * CASES)
+    models = (
+        random_history(seed, moves_weight=moves_weight, handover_epoch=handover_epoch) for seed in seeds
+    )
+    assert all(model.conflict() is None for model in models) == is_safe

@@ -81,19 +81,21 @@ def test_it_is_due_a_quarter_into_the_epoch() -> None:
 
 def test_epoch_0_has_none() -> None:
     state = genesis_finality(root(0))
-    assert due_tally(DEVNET, root(0), 0, state, 0) is None
+    assert due_tally(DEVNET, root(0), 0, state, 0, handover_epoch=None) is None
     assert decide(5, None) == Abstain(AbstainReason.NO_VOTE_IN_EPOCH_0)
 
 
 def test_the_due_tally_is_that_of_the_heads_chain() -> None:
     state = genesis_finality(root(0))
     expected = Tally(Checkpoint(1, root(3)), Checkpoint(0, root(0)), 0)
-    assert due_tally(DEVNET, root(3), 3, state, 1) == expected
+    assert due_tally(DEVNET, root(3), 3, state, 1, handover_epoch=None) == expected
     # A head of this epoch already holds it, with the votes that its chain has included.
     begun = replace(state, tallies=(replace(expected, bits=5),))
-    assert due_tally(DEVNET, root(9), 17, begun, 1) == replace(expected, bits=5)
+    assert due_tally(DEVNET, root(9), 17, begun, 1, handover_epoch=None) == replace(expected, bits=5)
     # Epochs without blocks.
-    assert due_tally(DEVNET, root(3), 3, state, 7) == Tally(Checkpoint(7, root(3)), Checkpoint(0, root(0)), 0)
+    assert due_tally(DEVNET, root(3), 3, state, 7, handover_epoch=None) == Tally(
+        Checkpoint(7, root(3)), Checkpoint(0, root(0)), 0
+    )
 
 
 def test_a_non_voter_abstains() -> None:

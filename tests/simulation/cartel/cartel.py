@@ -143,7 +143,14 @@ class Cartel(harness.Node):
     def vote(self, like: int, to: tuple[int, ...]) -> None:
         head = self._honest[like].chain.head
         epoch = max(int(now()), head.node.slot) // EPOCH
-        tally = due_tally(PARAMETERS, head.root, head.node.slot, head.state.finality, epoch)
+        tally = due_tally(
+            PARAMETERS,
+            head.root,
+            head.node.slot,
+            head.state.finality,
+            epoch,
+            handover_epoch=self.chain.rules.handover_epoch,
+        )
         for vote in self._own_votes([tally] if tally else []):
             self._send("vote", votes.encode_signed_vote(vote), to)
 
@@ -266,7 +273,13 @@ class Cartel(harness.Node):
 
     def _votes_for(self, parent: KnownBlock, slot: int, step: Build) -> VotePool:
         epochs = parent.node.slot // EPOCH, slot // EPOCH
-        tallies = enter_epoch(PARAMETERS, parent.state.finality, parent.root, *epochs).tallies
+        tallies = enter_epoch(
+            PARAMETERS,
+            parent.state.finality,
+            parent.root,
+            *epochs,
+            handover_epoch=self.chain.rules.handover_epoch,
+        ).tallies
         countable = [tally.vote for tally in tallies]
         chosen = [vote for vote in self._overheard if step.honest_votes and vote.vote in countable]
         pool = VotePool()

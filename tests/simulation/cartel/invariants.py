@@ -182,7 +182,14 @@ class Auditor:
 def _must_skip(node: harness.Node, epoch: int) -> bool:
     """Return whether the head's chain has caught up with the miner's last source only after its target."""
     head = node.chain.head
-    tally = due_tally(PARAMETERS, head.root, head.node.slot, head.state.finality, epoch)
+    tally = due_tally(
+        PARAMETERS,
+        head.root,
+        head.node.slot,
+        head.state.finality,
+        epoch,
+        handover_epoch=node.chain.rules.handover_epoch,
+    )
     return tally.source.epoch < node.journal.record.source_epoch <= head.node.justified.epoch
 
 

@@ -15,7 +15,7 @@ from noria.chain.contract_view import ContractView
 from noria.chain.system_call import positions_in
 from noria.consensus.blocks import Block
 from noria.consensus.certificate import Certificate
-from noria.consensus.finality import FinalityState
+from noria.consensus.finality import FinalityState, Tally
 from noria.consensus.fork_choice import (
     BlockNode,
     UnknownAncestor,
@@ -29,10 +29,12 @@ from noria.consensus.slots import epoch_of, first_slot
 from noria.consensus.snapshot_encoding import decode_snapshot
 from noria.consensus.validity import BlockState, ChainRules
 from noria.consensus.votes import Checkpoint
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, take_snapshot
 from noria.primitives.types import ZERO_HASH, Address, Hash32
 
 SNAPSHOTS_MAX: Final = 64
+VOTING_SETS_MAX: Final = 4
 VIEWS_MAX: Final = 256
 
 
@@ -85,6 +87,10 @@ class BlockView:
         """Return an epoch's snapshot on this chain."""
         return self._tree.snapshot(self.block.root, epoch)
 
+    def voting_set(self, tally: Tally) -> VotingSet | None:
+        """Return a tally's voters on this chain."""
+        return self._tree.voting_set(self.block.root, tally)
+
 
 class BlockTree:
     """Known blocks by root. Only the chain changes the tree; any thread may read through its views.
@@ -129,6 +135,7 @@ class BlockTree:
         self.nodes: dict[Hash32, BlockNode] = {root: self.genesis.node}
         self._views: OrderedDict[Hash32, BlockView] = OrderedDict()
         self._snapshots: OrderedDict[tuple[Hash32 | None, int], Snapshot] = OrderedDict()
+        self._voting_sets: OrderedDict[tuple[int, ...], VotingSet] = OrderedDict()
         self._computing: WeakValueDictionary[tuple[Hash32 | None, int], threading.RLock] = (
             WeakValueDictionary()
         )
@@ -213,7 +220,7 @@ class BlockTree:
         state = BlockState(stored.root, stored.slot, stored.height, payload, view.randomness(), empty)
         known = self.add(block, state)
         finality = view.finality(
-            lambda epoch, indices: positions_in(self._needed(known.root, epoch), view, indices)
+            lambda tally, indices: positions_in(self._needed(known.root, tally), view, indices)
         )
         node = replace(known.node, justified=finality.justified, finalised=finality.finalised)
         known = replace(known, node=node, state=replace(state, finality=finality))
@@ -283,11 +290,27 @@ class BlockTree:
         except HistoryRemoved:
             return None
 
-    def _needed(self, root: Hash32, epoch: int) -> Snapshot:
-        snapshot = self.snapshot(root, epoch)
-        if snapshot is None:
-            raise UnknownAncestor(f"the snapshot of epoch {epoch} below 0x{root.hex()} is unavailable")
-        return snapshot
+    def voting_set(self, root: Hash32, tally: Tally) -> VotingSet | None:
+        """Return a tally's voters on the chain that ends at ``root``, or `None` like `snapshot`."""
+        snapshots = []
+        for epoch in tally.voting_epochs:
+            if (snapshot := self.snapshot(root, epoch)) is None:
+                return None
+            snapshots.append(snapshot)
+        # Every vote comes here, and a hash would read all rows. An entry keeps its snapshots' ids in use.
+        key = tuple(map(id, snapshots))
+        if (found := self._voting_sets.get(key)) is None:
+            found = self._voting_sets[key] = VotingSet(snapshots)
+            while len(self._voting_sets) > VOTING_SETS_MAX:
+                self._voting_sets.popitem(last=False)
+        return found
+
+    def _needed(self, root: Hash32, tally: Tally) -> VotingSet:
+        voting_set = self.voting_set(root, tally)
+        if voting_set is None:
+            epochs = list(tally.voting_epochs)
+            raise UnknownAncestor(f"a snapshot of the epochs {epochs} below 0x{root.hex()} is unavailable")
+        return voting_set
 
     def _snapshot_payload(self, root: Hash32, epoch: int) -> Hash32 | None:
         """Return the hash of the payload whose post-state defines an epoch's snapshot."""

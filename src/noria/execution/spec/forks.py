@@ -181,6 +181,7 @@ FORKS: Final = {
     ),
     HANDOVER: Fork(
         contracts={
+            CONSENSUS: "Consensus.handover",
             MINER_REGISTRY: "MinerRegistry.handover",
             SETTLEMENT: "Settlement.handover",
             ATTESTATION_REGISTRY: "AttestationRegistry.handover",
@@ -192,6 +193,11 @@ FORKS: Final = {
 
 FORKS_AT_GENESIS: Final[Schedule] = tuple((name, 0) for name in FORKS)
 """The schedule of a new chain."""
+
+
+def first_epoch_from(fork_seconds: int, genesis_seconds: int, epoch_seconds: int) -> int:
+    """Return the first epoch that begins at or after a fork's Unix time."""
+    return (max(fork_seconds - genesis_seconds, 0) + epoch_seconds - 1) // epoch_seconds
 
 
 def engine_forks(
@@ -222,6 +228,11 @@ def engine_forks(
     }
     # All times up to the genesis block's must give the same code, and so the same chain.
     values["FORK_SECONDS"] = max(dict(forks).get(DEFENCES, 0), immutables["GENESIS_SECONDS"])
+    epoch_seconds = immutables["EPOCH_SLOTS"] * immutables["SLOT_SECONDS"]
+    handover_seconds = dict(forks).get(HANDOVER, 0)
+    values["HANDOVER_EPOCH"] = first_epoch_from(
+        handover_seconds, immutables["GENESIS_SECONDS"], epoch_seconds
+    )
     versions = itertools.accumulate(int(FORKS[name].changes_results) for name, _ in forks)
     return [
         {
