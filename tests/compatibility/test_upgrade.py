@@ -3,10 +3,12 @@
 import json
 import os
 import re
+import shutil
 import subprocess
 import tarfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -14,12 +16,14 @@ import pytest
 
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import FORKS
+from noria.light.anchors import anchor_epoch
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import stop_nodes
 from noria.node.lasting_ports import listen_on_free_port
 from tests.cli.command import NORIA, file_with, noria
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
+from tests.compatibility.released_code import COMMIT_5, unpack_release
 from tests.fixtures import require_released
 from tests.native.jails import require_jail
 from tests.node.networks import assert_no_offences, assert_same_final_history, call, wait_for
@@ -171,6 +175,59 @@ def test_the_third_network_keeps_its_application_and_child_and_retires_a_founder
         assert_no_offences(network)
         stop_nodes(network, network.nodes)
         assert "are valid" in run(network, "chain", "verify", "--dir", network.folder)
+
+
+def light_folder(network: Network, folder: Path) -> Path:
+    folder.mkdir(exist_ok=True)
+    shutil.copy(network.spec, folder / "chain.json")
+    peers = re.findall(r'/ip4/[^"]*/p2p/[^"]*', network.config(network.nodes[0]).read_text())
+    (folder / "peers").write_text("\n".join(peers))
+    return folder
+
+
+@pytest.mark.soak
+def test_light_clients_cross_the_fork_on_the_fifth_network_or_are_told_to_update(tmp_path: Path) -> None:
+    with tarfile.open(require_released("state-5.tar.gz")) as archive:
+        archive.extractall(tmp_path, filter="tar")
+    python_runtime()
+    released = {"PYTHONPATH": str(unpack_release(COMMIT_5, tmp_path / "release"))}
+    network = on_free_ports(tmp_path / "noria-network")
+    folder = light_folder(network, tmp_path / "light")
+
+    def price(user: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        environment = os.environ | {"XDG_STATE_HOME": str(tmp_path / user)} | variables
+        words = [*NORIA, "price", "--node", str(folder)]
+        return subprocess.run(words, env=environment, capture_output=True, text=True, timeout=WAIT_SECONDS)
+
+    def await_final(epoch: int) -> None:
+        def is_final() -> bool:
+            return all(call(node, "noria_finality")["finalised"]["epoch"] >= epoch for node in network.nodes)
+
+        wait_for(f"the finality of epoch {epoch}", is_final, WAIT_SECONDS, pause=1)
+
+    try:
+        spec = ChainSpec.load(network.spec)
+        epoch_seconds = spec.parameters.epoch_slots * spec.parameters.slot_seconds
+        fork = int(time.time() - spec.timestamp) // epoch_seconds + 10
+        seconds = spec.timestamp + fork * epoch_seconds - epoch_seconds // 2
+        run(network, "network", "upgrade", "--dir", network.folder, "--at", str(seconds))
+        run(network, "network", "up", "--dir", network.folder, "--until", "nothing")
+        await_final(fork - 6)
+        assert "floor price" in price("regular", **released).stdout
+        [saved] = (tmp_path / "regular").rglob("anchor")
+        assert anchor_epoch(saved.read_bytes()) < fork
+        await_final(fork)
+        with ThreadPoolExecutor() as pool:
+            for outdated in pool.map(lambda user: price(user, **released), ("regular", "newcomer")):
+                assert "update Noria" in outdated.stderr
+                assert "lied" not in outdated.stderr
+        light_folder(network, folder)
+        for user in ("regular", "newcomer"):
+            updated = price(user)
+            assert (updated.returncode, updated.stderr) == (0, "")
+        assert anchor_epoch(saved.read_bytes()) >= fork
+    finally:
+        stop_nodes(network, network.nodes)
 
 
 @pytest.mark.parametrize("name", [pytest.param("state-4", marks=pytest.mark.soak), "state-5"])

@@ -7,16 +7,18 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 
+from noria.consensus.voting_sets import VotingSet
+
 from noria._core import Engine
 from noria.consensus.bitfield import bits_of
 from noria.consensus.headers import BlockHeader, SignedHeader
 from noria.consensus.validity import ChainRules
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, vote_message
+from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, encode_votes, vote_message
 from noria.consensus.weight import Snapshot, SnapshotRow, snapshot_root
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.parameters import DEVNET
 from noria.execution.system_contracts import CONSENSUS
-from noria.light.anchors import Anchor, anchor_slots, encode_anchor, read_anchor
+from noria.light.anchors import Anchor, anchor_slots, encode_anchor, pair_slots, read_anchor
 from noria.light.steps import Step, encode_finality, finality_slots
 from tests.chain.harness import key
 from tests.consensus.world import FAKE
@@ -25,6 +27,8 @@ ROOT, ZERO = b"\x07" * 32, bytes(32)
 RULES = ChainRules(ROOT, 0, DEVNET, frozenset(), FAKE)
 EPOCH = DEVNET.epoch_slots
 """Slots, and also seconds."""
+FORKED = replace(RULES, handover_seconds=5 * EPOCH - 1)
+"""Rules under which the checkpoints from epoch 5 on have pairs."""
 Rows = tuple[SnapshotRow, ...]
 
 
@@ -51,12 +55,16 @@ def state(snapshot: Snapshot, voting_set: Snapshot, finalised: int) -> tuple[byt
         second[0]: snapshot_root(ROOT, voting_set),
         second[1]: finalised.to_bytes(32, "big"),
     }
+    return _proven(words, first, second)
+
+
+def _proven(words: Mapping[bytes, bytes], *slots: Sequence[bytes]) -> tuple:
     storage = {f"0x{slot.hex()}": f"0x{word.hex()}" for slot, word in words.items() if any(word)}
     alloc = {f"0x{CONSENSUS.hex()}": {"balance": "0x0", "nonce": "0x1", "code": "0x00", "storage": storage}}
     genesis = json.dumps({**_genesis_json(), "alloc": alloc}).encode()
     with tempfile.TemporaryDirectory() as folder, closing(Engine(folder, genesis, sync=False)) as engine:
         head = engine.head
-        return head.hash, head.rlp(), *(engine.state_proof(head.hash, CONSENSUS, s) for s in (first, second))
+        return head.hash, head.rlp(), *(engine.state_proof(head.hash, CONSENSUS, s) for s in slots)
 
 
 def signed_by(rows: Rows, positions: Sequence[int], vote: Vote) -> AggregatedVote:
@@ -88,12 +96,36 @@ def step(
     vote = Vote(anchor.checkpoint, Checkpoint(epoch + 1, ZERO))
     groups = [range(len(voters))] if groups is None else groups
     votes = tuple(signed_by(voters, group, vote) for group in groups)
-    return Step(anchor, voting_set, votes, encode_finality(anchor, voting_set, more, votes))
+    return Step(anchor, VotingSet((voting_set,)), votes, encode_finality(anchor, voting_set, more, votes))
+
+
+def paired_step(
+    epoch: int,
+    sets: Mapping[int, Rows],
+    rows: Rows = FOUR,
+    *,
+    pair: tuple[int, int] | None = None,
+    signers: Sequence[int] | None = None,
+) -> Step:
+    """An unchecked step under `FORKED`, whose state has the roots of `sets`. By default they are its pair."""
+    rear, front = pair or sets
+    snapshot, voters = Snapshot(epoch, rows), tuple(Snapshot(*each) for each in sets.items())
+    words = {anchor_slots(each.epoch)[0]: snapshot_root(ROOT, each) for each in (snapshot, *voters)}
+    # The source lies further back than one epoch, so the checkpoint inherits its pair.
+    words[pair_slots()[0]] = (1 << 128 | rear << 64 | front).to_bytes(32, "big")
+    payload_hash, payload, nodes = _proven(words, anchor_slots(epoch) + pair_slots((rear, front)))
+    header = BlockHeader(epoch * EPOCH - 1, ZERO, bytes(20), bytes(96), ZERO, ZERO, ZERO, payload_hash)
+    encoded = encode_anchor(epoch, SignedHeader(header, bytes(96)), payload, snapshot, nodes, voters)
+    anchor, voting_set = read_anchor(FORKED, encoded), VotingSet(voters or (snapshot,))
+    vote = Vote(anchor.checkpoint, Checkpoint(epoch + 1, ZERO))
+    votes = (signed_by(voting_set.rows, signers or range(len(voting_set.rows)), vote),)
+    return Step(anchor, voting_set, votes, encode_votes(votes))
 
 
 def with_votes(made: Step, *votes: AggregatedVote) -> Step:
-    nodes = state(made.anchor.snapshot, made.voting_set, max(made.anchor.checkpoint.epoch - 2, 0))[3]
-    return replace(made, votes=votes, finality=encode_finality(made.anchor, made.voting_set, nodes, votes))
+    (voters,) = made.voting_set.snapshots
+    nodes = state(made.anchor.snapshot, voters, max(made.anchor.checkpoint.epoch - 2, 0))[3]
+    return replace(made, votes=votes, finality=encode_finality(made.anchor, voters, nodes, votes))
 
 
 def genesis() -> Anchor:

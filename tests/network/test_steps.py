@@ -19,7 +19,20 @@ from noria.light.step_messages import decode_wanted, encode_answer
 from noria.network.errors import OverBudget
 from noria.network.first_checkpoint import establish
 from noria.network.steps import StepFollower, steps_protocol
-from tests.light.forge import EPOCH, ROOT, RULES, STRANGERS, ZERO, genesis, miners, step, with_votes
+from tests.light.forge import (
+    EPOCH,
+    FORKED,
+    FOUR,
+    ROOT,
+    RULES,
+    STRANGERS,
+    ZERO,
+    genesis,
+    miners,
+    paired_step,
+    step,
+    with_votes,
+)
 from tests.network.memory import MemoryNetwork
 from tests.virtual_time import run_virtually
 
@@ -40,12 +53,12 @@ def ask(tmp_path_factory):
 
         return answer
 
-    async def run(epoch, peers, sources=(), **options):
+    async def run(epoch, peers, sources=(), rules=RULES, **options):
         network = MemoryNetwork((), [PROTOCOL])
         for name, peer in peers.items():
             network.connect(name).serve(PROTOCOL.name, peer if callable(peer) else serving(peer))
         transport = network.connect("laptop")
-        follower = StepFollower(RULES, transport, lambda: epoch * EPOCH)
+        follower = StepFollower(rules, transport, lambda: epoch * EPOCH)
         found = await establish(follower, peers, sources=sources, genesis=genesis(), **options)
         assert set(transport.scores) == set(found.liars)
         return found
@@ -201,3 +214,22 @@ def test_without_steps_three_named_nodes_must_agree(ask) -> None:
     with pytest.raises(DisputedCheckpoint, match="disagree"):
         ask(1000, {"a": real, "b": false}, "ab")
     assert ask(1000, {"a": real}, "a").anchor == real[1].anchor, "an invitation names only one member"
+
+
+@pytest.mark.parametrize(("now", "reached"), [(57, 41), (58, 40)])
+def test_the_front_set_counts_only_while_the_verifiers_clock_calls_it_recent(ask, now, reached) -> None:
+    steps = [paired_step(epoch, {5: FOUR, 6: FOUR}, STRANGERS) for epoch in (40, 41)]
+    found = ask(now, {"a": steps}, rules=FORKED, known=steps[0].anchor)
+    assert (found.anchor.checkpoint.epoch, found.liars) == (reached, {})
+
+
+@pytest.mark.parametrize(("now", "is_marked"), [(4, False), (5, True)])
+def test_requests_keep_their_released_form_until_the_fork_begins(ask, now, is_marked) -> None:
+    asked = []
+
+    async def answer(request):
+        asked.append(decode_wanted(request.data).knows_handover)
+        return encode_answer(b"", b"")
+
+    ask(now, {"a": answer}, rules=FORKED)
+    assert asked == [is_marked]

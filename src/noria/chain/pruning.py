@@ -160,13 +160,13 @@ class Pruner:
     def _first_state(self, final: StoredBlock) -> int:
         """Return the height of the oldest state that the retention or a snapshot needs (protocol 4.3, 4.7).
 
-        The voting sets of the final block and its descendants come from the checkpoint that was final in that
-        block's own state. After a pause of finality, that checkpoint is many epochs older than the block.
+        No descendant of the final block asks voters older than those of that block's open tallies, or of the
+        checkpoint that was final in its state. After a pause of finality, these are many epochs old.
         """
         parameters = self._parameters
         retention = self._retention
         state = ConsensusState(self._engine, final.payload, parameters.leak_epochs)
-        snapshot = min([state.finalised.epoch, *(tally.voting_epoch for tally in state.open_tallies)])
+        snapshot = min([state.finalised.epoch, *(min(tally.voting_epochs) for tally in state.open_tallies)])
         epoch = min(snapshot - 1, epoch_of(parameters, final.slot) - retention.state_epochs)
         recent = final.slot - retention.state_seconds // parameters.slot_seconds
         return self._height_before(min(first_slot(parameters, max(epoch, 0)), recent))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from noria._core import HistoryRemoved, UnknownBlock
@@ -13,11 +14,12 @@ from noria.chain.step_store import StepStore
 from noria.consensus.blocks import decode_block
 from noria.consensus.fork_choice import ancestors
 from noria.consensus.slots import epoch_of, first_slot
-from noria.consensus.votes import AggregatedVote, Checkpoint, Vote
+from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, encode_votes
+from noria.consensus.voting_sets import live_epochs
 from noria.consensus.weight import Snapshot
 from noria.execution.system_contracts import CONSENSUS
-from noria.light import steps
-from noria.light.anchors import Anchor, anchor_slots, encode_anchor, read_anchor
+from noria.light import anchors, steps
+from noria.light.anchors import Anchor, read_anchor
 from noria.light.errors import FalseProof
 from noria.light.genesis import genesis_anchor
 from noria.light.step_messages import Wanted
@@ -75,25 +77,40 @@ class StepRecorder:
         payload = self._engine.header(block.payload)
         if snapshot is None or body is None or payload is None:
             return None
-        nodes = self._engine.state_proof(block.payload, CONSENSUS, anchor_slots(snapshot.epoch))
+        prove = partial(self._engine.state_proof, block.payload, CONSENSUS)
+        slots = anchors.anchor_slots(snapshot.epoch)
+        voters = None
+        if anchors.has_pair(self._rules, epoch):
+            pair = anchors.proven_pair(payload.state_root, prove(anchors.pair_slots()), epoch)
+            live = live_epochs(self._rules.parameters, pair, epoch + 1)
+            slots += anchors.pair_slots(live)
+            roots = anchors.proven_roots(payload.state_root, prove(slots), live)
+            voters = [found for found in map(self._snapshot, roots) if found is not None]
+            if len(voters) < len(roots):
+                return None
         header = decode_block(body.block).signed_header
-        return read_anchor(self._rules, encode_anchor(epoch, header, payload.rlp(), snapshot, nodes))
+        encoded = anchors.encode_anchor(epoch, header, payload.rlp(), snapshot, prove(slots), voters)
+        return read_anchor(self._rules, encoded)
 
     def _finality(self, anchor: Anchor, links: Sequence[Sequence[AggregatedVote]]) -> bytes:
-        """Return a finality that verifiers accept, or nothing. Votes do not name their set, so try each."""
-        rules = self._rules
+        """Return a finality that verifiers accept, or nothing."""
+        candidates = self._single_sets(anchor, links) if anchor.pair is None else map(encode_votes, links)
+        for finality in candidates:
+            with suppress(FalseProof):
+                steps.check_signatures(self._rules, steps.read_step(self._rules, anchor.encoded, finality))
+                return finality
+        return b""
+
+    def _single_sets(self, anchor: Anchor, links: Sequence[Sequence[AggregatedVote]]) -> Iterator[bytes]:
+        """Yield a finality for each possible voting set, which nothing names before ``handover``."""
         payload = anchor.payload.block_hash
         finalised = self._chain.tree.state_at(payload).contracts.finalised.epoch
-        for epoch in steps.voting_epochs(rules.parameters, anchor.checkpoint.epoch, finalised):
+        for epoch in steps.voting_epochs(self._rules.parameters, anchor.checkpoint.epoch, finalised):
             if (voting_set := self._snapshot(epoch)) is None:
                 continue
             nodes = self._engine.state_proof(payload, CONSENSUS, steps.finality_slots(epoch))
             for votes in links:
-                finality = steps.encode_finality(anchor, voting_set, nodes, votes)
-                with suppress(FalseProof):
-                    steps.check_signatures(rules, steps.read_step(rules, anchor.encoded, finality))
-                    return finality
-        return b""
+                yield steps.encode_finality(anchor, voting_set, nodes, votes)
 
     def _votes(
         self, source: Checkpoint, block: StoredBlock, above: Sequence[tuple[int, Hash32]]

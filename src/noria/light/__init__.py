@@ -4,9 +4,10 @@ A light client, or a node that starts from a checkpoint, must learn the chain's 
 It begins with one checkpoint that it trusts, and follows the miners' signatures from there.
 
 A *checkpoint* is an epoch and the root of the last block before it. A *snapshot* lists the miners of an epoch
-with their keys and weights, one *row* each. An *anchor* is a checkpoint with the headers, the snapshot and
-the randomness that its root proves. A *step* is an anchor with the votes that finalise it. A block after the
-anchor is *confirmed* if a third of the weight cannot have forged it.
+with their keys and weights, one *row* each. An *anchor* is a checkpoint with the headers, the snapshots and
+the randomness that its root proves. Its *pair* names the two snapshots whose miners must finalise it. A
+*step* is an anchor with their votes. A block after the anchor is *confirmed* if a third of the weight cannot
+have forged it.
 
 1. `genesis` or `checkpoints` supplies the first trusted checkpoint, and `anchors` verifies its contents.
 2. `steps` moves the trust to a newer final checkpoint. `step_messages` asks a node for a step.

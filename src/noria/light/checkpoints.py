@@ -68,6 +68,11 @@ def has_begun(rules: ChainRules, epoch: int, now_seconds: float) -> bool:
     return epoch == 0 or age_seconds(rules, epoch, now_seconds) >= -CLOCK_SLACK_SECONDS
 
 
+def handover_has_begun(rules: ChainRules, now_seconds: float) -> bool:
+    """Return whether requests must say that they know ``handover``. Until then, older nodes answer too."""
+    return rules.handover_epoch is not None and has_begun(rules, rules.handover_epoch, now_seconds)
+
+
 def is_recent(rules: ChainRules, epoch: int, now_seconds: float) -> bool:
     """Return whether the miners of an epoch can still be trusted."""
     return age_seconds(rules, epoch + trust_epochs(rules.parameters), now_seconds) <= 0

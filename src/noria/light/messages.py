@@ -27,6 +27,11 @@ CODES_KNOWN_MAX: Final = 32
 PENDING_MAX: Final = 64
 LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
+OUTDATED: Final = (
+    "this client lacks the chain's fork handover: update Noria, and then run `noria network use` again or"
+    " replace chain.json"
+)
+"""A node's refusal. Released clients show its first 200 characters."""
 
 _Hash = Annotated[bytes, Meta(min_length=32, max_length=32)]
 _Address = Annotated[bytes, Meta(min_length=20, max_length=20)]
@@ -44,6 +49,10 @@ class GetHeaders(Message, frozen=True):
 
     roots: Annotated[list[_Hash], Meta(max_length=32)]
     seen: _Hash | None = None
+
+
+class GetHandoverHeaders(GetHeaders, frozen=True):
+    """Replaces `GetHeaders` from the fork ``handover`` on, so that a node recognises an outdated client."""
 
 
 class Headers(Message, frozen=True):
@@ -170,7 +179,18 @@ class Logs(Message, frozen=True):
     first_block: _Number
 
 
-Query = GetHeaders | GetPayload | GetAccount | GetCall | GetBody | GetPending | Send | GetContact | GetLogs
+Query = (
+    GetHeaders
+    | GetHandoverHeaders
+    | GetPayload
+    | GetAccount
+    | GetCall
+    | GetBody
+    | GetPending
+    | Send
+    | GetContact
+    | GetLogs
+)
 Answer = TypeVar("Answer", bound=Message)
 
 

@@ -11,6 +11,8 @@ from noria.primitives.types import Hash32
 
 PEER_QUERIES: Final = Budget(20, 200)
 """Queries that a node accepts from one peer."""
+CLIENT_AGENT: Final = "noria-requester"
+"""The name with which a light client introduces itself."""
 
 
 def light_protocol(genesis_root: Hash32) -> ProtocolSpec:

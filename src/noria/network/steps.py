@@ -7,14 +7,22 @@ import statistics
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from noria.consensus.validity import ChainRules
 from noria.consensus.votes import Checkpoint
 from noria.light import step_messages
 from noria.light.anchors import Anchor, read_anchor
-from noria.light.checkpoints import CURRENT_EPOCHS, REMEDY, age_seconds, has_begun, require_recent
+from noria.light.checkpoints import (
+    CURRENT_EPOCHS,
+    REMEDY,
+    age_seconds,
+    handover_has_begun,
+    has_begun,
+    is_recent,
+    require_recent,
+)
 from noria.light.errors import ConflictingFinality, FalseProof, Unproven, as_false_proof
 from noria.light.step_messages import LAST_EPOCH, Wanted, decode_answer, encode_wanted
 from noria.light.steps import Step, check_step, read_step
@@ -163,7 +171,7 @@ class StepFollower:
                 return
             findings.problems[walk.peer] = "it did not finish in time"
             with self._recording(walk.peer, findings):
-                await self._walk(walk, last)
+                await self._walk(walk, last, accepts_expired=sought is not None)
                 del findings.problems[walk.peer]
                 walk.finished = True
                 if self._suffices(walk.anchor.checkpoint, sought) and not limit.expired():
@@ -200,7 +208,7 @@ class StepFollower:
             return reached == sought
         return age_seconds(self.rules, reached.epoch + CURRENT_EPOCHS, self.wall()) < 0
 
-    async def _walk(self, walk: _PeerStepProgress, last: int) -> None:
+    async def _walk(self, walk: _PeerStepProgress, last: int, *, accepts_expired: bool) -> None:
         """Try the peer's newest step. Where the miners have changed too much, try one half as far first."""
         newest = await self._step(walk.peer, Wanted(walk.anchor.checkpoint.epoch + 1, last))
         if newest is None:
@@ -208,8 +216,14 @@ class StepFollower:
         walk.claimed = newest.anchor.checkpoint
         goals = [newest]
         while goals:
+            # A forger chooses its step's epoch, so only this machine's clock can give the front set's age.
+            pair = walk.anchor.pair
+            has_recent_front = pair is not None and is_recent(self.rules, pair.front, self.wall())
+            trusts_front = accepts_expired or has_recent_front
             try:
-                await asyncio.to_thread(check_step, self.rules, walk.anchor, goals[-1])
+                await asyncio.to_thread(
+                    check_step, self.rules, walk.anchor, goals[-1], trusts_front=trusts_front
+                )
             except Unproven:
                 first = walk.anchor.checkpoint.epoch + 1
                 end = goals[-1].anchor.checkpoint.epoch
@@ -267,6 +281,7 @@ class StepFollower:
             raise Unproven(f"epoch {epoch} cannot be final yet by this machine's clock")
 
     async def _ask(self, peer: PeerId, wanted: Wanted) -> tuple[bytes, bytes]:
+        wanted = replace(wanted, knows_handover=handover_has_begun(self.rules, self.wall()))
         pauses = list(BUDGET_PAUSES_SECONDS)
         while True:
             try:

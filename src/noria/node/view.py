@@ -23,6 +23,7 @@ from noria.node.explorer.explorer import Explorer
 from noria.node.full import FullNode
 from noria.node.services import market_view
 from noria.node.sync.progress import SyncProgress, sync_progress
+from noria.node.voters import handover_problem, paired_epochs
 from noria.primitives.concurrency.subscriptions import Subscription
 from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
@@ -61,6 +62,7 @@ class NodeView:
             *self._miner_problems(),
             node.sync.missing_history,
             stalled if self._is_stalled() and not storage else None,
+            self._handover_problem(),
         ]
         if node.enclave is not None and node.enclave.problem:
             problems.append(f"enclave: {node.enclave.problem}")
@@ -108,6 +110,7 @@ class NodeView:
             "resting": node.market.pause.rest if node.market and node.market.pause else None,
             "gateway": node.gateway_url,
             "finalityLagEpochs": lag,
+            "votingEpochs": paired_epochs(node.chain),
             "finalityStalled": self._is_stalled(),
             "reachability": node.discovery.status(),
             "storageProblems": storage,
@@ -164,6 +167,13 @@ class NodeView:
         """Return whether finality is overdue, and not merely because this node is catching up."""
         at = self._node.chain.status
         return at.epoch - at.finalised.epoch > FINALITY_LAG_MAX and not self._node.sync.is_far_behind
+
+    def _handover_problem(self) -> str | None:
+        """Return the warning about old voters, unless finality has stopped, which has its own."""
+        chain = self._node.chain
+        if chain.status.epoch - chain.status.finalised.epoch > FINALITY_LAG_MAX:
+            return None
+        return handover_problem(chain.rules.parameters, chain.head.state.finality)
 
     def sync_progress(self) -> SyncProgress | None:
         """Return the node's sync progress, or `None` if it is in sync."""
@@ -418,6 +428,8 @@ class NodeView:
             problems.append(f"no block for {at.slot - at.head_slot} slots")
         if at.epoch - at.finalised.epoch > FINALITY_LAG_MAX:
             problems.append(f"nothing final for {at.epoch - at.finalised.epoch} epochs")
+        if old_voters := self._handover_problem():
+            problems.append(old_voters)
         if node.config.first_peers and not node.transport.peers():
             problems.append("no peers")
         if node.sync.missing_history:

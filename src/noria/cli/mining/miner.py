@@ -25,6 +25,7 @@ from noria.operate.miner.bonding import raise_bond, usual_capacity
 from noria.operate.miner.leaving import (
     RegistryExit,
     describe_payout,
+    describe_voting,
     describe_wait,
     leave_registry,
     pay_out,
@@ -272,6 +273,8 @@ async def unbond(
     async with signer.paying() as (access, account):
         standing = await start_unbonding(access, account, wei, _asking(yes or json_output), printer())
         _print_json(await read_registration(access, account.address))
+        if not standing.bond:
+            note(await describe_voting(access, standing))
     note(describe_wait(standing))
 
 
@@ -318,11 +321,14 @@ async def leave(signer: MinerSigner, yes: YesOption = False, json_output: JsonOp
     The first run starts unbonding, which cannot be cancelled, and prints when the period ends. Run it again
     then to withdraw the bond. Until it is withdrawn, the bond can be slashed.
 
-    The miner gets no new work and produces no more blocks. Keep it running until its earnings are paid.
+    The miner gets no new work and produces no more blocks. Keep it running until its earnings are paid,
+    and until this command says that finality no longer needs its votes.
     """
     miner = signer.miner()
     async with signer.paying() as (access, account):
         left = await leave_registry(access, account, printer(), _asking(yes or json_output))
+        if left.standing is not None and not left.is_paid_out:
+            note(await describe_voting(access, left.standing))
     address = checksum_address(account.address)
     CliOutput(left.text, {"address": address, **_exit_fields(left), "text": left.text}).print(
         as_json=json_output

@@ -29,7 +29,7 @@ from noria.execution.fees import DEFAULT_TIP, capped_tip
 from noria.execution.spec.forks import SCIENCE
 from noria.light.messages import GetLogs, Logs
 from noria.network.config import TransportConfig
-from noria.network.light import light_protocol
+from noria.network.light import CLIENT_AGENT, light_protocol
 from noria.network.peers import PeerId
 from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs
@@ -107,9 +107,7 @@ class LightAccess:
         root = network.rules.genesis_root
         shared = protocol_specs(chain_topics(root), network.spec.parameters)
         protocols = (light_protocol(root), steps_protocol(root), *shared)
-        config = TransportConfig(
-            root.hex(), "noria-requester", protocols=protocols, listen=(), peers_wanted=0
-        )
+        config = TransportConfig(root.hex(), CLIENT_AGENT, protocols=protocols, listen=(), peers_wanted=0)
         transport = await Transport.start(secrets.token_bytes(32), config)
         return await cls(network, Memory(state_folder(root)), transport, warn).start()
 

@@ -13,10 +13,10 @@ from noria.client.providers.light.nodes import GRACE_SECONDS, Node, Nodes, Unans
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.consensus.headers import SIGNED_HEADER_BYTES_MAX, read_signed_header
 from noria.consensus.wire import Reader
-from noria.light.checkpoints import CURRENT_EPOCHS, age_seconds, is_recent
+from noria.light.checkpoints import CURRENT_EPOCHS, age_seconds, handover_has_begun, is_recent
 from noria.light.errors import ConflictingFinality, LightError, Unproven
 from noria.light.headers import HeaderChain
-from noria.light.messages import PAGE_HEADERS, GetHeaders, GetPayload, Headers, Payload
+from noria.light.messages import PAGE_HEADERS, GetHandoverHeaders, GetHeaders, GetPayload, Headers, Payload
 from noria.network.first_checkpoint import establish
 from noria.network.peers import PeerId
 from noria.network.steps import Findings, StepFollower
@@ -232,7 +232,8 @@ class ChainTracker:
         branch = self.chain
         reached = 0
         while True:
-            answer = await self._nodes.request(node, GetHeaders(_locator(branch), seen), Headers)
+            query = GetHandoverHeaders if handover_has_begun(branch.rules, self._wall()) else GetHeaders
+            answer = await self._nodes.request(node, query(_locator(branch), seen), Headers)
             if not is_recent(branch.rules, branch.anchor.keys_epoch, self._wall()):
                 raise Unproven("this machine's checkpoint has expired")
             branch = await asyncio.to_thread(_extend, branch, answer, self._wall())

@@ -31,7 +31,7 @@ def needed_roots(state: ConsensusState) -> dict[int, Hash32]:
     final = state.finalised.epoch
     epochs = {epoch, epoch + 1, final, state.justified.epoch}
     for tally in state.open_tallies:
-        epochs |= {tally.voting_epoch, tally.target.epoch, max(tally.source.epoch, final)}
+        epochs |= {*tally.voting_epochs, tally.target.epoch, max(tally.source.epoch, final)}
     # Genesis gives epoch 0, whose root a chain that started late has never stored.
     return {each: state.snapshot_root(each) for each in sorted(epochs) if each}
 

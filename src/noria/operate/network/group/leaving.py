@@ -21,7 +21,7 @@ from noria.client.wallet_jobs import find_jobs
 from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account
-from noria.operate.miner.leaving import leave_registry, send_command
+from noria.operate.miner.leaving import LEAVING_EPOCHS, leave_registry, read_voters, send_command
 from noria.operate.miner.registration import standing_of
 from noria.operate.network.group import process
 from noria.operate.network.group.folder import Member, has_chain, running_pid
@@ -30,7 +30,6 @@ from noria.oracle.hub import views as oracle
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import OperationError
-from noria.primitives.hexes import parse_data
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_duration
 from noria.primitives.types import NOR, Address
@@ -40,8 +39,6 @@ DUST_WEI: Final = NOR // 100
 READ_SECONDS: Final = 60.0
 STILL_EPOCHS: Final = 2
 """Age of the head from which no transaction can be expected to enter a block."""
-LEAVING_EPOCHS: Final = 10
-"""Twice the time in which an unbonded miner leaves the voting set."""
 POLL_SECONDS: Final = 1.0
 
 
@@ -178,7 +175,7 @@ async def _leave(url: str, account: PrivateKey, report: Report, connect: Connect
         epoch_seconds = access.facts.epoch_seconds
         if time.time() - (await access.head()).timestamp > STILL_EPOCHS * epoch_seconds:
             return "its node has no recent block"
-        voters = await _voters(access)
+        voters = await read_voters(access)
         progress = Progress(report)
         if voters == {account.address}:
             return ""
@@ -189,21 +186,9 @@ async def _leave(url: str, account: PrivateKey, report: Report, connect: Connect
         limit_seconds = LEAVING_EPOCHS * epoch_seconds
         end = time.monotonic() + limit_seconds
         usual = format_duration(limit_seconds / 2)
-        while account.address in await _voters(access):
+        while account.address in await read_voters(access):
             if time.monotonic() > end:
                 raise OperationError(f"finality still needs its votes after {format_duration(limit_seconds)}")
             progress(f"the miner votes until it has left the voting set: about {usual}")
             await asyncio.sleep(POLL_SECONDS)
     return ""
-
-
-async def _voters(access: RpcAccess) -> set[bytes]:
-    """Return the miners whose votes count now, or will count because a snapshot is already fixed."""
-    status = await access.ask("noria_status", kind=dict)
-    now = status["headSlot"] // access.facts.number("epoch_slots")
-    # The last final epoch supplies the voters, unless it is too old. Later ones follow as they become final.
-    final = status["finalised"]["epoch"]
-    first = final if now - final <= access.facts.number("leak_epochs") else now
-    epochs = {first, *range(max(first, now - LEAVING_EPOCHS), now + 2)}
-    snapshots = [await access.ask("noria_weights", epoch, kind=dict) for epoch in epochs]
-    return {parse_data(row["address"]) for each in snapshots for row in each["miners"]}
