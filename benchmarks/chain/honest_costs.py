@@ -1,4 +1,4 @@
-"""What honest blocks and batches cost, compared with release 0.4.0.
+"""What honest blocks and batches cost, compared with release 0.4.0 and without the fork ``handover``.
 
     python -m benchmarks.chain.honest_costs [--quick] [--record]
 
@@ -51,13 +51,13 @@ ROWS: Final = {
 Figures = dict[str, float]
 
 
-async def measure_blocks(folder: Path) -> Figures:
+async def measure_blocks(folder: Path, fork_count: int = len(FORKS)) -> Figures:
     network = Network(folder, 4)
     # A fork at genesis would change the lottery, and so give the sides different chains.
     released = list(FORKS).index(REPAIRS)
     start = network.spec.timestamp + 1
     forks = tuple((name, 0 if index <= released else start) for index, name in enumerate(FORKS))
-    network.spec = dataclasses.replace(network.spec, forks=forks)
+    network.spec = dataclasses.replace(network.spec, forks=forks[:fork_count])
     await running(network)
     first = network.nodes[0]
     begun = time.process_time()
@@ -107,10 +107,10 @@ def measure_here() -> Figures:
         return run_virtually(measure_blocks(Path(blocks))) | run_virtually(measure_batches(Path(batches)))
 
 
-def measure_in(checkout: Path) -> Figures:
+def measure_in(checkout: Path, mode: str = "--one-round") -> Figures:
     paths = os.pathsep.join([str(checkout / "src"), str(checkout)])
     done = subprocess.run(
-        [sys.executable, "-P", __file__, "--one-round"],
+        [sys.executable, "-P", __file__, mode],
         env={**os.environ, "PYTHONPATH": paths, "PYTHONDONTWRITEBYTECODE": ""},
         stdout=subprocess.PIPE,
         timeout=TIMEOUT_SECONDS,
@@ -119,6 +119,12 @@ def measure_in(checkout: Path) -> Figures:
     if done.returncode:
         raise SystemExit(f"the round in {checkout} failed: see the error above")
     return json.loads(done.stdout)
+
+
+def measure_without_handover() -> Figures:
+    configure_logging("error")
+    with tempfile.TemporaryDirectory() as blocks:
+        return run_virtually(measure_blocks(Path(blocks), list(FORKS).index("handover")))
 
 
 def compare(rounds: int, *, record: bool) -> None:
@@ -130,14 +136,18 @@ def compare(rounds: int, *, record: bool) -> None:
 
     with tempfile.TemporaryDirectory(prefix="noria-release-") as temporary:
         released = export_source(RELEASE, Path(temporary), "tests").parent
-        measured = [(measure_in(ROOT), measure_in(released)) for _ in range(rounds)]
+        sides = [(ROOT,), (released,), (ROOT, "--without-handover")]
+        measured = [[measure_in(*side) for side in sides] for _ in range(rounds)]
+    current, *baselines = zip(*measured, strict=True)
     rows = []
-    for name, (title, unit) in ROWS.items():
-        now, before = (min(figures[name] for figures in side) for side in zip(*measured, strict=True))
-        shown = [f"{value:.2f} ms" if unit == "ms" else f"{value:,.0f}" for value in (now, before)]
-        ratio = now / before
-        target = f"≤ {RATIO_MAX} ×"
-        rows.append(Row(title, shown[0], "0.4.0", shown[1], f"{ratio:.3f} ×", target, ratio <= RATIO_MAX))
+    for label, baseline in zip(("0.4.0", "no `handover`"), baselines, strict=True):
+        for name in baseline[0]:
+            title, unit = ROWS[name]
+            now, before = (min(figures[name] for figures in side) for side in (current, baseline))
+            shown = [f"{value:.2f} ms" if unit == "ms" else f"{value:,.0f}" for value in (now, before)]
+            ratio = now / before
+            target = f"≤ {RATIO_MAX} ×"
+            rows.append(Row(title, shown[0], label, shown[1], f"{ratio:.3f} ×", target, ratio <= RATIO_MAX))
     notes = [f"Each figure is the best of {rounds} rounds.", verdict(rows)]
     publish("honest_costs", [target_table("Honest blocks and batches", rows)], notes, record=record)
 
@@ -147,9 +157,12 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="measure one round")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
     parser.add_argument("--one-round", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--without-handover", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.one_round:
         print(json.dumps(measure_here()))
+    elif options.without_handover:
+        print(json.dumps(measure_without_handover()))
     else:
         compare(1 if options.quick else ROUNDS, record=options.record)
 

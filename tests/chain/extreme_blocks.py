@@ -193,9 +193,9 @@ class ExtremeBlocks(Histories):
             super().check_supply(node)
 
 
-def select_votes(select, shape, scheme, finality, snapshot, may_vote):
+def select_votes(select, shape, scheme, finality, voting_set_of, may_vote):
     """Return the aggregates that an honest proposer's `select` gives, in another shape."""
-    of = partial(select, scheme, finality, snapshot)
+    of = partial(select, scheme, finality, voting_set_of)
     if shape == "single":
         voters = filter(may_vote, map(address, range(MINERS)))
         return tuple(aggregate for voter in voters for aggregate in of(voter.__eq__))

@@ -3,21 +3,27 @@
 import asyncio
 import shutil
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from noria.bindings.market.calls import wake_call
-from noria.chain.absence_guard import NO_WITNESSES
+from noria.chain.absence_guard import NO_WITNESSES, AbsenceGuard
 from noria.chain.own_offence import KEY_CONFLICT, OwnOffence
 from noria.chain.owner_word import WordNotTaken, give_word, word_file
 from noria.chain.validation_outcome import Ignored
+from noria.consensus.finality import Tally
 from noria.consensus.slashing import AttributedVote, VoteEvidence, encode_evidence
 from noria.consensus.validity import Rejected
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, vote_message
+from noria.consensus.voting import SigningRecord
+from noria.consensus.voting_sets import Pair, VotingSet
+from noria.consensus.weight import Snapshot
 from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import MINER_REGISTRY
 from tests.chain.harness import PARAMETERS, FakeKey, address, chain_of, fast_network, running, state_of
 from tests.chain.transfers import transfer
+from tests.consensus.votes.voter_sets import voters
 from tests.virtual_time import run_virtually
 
 pytestmark = pytest.mark.long
@@ -203,3 +209,18 @@ def test_a_word_that_no_miner_takes_is_withdrawn(tmp_path):
     assert list(tmp_path.iterdir()) == []
     with pytest.raises(WordNotTaken, match="cannot be written"):
         run_virtually(give_word(tmp_path / "missing" / "journal"))
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+async def test_a_miner_that_is_alone_in_a_live_pair_takes_later_miners_as_witnesses(has_expired):
+    final_set = voters(1, 1)
+    founder, joiner = final_set.rows
+    chain = Mock(slot=10 * PARAMETERS.epoch_slots, rules=Mock(parameters=PARAMETERS))
+    chain.importer.thread = asyncio.to_thread
+    view = Mock(snapshot=lambda _: final_set, voting_set=lambda _: VotingSet([Snapshot(2, (founder,))]))
+    guard = AbsenceGuard(chain, founder.miner, Mock(first_vote_epoch=0, record=SigningRecord()), lambda: True)
+    guard.start()
+    tally = Tally(Checkpoint(10, b""), Checkpoint(5, b""), 10 if has_expired else 2, pair=Pair(2, 2))
+    assert not await guard.allows(tally, view)
+    guard.hear(SignedVote(tally.vote, joiner.miner, b""))
+    assert await guard.allows(tally, view) != has_expired

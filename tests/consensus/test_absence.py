@@ -60,6 +60,19 @@ def test_an_old_source_needs_most_other_weight_since_the_latest_absence(miner, e
     assert not absence.allows_source(5, VOTERS)
 
 
+def test_each_snapshot_with_other_miners_needs_its_own_witnesses():
+    alone, two = Snapshot(0, VOTERS.rows[:1]), Snapshot(0, VOTERS.rows[:2])
+    absence = after_slots(160)
+    for miner in MINERS[2:]:
+        absence.hear(miner, 10, 5)
+    assert absence.allows_source(5, alone, VOTERS)
+    assert not absence.allows_source(5, alone, alone)
+    assert not absence.allows_source(5, two, VOTERS)
+    assert not absence.allows_source(5, VOTERS, two)
+    absence.hear(MINERS[1], 10, 5)
+    assert absence.allows_source(5, two, VOTERS)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(1, 1 + 5 * CASES))
 def test_accidents_cost_no_bond_and_finality_returns(seed):

@@ -289,7 +289,7 @@ def test_a_voter_in_jail_is_named() -> None:
 
 
 def test_votes_wait_for_their_snapshot() -> None:
-    with pytest.raises(SnapshotMissing, match="epoch 0"):
+    with pytest.raises(SnapshotMissing, match=r"epochs \[0\]"):
         check_contents(WORLD.rules, RIGHT, View(missing=(0,)))
 
 
