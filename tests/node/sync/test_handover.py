@@ -10,6 +10,10 @@ from noria.bindings.access import ChainAccessError
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.execution.system_contracts import MINER_REGISTRY
+from noria.light.anchors import read_anchor
+from noria.light.step_messages import Wanted, decode_answer, encode_wanted
+from noria.network.errors import Refusal
+from noria.network.light import CLIENT_AGENT
 from noria.node.sync.checkpoint import start
 from noria.node.voters import handover_problem, paired_epochs
 from noria.operate.miner.leaving import LEAVING_EPOCHS, describe_voting
@@ -170,6 +174,28 @@ def test_a_chain_that_started_late_has_steps_once_genesis_has_left_the_pair(tmp_
     run_virtually(story())
 
 
+def test_a_light_client_returns_after_its_only_miner_has_been_replaced(tmp_path):
+    async def story(world):
+        network, node = world.network, world.nodes[0]
+        await (await world.laptop()).close()
+        await network.run_to(EPOCH)
+        await to_registry(network, 1, register_call(world.root, address(1), key(1), "peer", 1, 1), BOND)
+        await world.blocks(2)
+        await to_registry(network, 0, unbond_call(BOND))
+        network.batches.append(network.batches[0])
+        await (await network.add(1)).catch_up(node)
+        await network.run_until(lambda: node.chain.tree.final.epoch >= 6)
+        miners = [[row.miner for row in node.chain.snapshot(epoch).rows] for epoch in (2, 3)]
+        assert miners == [[address(0)], [address(1)]]
+        height = node.chain.payload_at("finalized").number
+        assert await (await world.laptop()).finalised_number() >= height
+        assert not world.warnings
+
+    world = World(tmp_path, 1, win_numerator=1, win_denominator=1)
+    world.network.spec = forked(world.network.spec, 0)
+    run_virtually(world.run(story))
+
+
 def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(tmp_path):
     async def story(world):
         network = world.network
@@ -183,6 +209,16 @@ def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(t
         with pytest.raises(ChainAccessError, match="lacks the chain's fork handover: update Noria"):
             await world.laptop()
         assert not world.warnings
+
+        # Without a recent checkpoint, an outdated light client gets as far as that advice. A node does not.
+        service = world.steps[world.nodes[0]]
+        request = SimpleNamespace(peer="old", data=encode_wanted(Wanted(4, 4, anchor_only=True)))
+        with pytest.raises(Refusal, match="update Noria"):
+            await service.answer(request)
+        service._transport.peers = lambda: [SimpleNamespace(peer="old", agent=CLIENT_AGENT)]
+        anchor, _ = decode_answer(await service.answer(request))
+        old_rules = replace(world.nodes[0].chain.rules, handover_seconds=None)
+        assert read_anchor(old_rules, anchor).checkpoint.epoch == 4
 
     world = World(tmp_path, 1, win_numerator=1, win_denominator=1)
     world.network.spec = forked(world.network.spec, 2 * EPOCH - 1)
