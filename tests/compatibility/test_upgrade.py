@@ -221,10 +221,10 @@ def test_light_clients_cross_the_fork_on_the_fifth_network_or_are_told_to_update
             for outdated in pool.map(lambda user: price(user, **released), ("regular", "newcomer")):
                 assert "update Noria" in outdated.stderr
                 assert "lied" not in outdated.stderr
-        light_folder(network, folder)
         for user in ("regular", "newcomer"):
             updated = price(user)
             assert (updated.returncode, updated.stderr) == (0, "")
+            light_folder(network, folder)  # The first user has updated only Noria.
         assert anchor_epoch(saved.read_bytes()) >= fork
     finally:
         stop_nodes(network, network.nodes)

@@ -39,6 +39,14 @@ def test_a_server_cannot_choose_the_old_rule() -> None:
             read_step(FORKED, anchor, finality)
 
 
+def test_a_client_that_has_learnt_the_fork_from_a_state_never_returns_to_the_old_rule() -> None:
+    encoded = paired_step(9, {7: FOUR, 8: FOUR}).anchor.encoded
+    with pytest.raises(FalseProof):
+        read_anchor(RULES, encoded)
+    with pytest.raises(FalseProof, match="ignores the fork"):
+        check_step(RULES, read_anchor(RULES, encoded, learns_fork=True), step(12))
+
+
 def test_a_server_cannot_choose_the_voters() -> None:
     *fields, (rear, front) = rlp.decode(paired_step(9, {7: FOUR, 8: EXCHANGED}).anchor.encoded)
     for voters in ([], [rear], [front], [front, rear], [rear, rear], [rear, front, front], [rear, [[]]]):

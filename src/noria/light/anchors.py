@@ -56,6 +56,8 @@ class Anchor:
         The epochs whose miners vote on links from the checkpoint; `None` for genesis and before ``handover``.
     voters
         The pair's snapshots, oldest first, except those that are too old to vote or have no stored root.
+    proves_handover
+        Whether the block's state holds a pair, which shows the fork to a verifier whose rules lack it.
     """
 
     checkpoint: Checkpoint
@@ -67,6 +69,7 @@ class Anchor:
     encoded: bytes = field(repr=False, compare=False)
     pair: Pair | None = None
     voters: tuple[Snapshot, ...] = field(default=(), repr=False)
+    proves_handover: bool = False
 
     @property
     def keys_epoch(self) -> int:
@@ -108,7 +111,13 @@ def encode_anchor(
 ) -> bytes:
     """Encode an anchor. ``nodes`` prove `anchor_slots` in the block's state, and `pair_slots` with voters."""
     proof: rlp.RlpItem = [[node] for node in nodes]
-    fields = [integer_to_bytes(epoch), signed_header_fields(header), payload_rlp, row_fields(snapshot), proof]
+    fields: list[rlp.RlpItem] = [
+        integer_to_bytes(epoch),
+        signed_header_fields(header),
+        payload_rlp,
+        row_fields(snapshot),
+        proof,
+    ]
     if voters is not None:
         fields.append([[] if each.rows == snapshot.rows else [row_fields(each)] for each in voters])
     return rlp.encode(fields)
@@ -125,10 +134,13 @@ def without_voters(encoded: bytes) -> bytes:
     return rlp.encode(fields[:5])
 
 
-def read_anchor(rules: ChainRules, encoded: bytes) -> Anchor:
+def read_anchor(rules: ChainRules, encoded: bytes, *, learns_fork: bool = False) -> Anchor:
     """Decode an anchor and check that its parts belong to its root, or raise `FalseProof`.
 
     Anyone can invent a consistent anchor. Compare its checkpoint with a trusted one, or verify a step.
+
+    ``learns_fork`` also accepts a pair if the rules lack ``handover``. A sender gains nothing by that: on a
+    chain without the fork, the pair names only sets that the old format would let it choose.
     """
     with as_false_proof():
         reader = Reader.open(encoded, "anchor", max_bytes=ANCHOR_BYTES_MAX)
@@ -149,14 +161,29 @@ def read_anchor(rules: ChainRules, encoded: bytes) -> Anchor:
         check_root(rules, snapshot, root)
         pair = None
         voters: tuple[Snapshot, ...] = ()
-        if has_pair(rules, epoch):
+        proves_handover = False
+        may_have_pair = learns_fork and rules.handover_epoch is None
+        if has_pair(rules, epoch) or (may_have_pair and not reader.at_end):
+            stored_pair, *_ = proven_words(payload.state_root, nodes, pair_slots())
+            proves_handover = stored_pair != ZERO_HASH
             pair = proven_pair(payload.state_root, nodes, epoch)
             roots = proven_roots(payload.state_root, nodes, live_epochs(rules.parameters, pair, epoch + 1))
             voters = _read_voters(rules, reader.list("voters"), roots, snapshot)
         reader.close()
     checkpoint = Checkpoint(epoch, block_root(rules.genesis_root, header))
     randomness = Randomness(block_epoch, Hash32(eta), Hash32(running))
-    return Anchor(checkpoint, header.slot, payload, payload_rlp, snapshot, randomness, encoded, pair, voters)
+    return Anchor(
+        checkpoint,
+        header.slot,
+        payload,
+        payload_rlp,
+        snapshot,
+        randomness,
+        encoded,
+        pair,
+        voters,
+        proves_handover,
+    )
 
 
 def _read_voters(

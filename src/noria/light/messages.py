@@ -27,11 +27,8 @@ CODES_KNOWN_MAX: Final = 32
 PENDING_MAX: Final = 64
 LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
-OUTDATED: Final = (
-    "this client lacks the chain's fork handover: update Noria, and then run `noria network use` again or"
-    " replace chain.json"
-)
-"""A node's refusal. Released clients show its first 200 characters."""
+OUTDATED: Final = "this client lacks the chain's fork handover: update Noria"
+"""A node's refusal. Its words belong to the protocol: older clients show them, and newer ones ask again."""
 
 _Hash = Annotated[bytes, Meta(min_length=32, max_length=32)]
 _Address = Annotated[bytes, Meta(min_length=20, max_length=20)]

@@ -67,9 +67,9 @@ def encode_finality(
     return rlp.encode([integer_to_bytes(voting_set.epoch), rows, proof, encode_votes(votes)])
 
 
-def read_step(rules: ChainRules, anchor_data: bytes, finality: bytes) -> Step:
+def read_step(rules: ChainRules, anchor_data: bytes, finality: bytes, *, learns_fork: bool = False) -> Step:
     """Decode a step and check all that needs no signature and no trust, or raise `FalseProof`."""
-    anchor = read_anchor(rules, anchor_data)
+    anchor = read_anchor(rules, anchor_data, learns_fork=learns_fork)
     epoch = anchor.checkpoint.epoch
     with as_false_proof():
         if anchor.pair is None:
@@ -161,12 +161,14 @@ def check_step(rules: ChainRules, trusted: Anchor, step: Step, *, trusts_front: 
     Unproven
         If the miners have changed too much. A step to an earlier checkpoint may succeed.
     FalseProof
-        If the step leads backwards, or a signature is invalid.
+        If the step leads backwards or to the old rule, or a signature is invalid.
     """
     before = trusted.checkpoint.epoch
     epoch = step.anchor.checkpoint.epoch
     if epoch <= before:
         raise FalseProof(f"the step to epoch {epoch} does not lead beyond epoch {before}")
+    if trusted.proves_handover and step.anchor.pair is None:
+        raise FalseProof(f"the step to epoch {epoch} ignores the fork handover, which has begun")
     if not leads_to(trusted, step, trusts_front=trusts_front):
         raise Unproven(f"too few miners of epoch {before} have signed the checkpoint of epoch {epoch}")
     # The known keys come first: a forger's own keys can sign enough aggregates to take minutes to verify.

@@ -27,7 +27,8 @@ from noria.light.errors import ConflictingFinality, FalseProof, Unproven, as_fal
 from noria.light.step_messages import LAST_EPOCH, Wanted, decode_answer, encode_wanted
 from noria.light.steps import Step, check_step, read_step
 from noria.network.config import ProtocolSpec
-from noria.network.errors import OverBudget, TransportError
+from noria.network.errors import OverBudget, RequestRefused, TransportError
+from noria.network.light import demands_handover
 from noria.network.peers import PeerId, penalise
 from noria.network.transport import TransportProtocol
 from noria.primitives.times import format_duration
@@ -113,6 +114,9 @@ class StepFollower:
     ``wall`` returns the time in Unix seconds.
     """
 
+    learns_fork = False
+    """Whether to follow ``handover`` if the rules lack it. A node must not, because it executes blocks."""
+
     def __init__(self, rules: ChainRules, transport: TransportProtocol, wall: Callable[[], float]) -> None:
         self.rules = rules
         self.wall = wall
@@ -147,7 +151,7 @@ class StepFollower:
             data, _ = await self._ask(peer, wanted)
             if not data:
                 raise Unproven("it does not have the checkpoint")
-            anchor = await asyncio.to_thread(read_anchor, self.rules, data)
+            anchor = await asyncio.to_thread(read_anchor, self.rules, data, learns_fork=self.learns_fork)
             self._check_epoch(anchor, wanted)
             checked = anchor
         return checked
@@ -269,7 +273,7 @@ class StepFollower:
         anchor, finality = await self._ask(peer, wanted)
         if not anchor:
             return None
-        step = await asyncio.to_thread(read_step, self.rules, anchor, finality)
+        step = await asyncio.to_thread(read_step, self.rules, anchor, finality, learns_fork=self.learns_fork)
         self._check_epoch(step.anchor, wanted)
         return step
 
@@ -290,6 +294,10 @@ class StepFollower:
                 if not pauses:
                     raise
                 await asyncio.sleep(pauses.pop(0))
+            except RequestRefused as refusal:
+                if wanted.knows_handover or not (self.learns_fork and demands_handover(refusal)):
+                    raise
+                wanted = replace(wanted, knows_handover=True)
             else:
                 with as_false_proof():
                     return decode_answer(answer)

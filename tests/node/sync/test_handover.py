@@ -6,11 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.bindings.access import ChainAccessError
+from noria.client.providers.light.folder import Memory, read_folder
 from noria.execution.accounts import dev_accounts
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.light.anchors import read_anchor
+from noria.light.messages import GetHeaders
 from noria.light.step_messages import Wanted, decode_answer, encode_wanted
 from noria.network.errors import Refusal
 from noria.network.light import CLIENT_AGENT
@@ -196,18 +197,22 @@ def test_a_light_client_returns_after_its_only_miner_has_been_replaced(tmp_path)
     run_virtually(world.run(story))
 
 
-def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(tmp_path):
+@pytest.mark.parametrize("has_old_folder", [False, True])
+def test_a_light_client_crosses_the_fork_and_an_outdated_one_is_told_to_update(tmp_path, has_old_folder):
     async def story(world):
         network = world.network
+        if has_old_folder:
+            network.spec = replace(network.spec, forks=network.spec.forks[:-1])
         laptop = await world.laptop()
         await network.run_until(lambda: world.nodes[0].chain.tree.final.epoch >= 4)
         assert (
             await laptop.finalised_number() >= world.nodes[0].chain.store.last_final_before(2 * EPOCH).height
         )
         await laptop.close()
-        network.spec = replace(network.spec, forks=network.spec.forks[:-1])
-        with pytest.raises(ChainAccessError, match="lacks the chain's fork handover: update Noria"):
-            await world.laptop()
+        assert await (await world.laptop()).balance(address(9))
+        assert Memory(tmp_path / "memory").anchor(read_folder(tmp_path / "laptop").rules).proves_handover
+        with pytest.raises(Refusal, match="update Noria"):
+            await world.servers[0].truth(GetHeaders([world.root]))
         assert not world.warnings
 
         # Without a recent checkpoint, an outdated light client gets as far as that advice. A node does not.

@@ -97,7 +97,7 @@ class Memory:
     def anchor(self, rules: ChainRules) -> Anchor | None:
         """Return the saved checkpoint, unless it is missing or damaged."""
         with suppress(OSError, LightError):
-            return read_anchor(rules, _read(self.path / "anchor"))
+            return read_anchor(rules, _read(self.path / "anchor"), learns_fork=True)
         return None
 
     def peers(self) -> tuple[str, ...]:

@@ -13,11 +13,13 @@ from noria.client.providers.light.nodes import GRACE_SECONDS, Node, Nodes, Unans
 from noria.client.providers.node_errors import NodeUnreachable
 from noria.consensus.headers import SIGNED_HEADER_BYTES_MAX, read_signed_header
 from noria.consensus.wire import Reader
-from noria.light.checkpoints import CURRENT_EPOCHS, age_seconds, handover_has_begun, is_recent
+from noria.light.checkpoints import CURRENT_EPOCHS, age_seconds, is_recent
 from noria.light.errors import ConflictingFinality, LightError, Unproven
 from noria.light.headers import HeaderChain
 from noria.light.messages import PAGE_HEADERS, GetHandoverHeaders, GetHeaders, GetPayload, Headers, Payload
+from noria.network.errors import RequestRefused
 from noria.network.first_checkpoint import establish
+from noria.network.light import demands_handover
 from noria.network.peers import PeerId
 from noria.network.steps import Findings, StepFollower
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -39,6 +41,7 @@ BEHIND_BLOCKS: Final = 16
 class _Follower(StepFollower):
     """A `StepFollower` that reports a false step to the user at once, where a node would log it."""
 
+    learns_fork = True  # An upgrade of a group does not change its users' folders.
     accuse: Callable[[PeerId, str], None]
 
     def blame(self, peer: PeerId, reason: str, findings: Findings) -> None:
@@ -232,8 +235,7 @@ class ChainTracker:
         branch = self.chain
         reached = 0
         while True:
-            query = GetHandoverHeaders if handover_has_begun(branch.rules, self._wall()) else GetHeaders
-            answer = await self._nodes.request(node, query(_locator(branch), seen), Headers)
+            answer = await self._headers(node, branch, seen)
             if not is_recent(branch.rules, branch.anchor.keys_epoch, self._wall()):
                 raise Unproven("this machine's checkpoint has expired")
             branch = await asyncio.to_thread(_extend, branch, answer, self._wall())
@@ -250,6 +252,17 @@ class ChainTracker:
         if is_behind or not self.chain.is_fresh(self._wall()):
             self._nodes.rotate(node, "it has no recent block")
         return answer.head
+
+    async def _headers(self, node: Node, branch: HeaderChain, seen: bytes | None) -> Headers:
+        """Ask in the form that older nodes know too, unless the fork is proven or the node demands it."""
+        roots = _locator(branch)
+        if not branch.anchor.proves_handover:
+            try:
+                return await self._nodes.request(node, GetHeaders(roots, seen), Headers)
+            except RequestRefused as refusal:
+                if not demands_handover(refusal):
+                    raise
+        return await self._nodes.request(node, GetHandoverHeaders(roots, seen), Headers)
 
 
 def _locator(chain: HeaderChain) -> list[bytes]:
