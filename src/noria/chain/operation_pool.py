@@ -235,6 +235,9 @@ class OperationPool:
         tally = None if target is None else self._tally(target.state, vote.target.epoch)
         if tally is None or tally.vote != vote:
             return None
+        # Once its pair has expired, a branch chooses its own voters, and each would cost a new snapshot.
+        if tally.pair is None or tally.voting_epoch != tally.pair.front:
+            return None
         return await chain.importer.thread(chain.tree.voting_set, vote.target.root, tally)
 
     # ------------------------------------------------------------ evidence
