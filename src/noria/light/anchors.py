@@ -3,7 +3,7 @@
 ``anchor = rlp(epoch, signed header, payload header, rows, [[trie node]…], [[rows]…])``
 
 The last field lists the snapshots that can finalise the checkpoint. It exists from the fork ``handover`` on.
-The verifier's own rules and the checkpoint's epoch select the format, so a sender cannot choose the old one.
+If the verifier knows of the fork, the checkpoint's epoch selects the format, and a sender cannot choose it.
 """
 
 from __future__ import annotations
