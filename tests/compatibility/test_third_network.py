@@ -24,7 +24,7 @@ from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.forks import DEFENCES, FORKS, HANDOVER, LACKS_DEFENCES, REPAIRS
-from noria.execution.system_contracts import GATEWAY
+from noria.execution.system_contracts import CONSENSUS, GATEWAY
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.content import Content
 from noria.hosting.host.events import Record
@@ -94,7 +94,9 @@ async def test_the_later_forks_change_contracts_and_none_of_their_records(stored
         assert await read_app(access, app.id) == app
         assert await read_founders(access) == founders
         assert await read_retired(access) == []
-        for address in FORKS[REPAIRS].contracts | FORKS[DEFENCES].contracts | FORKS[HANDOVER].contracts:
+        replaced = FORKS[REPAIRS].contracts | FORKS[DEFENCES].contracts | FORKS[HANDOVER].contracts
+        # Every block writes to Consensus.
+        for address in replaced.keys() - {CONSENSUS}:
             before, after = (engine.account(block.hash, address) for block in (old, engine.head))
             assert (after.storage_root, after.balance) == (before.storage_root, before.balance)
             assert after.code_hash != before.code_hash

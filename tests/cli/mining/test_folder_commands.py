@@ -11,17 +11,22 @@ import pytest
 
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import TransactionOverdue, TransactionSender
+from noria.bindings.views import read_view
 from noria.client.providers.rpc_access import RpcAccess
+from noria.execution.contract import Consensus
 from noria.execution.spec.parameters import DEVNET
 from noria.network.file_sources import FILE_NAME
 from noria.node.config import NodeConfig
 from noria.node.storage.data_dir import save_spec
 from noria.operate.miner.folder import DEFAULT_FOLDER, MineFolder
 from noria.operate.miner.local_miner import LocalMiner
+from noria.operate.miner.registration import register_call, send_to_registry
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
 from tests.cli.command_tree import flags, tree
+from tests.contracts.market import key_of
+from tests.contracts.network import bls_key
 from tests.network.public_files import public_chain, signed_file
 from tests.node.served import served
 
@@ -40,7 +45,18 @@ OF_THE_RUNNING_NODE = ["earnings", "oracle status"]
 @pytest.fixture(scope="module")
 def dev():
     with noria_dev("--quiet") as node:
+        skip_epochs(node, 1)
+        asyncio.run(register_another_miner(node.url))
         yield node
+
+
+async def register_another_miner(url):
+    """The registry would not let its only miner leave."""
+    key = key_of(9)
+    async with RpcAccess(url) as access:
+        root = await read_view(access, Consensus, "genesis_root")
+        call = register_call(root, key.address, bls_key(9), "peer", 0, 0)
+        await send_to_registry(access, key, call, DEVNET.bond_min_wei, report=print)
 
 
 @pytest.fixture

@@ -41,8 +41,8 @@ def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_pa
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
     job = noria("job", "run", script, "--replicas", "1", environment=laptop.environment)
     assert (job.returncode, "7777" in job.stdout) == (0, True), job
-    assert noria("miner", "exit", environment=founder.environment).returncode == 0
-    wait_for("the warning", lambda: "this miner is leaving" in founder.run("up").stderr, LIMIT_SECONDS)
+    refused = noria("miner", "exit", environment=founder.environment)
+    assert_one_line_error(refused, 1, "the registry refuses", "Let another miner join first")
 
 
 @pytest.mark.soak
@@ -98,6 +98,7 @@ def test_a_group_from_an_interrupted_lobby_to_a_job(computer: Computers, tmp_pat
     assert running_pid(late.folder) is not None
     leaving = noria("miner", "exit", environment=late.environment)
     assert "4080 NOR can be withdrawn from epoch" in leaving.stdout, leaving
+    wait_for("the warning", lambda: "this miner is leaving" in late.run("up").stderr, LIMIT_SECONDS)
     late.output("down")
     assert_one_line_error(late.run("down", "--remove", "--dir", late.folder), 2, "any bond", "--yes")
     late.output("down", "--remove", "--dir", late.folder, "--yes")

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from noria.bindings.court import views
 from noria.client.disputes import reading
-from noria.execution.spec.forks import DEFENCES, FORKS
+from noria.execution.spec.forks import DEFENCES, FORKS, HANDOVER
 from noria.execution.system_contracts import COURT, MINER_REGISTRY
 from noria.market.jury import duty, run_queue
 from tests.simulation.court.parties import OUTSIDER, Parties
@@ -16,6 +16,7 @@ def the_court_lacks_the_fork() -> None:
 
 def the_registry_lacks_the_fork() -> None:
     del FORKS[DEFENCES].contracts[MINER_REGISTRY]
+    del FORKS[HANDOVER].contracts[MINER_REGISTRY]
 
 
 def the_court_and_its_jurors_are_old() -> None:
