@@ -7,13 +7,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 
-from noria.consensus.voting_sets import VotingSet
-
 from noria._core import Engine
 from noria.consensus.bitfield import bits_of
 from noria.consensus.headers import BlockHeader, SignedHeader
 from noria.consensus.validity import ChainRules
 from noria.consensus.votes import AggregatedVote, Checkpoint, Vote, encode_votes, vote_message
+from noria.consensus.voting_sets import VotingSet
 from noria.consensus.weight import Snapshot, SnapshotRow, snapshot_root
 from noria.execution.spec.chain_spec import dev_spec
 from noria.execution.spec.parameters import DEVNET
