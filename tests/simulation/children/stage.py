@@ -10,7 +10,7 @@ from noria.childchain.follower.service import WATCHER_DUTIES, Follower
 from noria.childchain.hub import calls, periods
 from noria.childchain.replica.chain import Replica
 from noria.execution.spec.chain_spec import GenesisAccount
-from noria.execution.spec.forks import FORKS_AT_GENESIS
+from noria.execution.spec.forks import DEFENCES, FORKS
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.types import NOR
@@ -51,8 +51,9 @@ class Stage:
 
     @classmethod
     async def open(cls, world: World, fork: Fork | None) -> "Stage":
-        *earlier, (newest, _) = FORKS_AT_GENESIS
-        forks = (*earlier, (newest, 0 if fork is None else START + fork.hours * HOUR))
+        start = 0 if fork is None else START + fork.hours * HOUR
+        first = list(FORKS).index(DEFENCES)
+        forks = tuple((name, start if index >= first else 0) for index, name in enumerate(FORKS))
         alloc = {
             **parent_spec().alloc,
             STRANGER.address: GenesisAccount(balance=10**6 * NOR),
