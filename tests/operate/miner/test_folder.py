@@ -109,7 +109,7 @@ def test_without_its_password_nothing_is_made_anew(tmp_path: Path) -> None:
 
 
 def test_a_missing_miner_is_reported(tmp_path: Path) -> None:
-    with pytest.raises(BadArgument, match="contains no miner"):
+    with pytest.raises(BadArgument, match=r"contains no miner.*--config"):
         read_account(tmp_path)
     (tmp_path / ACCOUNT).mkdir()
     (tmp_path / PASSWORD).write_text("secret\n")

@@ -207,7 +207,10 @@ def read_account(folder: Path) -> PrivateKey:
         If the account cannot be decrypted.
     """
     if not (folder / ACCOUNT).is_dir():
-        raise BadArgument(f"{folder} contains no miner: pass the miner's folder with --dir")
+        raise BadArgument(
+            f"{folder} contains no miner: pass the miner's folder with --dir. For a node of a local network,"
+            " `noria miner` takes --config with its file, such as noria-network/node-1.toml"
+        )
     # The BLS key stays unread: a miner that has lost it must still get its bond back.
     password = read_password_file(folder / PASSWORD)
     store = Keystore(folder / ACCOUNT)
