@@ -60,6 +60,13 @@ async def a_large_cap_pays_no_false_demand(world):
         assert budget.allowed <= 2 * budget.received < budget.cap / 4
 
 
+async def waiting_makes_no_false_demand_credible(world):
+    stage = public_stage(world, "CC")
+    await finish(stage, Hold(100), Ask(180, at="reveal"), Submit(6, (3,)))
+    for budget in stage.runner.budget.assignments.values():
+        assert budget.allowed - budget.received <= 8 * 3 * SECOND * PRICE
+
+
 async def a_demand_that_was_met_is_reported_before_it_is_cashed(world):
     stage = public_stage(world, "CH", has_runtime=False)
     await finish(stage, Ask(1_000, at="reveal"), Submit(1, (20,)))
@@ -125,6 +132,7 @@ async def miners_run_the_blocked_units(stage: JobStage) -> None:
     "story",
     [
         a_large_cap_pays_no_false_demand,
+        waiting_makes_no_false_demand_credible,
         a_demand_that_was_met_is_reported_before_it_is_cashed,
         a_standing_demand_causes_no_flood_of_orders,
         honest_long_calls_are_paid_although_this_machine_overtakes_them,

@@ -398,8 +398,8 @@ class UnitState:
         Reasons why replicas failed, and the keys of their assignments.
     age
         The unit's position in the order of submission.
-    need
-        Fuel for which money is reserved.
+    need, trusted_fuel
+        Fuel for which money is reserved, and the part of it that does not rest on the miners' delay.
     trial, trial_failed
         The local measurement of the unit's fuel, if any, and whether this machine has failed at one.
     confirmed_fuel
@@ -436,6 +436,7 @@ class UnitState:
     failed_by: set[int] = field(default_factory=set)
     age: int = 0
     need: int = 0
+    trusted_fuel: int = 0
     trial: Trial | None = None
     trial_failed: bool = False
     confirmed_fuel: int = 0

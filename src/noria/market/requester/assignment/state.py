@@ -607,7 +607,7 @@ class AssignmentState:
             expected_fuel=self.budget.expected_fuel or self._events.expected_fuel,
             needed=self._believed_total() if is_covered else 0,
             awaited_fuel=sum(claim.signed.receipt.fuel for claim in claims if claim is not None),
-            reserved_fuel=max((state.need for state in states), default=0),
+            reserved_fuel=max((state.trusted_fuel for state in states), default=0),
         )
 
     def _believed_total(self) -> int:

@@ -129,7 +129,8 @@ class PaymentDemands:
         return self._is_small(replica.index, fuel, state) or fuel <= self._confirmed_fuel(replica, fuel)
 
     def _is_small(self, index: int, fuel: int, state: UnitState) -> bool:
-        if self._budget is None or fuel <= RESERVED_FACTOR * (_measured_fuel(state) or state.need):
+        reserved = state.trusted_fuel if self._can_try(state) else state.need
+        if self._budget is None or fuel <= RESERVED_FACTOR * (_measured_fuel(state) or reserved):
             return True
         if fuel > SMALL_FUEL and self._can_try(state):
             return False

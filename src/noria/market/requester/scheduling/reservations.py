@@ -69,13 +69,20 @@ class Reservations:
             return UNLIMITED
         return max(LONG_FUEL_MIN, self._budget.total // sum(prices))
 
-    def need(self, state: UnitState) -> int:
-        """Return the fuel to reserve: the lowest claim, else a trial's result, else an estimate."""
+    def estimate(self, state: UnitState) -> None:
+        """Update the fuel that is reserved for a unit, and the part of it that vouchers may trust."""
+        assert state.unit is not None
+        state.need = self._fuel(state, state.need, self._probes.seconds(state.unit))
+        # Miners choose how long they take, so their delay must not justify a payment.
+        state.trusted_fuel = self._fuel(state, state.trusted_fuel, 0)
+
+    def _fuel(self, state: UnitState, believed: int, seconds: float) -> int:
+        """Return the lowest claim, else a trial's result, else an estimate after a wait of `seconds`."""
         unit = state.unit
         assert unit is not None
         # One miner's claim must not raise the caps of the others, beyond what was believed before it.
         claimed = [
-            min(replica.claim.signed.receipt.fuel, max(replica.asked, state.need))
+            min(replica.claim.signed.receipt.fuel, max(replica.asked, believed))
             for replica in state.replicas
             if replica.claim is not None
         ]
@@ -84,7 +91,7 @@ class Reservations:
         if state.trial is not None and state.trial.fuel:
             return state.trial.fuel
         expected = self._estimates.expected(unit)
-        fuel = self._estimates.guess(unit, self._probes.seconds(unit)) if expected is None else expected
+        fuel = self._estimates.guess(unit, seconds) if expected is None else expected
         # An ordered unit keeps its limit, although its function may since have got a higher one.
         return min(fuel, state.fuel_limit) if state.replicas else fuel
 
@@ -106,7 +113,7 @@ class Reservations:
         """
         if not state.replicas and self._clock() < self._start_at:
             return []
-        state.need = self.need(state)
+        self.estimate(state)
         chosen = assignments[:count]
         if not funds.can_pay(chosen, state.need):
             # Money cannot move between caps, so prefer the assignments with the most left.
@@ -146,6 +153,7 @@ class Reservations:
                 return False
             if may_do and not state.trial.is_unaffordable:
                 state.need = least
+                state.trusted_fuel = least
                 return True
         self._unaffordable += 1
         self._give_up(state, assignments, max(least, state.need))

@@ -249,7 +249,7 @@ class Scheduler:
                 # With its current limit the unit would only run out of fuel.
                 self._table.withdraw(state)
             else:
-                state.need = self._reservations.need(state)
+                self._reservations.estimate(state)
         self._table.backlog.resume(kind)
         self._reservations.shed_excess()
         self.fill()
