@@ -14,7 +14,8 @@ from tests.simulation.kernel.storms import assert_holds
 @pytest.mark.long
 def test_fixed_seeds():
     # Seed 17 has false demands. In 398, a straggler that was dropped to save money is needed again.
-    assert_holds(SCENARIO, [1, 2, 3, 17, 398])
+    # In 1293, a duplicate takes the last miner that could replace a silent one.
+    assert_holds(SCENARIO, [1, 2, 3, 17, 398, 1293])
 
 
 @pytest.mark.soak

@@ -59,8 +59,23 @@ class LateReplicaWatch:
         for state in list(self._table.active):
             for replica in state.live():
                 limit = self._drawn_limit(state, stuck) if replica.is_drawn else usual
-                if not state.ended and not replica.is_dropped and self._waited(replica) > limit:
+                if state.ended or replica.is_dropped:
+                    continue
+                if self._waited(replica) > limit or self._is_stranded(replica):
                     self._on_late(replica)
+
+    def _is_stranded(self, replica: Replica) -> bool:
+        """Return whether a unit still waits for a silent miner although enough others have answered.
+
+        A duplicate of another seat may have taken the last miner, so that this seat can get none.
+        """
+        if replica.has_answered or self._clock() - self._due_since(replica) <= self._patience:
+            return False
+        state = replica.state
+        return (
+            self._verifier.can_run(state)
+            and sum(each.has_answered for each in state.live()) >= state.required
+        )
 
     def _waited(self, replica: Replica) -> float:
         if replica.waits_since is None or not (replica.is_drawn or replica.commitment is not None):
