@@ -28,6 +28,7 @@ from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.tree import KnownBlock
 from noria.chain.recovery import open_chain
 from noria.consensus.blocks import Block, decode_block
+from noria.consensus.fork_choice import descends
 from noria.consensus.validity import Accepted, BlockState
 from noria.consensus.votes import Checkpoint, SignedVote, Vote, encode_signed_vote, vote_message
 from noria.execution.consensus_state import ConsensusState
@@ -263,13 +264,18 @@ class Histories(NetworkMachine):
 
     async def restart(self, node: Mortal, engine_is_lost: bool) -> None:
         chain = node.chain
-        before = {known.root: known for known in chain.tree}, chain.tree.final, chain.head.root
+        before = {known.root: known for known in chain.tree}, chain.tree.final
+        head = chain.head.root
+        voted = [each.root for each in chain.selector.voted if descends(chain.tree.nodes, head, each.root)]
         await node.stop()
         if engine_is_lost:
             shutil.rmtree(node.folder / "engine")
         await node.rise(0.0, NEVER)
         chain = node.chain
-        assert ({known.root: known for known in chain.tree}, chain.tree.final, chain.head.root) == before
+        assert ({known.root: known for known in chain.tree}, chain.tree.final) == before
+        # Votes that no block includes are lost, and they may have chosen the head.
+        if all(descends(chain.tree.nodes, chain.head.root, target) for target in voted):
+            assert chain.head.root == head
 
     @precondition(lambda self: self.epochs_lost < EPOCHS_LOST_MAX and not self.network.cut)
     @rule(epochs=st.integers(1, 2))
