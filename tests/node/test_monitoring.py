@@ -182,6 +182,8 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
         peer.serve(topics.status, answer)
         peer.serve(topics.range, think)
         await eventually(lambda: any(info.agent for info in peer.peers()))
+        # The answer to the node's first question could otherwise overwrite a later claim.
+        await eventually(lambda: node.sync.has_peer_status)
 
         async def claim(wanted: int) -> None:
             nonlocal height
