@@ -38,7 +38,10 @@ LEFT_OUT = {
     "test_pool_worker_lifetime": "it reads the process ids of private workers",
 }
 """The tests that Noria fails on purpose, with the reasons. `test_pool.py` covers the last two subjects."""
-LEFT_OUT_IN_SANDBOX = {"test_map_no_failfast": "it times a call's sleep, which returns at once"}
+LEFT_OUT_IN_SANDBOX = {
+    "test_map_no_failfast": "it times a call's sleep, which returns at once",
+    "test_async_timeout": "it expects a call's sleep to outlast a time-out",
+}
 
 
 @pytest.mark.parametrize("tier", ["sandbox", "native"])
