@@ -77,11 +77,11 @@ class VotingSet:
         return hash(self.snapshots)
 
     def position(self, miner: Address) -> int | None:
-        """Return a miner's index in vote bitfields, or `None` if it is no voter."""
+        """Return a miner's index in vote bitfields, or `None` if it is not a voter."""
         return self._positions.get(miner)
 
     def row(self, miner: Address) -> SnapshotRow | None:
-        """Return a miner's row, or `None` if it is no voter."""
+        """Return a miner's row, or `None` if it is not a voter."""
         position = self._positions.get(miner)
         return None if position is None else self.rows[position]
 
