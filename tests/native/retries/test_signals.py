@@ -89,7 +89,7 @@ def test_a_signal_gives_no_time_beyond_the_limit(executor):
 def test_a_call_that_may_have_stopped_early_does_not_count_as_finished_silently(executor):
     view = executor.options(checkpoint="run/", signal="USR1@59")
     with pytest.warns(FileNotWritten, match="counts as finished"):
-        view.submit_command(["sh", "-c", "trap 'kill $!; exit 0' USR1; sleep 100 & wait"]).result()
+        view.submit_command(["sh", "-c", "trap 'kill $!; wait; exit 0' USR1; sleep 100 & wait"]).result()
 
 
 @pytest.mark.slow
