@@ -28,6 +28,8 @@ STALL_FACTOR = 20
 
 The client waits ten times as long as a unit usually takes, and longer for each further duplicate.
 """
+HELD_SECONDS = 2_000
+"""Without a runtime, the client believes for this long that a miner works on the highest fuel limit."""
 
 
 async def play(world: World, steps: list) -> JobStage:
@@ -45,6 +47,8 @@ async def play(world: World, steps: list) -> JobStage:
         if not has_moved and not stage.hire.has_runtime and referee.is_budget_captured():
             # No miner can be paid, and this machine cannot run the units instead.
             return stage
+        if not has_moved and not stage.hire.has_runtime:
+            has_moved = await world.until(lambda seen=seen: stage.progress_at > seen, HELD_SECONDS, pause=1)
         world.require(has_moved, "the job finishes", f"{scheduler.live} units wait")
         if now() > calm_at:
             stage.cartel.give_up()

@@ -15,7 +15,8 @@ from tests.simulation.kernel.storms import assert_holds
 def test_fixed_seeds():
     # Seed 17 has false demands. In 398, a straggler that was dropped to save money is needed again.
     # In 1293, a duplicate takes the last miner that could replace a silent one.
-    assert_holds(SCENARIO, [1, 2, 3, 17, 398, 1293])
+    # In 3221, only colluders that fail a unit could decide it. In 752, the last miner only reports work.
+    assert_holds(SCENARIO, [1, 17, 398, 752, 1293, 3221])
 
 
 @pytest.mark.soak

@@ -79,6 +79,7 @@ class Watchdog:
         self._clock = clock
         self._patience = patience
         self._timer = StallTimer(patience, clock)
+        self._work_timer = StallTimer(inf, clock)
         self._reported: set[Hashable] = set()
         self._cut_off_at = -inf
         # A user who has raised the patience wants to wait for the miners.
@@ -207,20 +208,22 @@ class Watchdog:
     def _check_progress(self, signs: Hashable) -> None:
         scheduler = self._scheduler
         counts = self._scheduler.counts
-        is_moving = (
-            not scheduler.live
-            or scheduler.is_running_locally
-            or scheduler.placement.awaits_runtime
-            # A benched miner has no units, whatever it reports.
-            or any(each.is_at_work and each.index not in scheduler.benched for each in self._assignments)
-        )
+        is_moving = not scheduler.live or scheduler.is_running_locally or scheduler.placement.awaits_runtime
         progress = (counts.done, counts.failed, counts.stopped, counts.messages, len(self._assignments))
-        self._timer.observe((signs, progress), is_moving=is_moving)
+        self._work_timer.seconds = self._timer.seconds + scheduler.credible_work_seconds
+        self._work_timer.observe((signs, progress), is_moving=is_moving)
+        # A benched miner has no units, whatever it reports.
+        is_at_work = any(
+            each.is_at_work and each.index not in scheduler.benched for each in self._assignments
+        )
+        is_believed = is_at_work and not self._work_timer.is_over
+        self._timer.observe((signs, progress), is_moving=is_moving or is_believed)
         if self._timer.should_notify():
             self._notices.waiting(first_line(explain(self._view())))
         if self._timer.is_over:
             view = self._view()
-            message = stalled_message(explain(view), self._timer.waited)
+            waited = self._work_timer.waited if is_at_work else self._timer.waited
+            message = stalled_message(explain(view), waited, is_at_work=is_at_work)
             if exhaustion := self._exhaustion():
                 message += f" No other miner can be drawn, because {exhaustion}."
             LOGGER.warning("job %s has stalled", view.job)

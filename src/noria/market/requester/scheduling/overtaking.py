@@ -69,7 +69,8 @@ class LateReplicaWatch:
 
         A duplicate of another seat may have taken the last miner, so that this seat can get none.
         """
-        if replica.has_answered or self._clock() - self._due_since(replica) <= self._patience:
+        # Excuses do not count, because a miner can provoke them with its other units.
+        if replica.has_answered or self._clock() - replica.ordered_at <= self._patience:
             return False
         state = replica.state
         return (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Final
 
 from noria.market.requester.budget import JobBudget
@@ -54,6 +54,7 @@ class Reservations:
         self._clock = clock
         self._spent_since: float | None = None
         self._start_at = 0.0
+        self._demanded_kinds: set[Hashable] = set()
         self._unaffordable = 0
 
     def funds(self) -> UnreservedFunds:
@@ -75,6 +76,9 @@ class Reservations:
         state.need = self._fuel(state, state.need, self._probes.seconds(state.unit))
         # Miners choose how long they take, so their delay must not justify a payment.
         state.trusted_fuel = self._fuel(state, state.trusted_fuel, 0)
+        if state.unit.kind in self._demanded_kinds:
+            # This estimate rests on demands alone, so it counts as little as that of an unknown kind.
+            state.trusted_fuel = min(state.trusted_fuel, state.unit.base_limit)
 
     def _fuel(self, state: UnitState, believed: int, seconds: float) -> int:
         """Return the lowest claim, else a trial's result, else an estimate after a wait of `seconds`."""
@@ -153,7 +157,7 @@ class Reservations:
                 return False
             if may_do and not state.trial.is_unaffordable:
                 state.need = least
-                state.trusted_fuel = least
+                state.trusted_fuel = min(state.trusted_fuel, least)
                 return True
         self._unaffordable += 1
         self._give_up(state, assignments, max(least, state.need))
@@ -218,6 +222,7 @@ class Reservations:
         if min(reported) == max(reported):
             assert state.unit is not None
             self._estimates.learn(state.unit.kind, reported[0], state.unit.calls)
+            self._demanded_kinds.add(state.unit.kind)
             self._unaffordable += 1
             self._give_up(
                 state, [self._table.assignments[replica.index] for replica in replicas], reported[0]

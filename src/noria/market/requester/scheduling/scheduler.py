@@ -10,6 +10,7 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Callable, Coroutine, Hashable, Iterable
+from math import inf
 from secrets import SystemRandom
 from typing import Any, Final
 
@@ -22,7 +23,12 @@ from noria.market.requester.scheduling.placement import MinerEligibility, object
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.reservations import Reservations
 from noria.market.requester.scheduling.seating import Choice, SeatAllocator
-from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS, STUCK_FACTOR, StragglerDetector
+from noria.market.requester.scheduling.timeouts import (
+    FUEL_PER_SECOND_MIN,
+    PATIENCE_SECONDS,
+    STUCK_FACTOR,
+    StragglerDetector,
+)
 from noria.market.requester.scheduling.unit_table import UnitTable
 from noria.market.requester.units import Claim, Replica, UnitState, WorkUnit
 from noria.market.requester.verification.cover import CourtLimits
@@ -208,6 +214,20 @@ class Scheduler:
         return STUCK_FACTOR * self._stragglers.usual_seconds if is_owed else 0.0
 
     @property
+    def credible_work_seconds(self) -> float:
+        """How long mere reports of work keep the job from stalling.
+
+        Where no local run can overtake a miner, it could report work for ever. The fuel limits bound that
+        wait once other miners have answered or sit out. Until then, all miners may simply be busy.
+        """
+        active = self._table.active
+        unchecked = [state for state in active if not self._verifier.can_run(state)]
+        is_answered = any(each.has_answered for state in unchecked for each in state.replicas)
+        if not unchecked or not (is_answered or self.benched):
+            return inf
+        return max(state.fuel_limit for state in active) / FUEL_PER_SECOND_MIN
+
+    @property
     def expected_fuel(self) -> float | None:
         """Mean fuel of the finished units; None before the first."""
         return self.counts.fuel / self.counts.done if self.counts.done else None
@@ -374,7 +394,10 @@ class Scheduler:
             if index not in state.failed_by and not self.seating.has_left(index)
             if not objection(assignment, state)
         }
-        return len(others | holders) >= state.required
+        seats = {replica.seat for replica in state.live()}
+        # A duplicate can move to one of the first seats, but never casts a dispute's deciding vote.
+        moving = min(len(holders) - len(seats), len(set(range(state.replicas_min)) - seats))
+        return len(seats) + moving + len(others - holders) >= state.required
 
     def on_returned(self, replica: Replica) -> None:
         """Order a replica again that could not start, without counting a failure."""

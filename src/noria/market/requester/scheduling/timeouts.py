@@ -19,6 +19,8 @@ STRAGGLER_SECONDS: Final = 1.0
 STUCK_FACTOR: Final = 10.0
 STUCK_SECONDS: Final = 30.0
 """The `STUCK` limits apply instead while other units wait or data moves, and before the first measurement."""
+FUEL_PER_SECOND_MIN: Final = 5 * 10**8
+"""The slowest pace that explains a long run: that of a juror, which is a twentieth of the usual one."""
 DURATION_SAMPLES: Final = 128
 """Number of recent replicas from which the median is taken."""
 
@@ -83,10 +85,11 @@ def first_line(explanation: Explanation) -> str:
     return " ".join([explanation.summary, *(reason.message for reason in reasons)])
 
 
-def stalled_message(explanation: Explanation, seconds: float) -> str:
+def stalled_message(explanation: Explanation, seconds: float, *, is_at_work: bool = False) -> str:
     """Return the message of a `JobStalled` error."""
+    work = "although miners report work on the job" if is_at_work else "and no miner is working on the job"
     return (
-        f"nothing has happened for {seconds:.0f} seconds, and no miner is working on the job. "
+        f"nothing has happened for {seconds:.0f} seconds, {work}. "
         f"{explanation}\nResubmit the calls when miners are back, hire others (a higher max_price, more "
         "miners), or wait longer (patience=…)."
     )
