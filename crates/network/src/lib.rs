@@ -20,6 +20,7 @@ mod events;
 mod gossip;
 mod gossip_watch;
 mod identity;
+mod negotiation;
 mod network;
 mod peers;
 mod permits;

@@ -22,6 +22,7 @@ use crate::dialer::{Backoff, Dialer};
 use crate::events::{EventQueue, Failure, FailureKind};
 use crate::gossip::{KnownTopics, PendingMessages, Verdict};
 use crate::identity::keypair;
+use crate::negotiation;
 use crate::permits::Permits;
 use crate::pings::Pings;
 use crate::relay_client::{RelayClient, root_cause};
@@ -101,6 +102,7 @@ impl Network {
             let _context = runtime.enter();
             let settings = libp2p_swarm::Config::with_tokio_executor()
                 .with_idle_connection_timeout(IDLE)
+                .with_substream_upgrade_protocol_override(negotiation::VERSION)
                 .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
             let (circuits, relay_client) = libp2p_relay::client::new(own);
             let behaviour =

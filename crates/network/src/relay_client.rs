@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::addresses;
 use crate::dialer::{Dial, Target};
 use crate::events::{Event, Failure, FailureKind, NoticeKind};
+use crate::negotiation::{causes, is_rejection};
 use crate::peers::describe_dial_error;
 use crate::service::Service;
 
@@ -171,12 +172,12 @@ impl Service {
 }
 
 /// The innermost cause of a transport's error, with a relay's refusals in plain words.
-pub fn root_cause(mut error: &(dyn Error + 'static)) -> String {
-    while let Some(source) = error.source() {
-        error = source;
+pub fn root_cause(error: &(dyn Error + 'static)) -> String {
+    if is_rejection(error) && causes(error).any(|cause| cause.is::<ReserveError>() || cause.is::<ConnectError>()) {
+        return NOT_A_RELAY.to_owned();
     }
+    let error = causes(error).last().unwrap_or(error);
     match (error.downcast_ref::<ReserveError>(), error.downcast_ref::<ConnectError>()) {
-        (Some(ReserveError::Unsupported), _) | (_, Some(ConnectError::Unsupported)) => NOT_A_RELAY,
         (Some(_), _) => "the relay is full or does not relay for this peer: use another relay",
         (_, Some(ConnectError::NoReservation)) => "the peer has no reservation at the relay",
         (_, Some(ConnectError::ResourceLimitExceeded)) => "the relay has no free circuit: retry later",

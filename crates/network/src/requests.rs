@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::config::Protocol;
 use crate::events::{Event, EventQueue, Failure, FailureKind};
+use crate::negotiation::is_rejection;
 use crate::permits::{Permit, Share};
 use crate::streams::Substream;
 use crate::time_limit::TimeLimit;
@@ -162,6 +163,9 @@ pub async fn ask<S: AsyncRead + AsyncWrite + Unpin>(
         Either::Right((read, _)) => (Err(io::Error::from(io::ErrorKind::ConnectionReset)), read),
     };
     if let Err(error) = read {
+        if is_rejection(&error) {
+            return Err(Failure::new(FailureKind::Unsupported, "the peer does not support this protocol"));
+        }
         return Err(broken(written.err().unwrap_or(error)));
     }
     match kind[0] {

@@ -19,6 +19,7 @@ use crate::dialer::{Dial, Dialer, Target};
 use crate::events::{Event, EventQueue, Failure, FailureKind};
 use crate::gossip::{self, KnownTopics, PendingMessages, Verdict};
 use crate::gossip_watch::GossipEnded;
+use crate::negotiation::is_rejection;
 use crate::peers::Link;
 use crate::permits::Permits;
 use crate::pings::Pings;
@@ -365,7 +366,7 @@ impl Service {
                         view.round_trip = Some(time);
                     }
                 }
-                Err(libp2p_ping::Failure::Unsupported) => self.pings.forget(connection),
+                Err(failure) if is_rejection(&failure) => self.pings.forget(connection),
                 Err(_) => self.close_connection(connection, CloseReason::PingTimeout),
             },
             BehaviourEvent::GossipWatch(GossipEnded { connection }) => {

@@ -76,6 +76,10 @@ impl AsyncRead for Substream {
             // A relay cuts a circuit at its limit, so a truncated frame is not the peer's fault.
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
+        if matches!(&read, Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof) {
+            // The stream ended before the peer confirmed the protocol, so the peer has sent no malformed response.
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         if read.is_ready() {
             return read;
         }
@@ -255,11 +259,8 @@ impl ConnectionHandler for Handler {
             ConnectionEvent::DialUpgradeError(DialUpgradeError { error, info: Open { reply, .. } }) => {
                 let failure = match error {
                     StreamUpgradeError::Timeout => Failure::new(FailureKind::Timeout, "opening a stream timed out"),
-                    StreamUpgradeError::NegotiationFailed => {
-                        Failure::new(FailureKind::Unsupported, "the peer does not support this protocol")
-                    }
-                    StreamUpgradeError::Io(error) => Failure::new(FailureKind::NotConnected, error.to_string()),
-                    StreamUpgradeError::Apply(never) => match never {},
+                    // Negotiation is lazy, so only a read can show that the peer lacks the protocol.
+                    error => Failure::new(FailureKind::NotConnected, error.to_string()),
                 };
                 let _ = reply.send(Err(failure));
             }
