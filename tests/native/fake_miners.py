@@ -10,7 +10,15 @@ import msgspec
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
-from noria.market.messages import Failure, NativeOffer, Piece, Read, decode_request
+from noria.market.messages import (
+    RECALLED,
+    TRANSFER_VERSION,
+    Failure,
+    NativeOffer,
+    Piece,
+    Read,
+    decode_request,
+)
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.notices import JobNotices
@@ -49,7 +57,7 @@ def folder_of(content: bytes) -> Folder:
 
 
 class Miner(fakes.FakeMiner):
-    """Runs calls on its cores. Its attributes set its faults."""
+    """Runs calls on its cores. Its attributes set its faults. It has 0.5.0 unless it `is_current`."""
 
     def __init__(self, number: int, cores: int = 1, memory: int = 64 * GIB, **attributes) -> None:
         super().__init__(
@@ -60,7 +68,9 @@ class Miner(fakes.FakeMiner):
         self.slowness, self.busy_until, self.free_nonces = 1.0, 0.0, set()
         self.change_chunk = lambda data: data
         self.begun, self.reads, self.running, self.queued, self.most_running = [], [], 0, 0, 0
+        self.is_current, self.latency, self.orders = False, LATENCY_SECONDS, []
         vars(self).update(attributes)
+        self.free_cores = asyncio.Semaphore(cores if self.is_current else 10**6)
         self.assignments = _Assignments()
 
     @property
@@ -77,6 +87,7 @@ class Miner(fakes.FakeMiner):
         self.queued += 1
         try:
             await asyncio.sleep(max(0, self.busy_until - now()))
+            await self.free_cores.acquire()
         finally:
             self.queued -= 1
         seconds = float(call.command[1]) * self.slowness
@@ -87,10 +98,11 @@ class Miner(fakes.FakeMiner):
             await asyncio.sleep(seconds)
         finally:
             self.running -= 1
+            self.free_cores.release()
         return Outcome(self.status, output, b"a log", call.fuel(int(1000 * seconds)), seconds)
 
     async def handle(self, data, session_key, peer):
-        await asyncio.sleep(LATENCY_SECONDS)
+        await asyncio.sleep(self.latency)
         if isinstance(request := decode_request(data), Read) and request.chunk:
             await asyncio.sleep(self.behaviour.chunk_seconds)
         return await super().handle(data, session_key, peer)
@@ -111,6 +123,24 @@ class Side(fakes.FakeAssignment):
     """A miner's side of the job. Like a real one, it reports each change once."""
 
     told = None
+
+    def welcome(self):
+        welcome = super().welcome()
+        return (
+            msgspec.structs.replace(welcome, version=TRANSFER_VERSION) if self.miner.is_current else welcome
+        )
+
+    def order(self, order):
+        self.miner.orders.append(len(order.units))
+        return super().order(order)
+
+    async def collect(self, collect):
+        assert self.miner.is_current or collect.recall is collect.gather_milliseconds is msgspec.UNSET
+        for number in self.units.keys() & (collect.recall or ()):
+            if split_input(self.units[number].data)[0].nonce not in self.miner.begun:
+                self.units.pop(number).task.cancel()
+                self.failures[number] = Failure(number, RECALLED)
+        return await super().collect(collect)
 
     async def run(self, entry):
         if not self.miner.failure:
@@ -177,9 +207,13 @@ def call_of(seconds: float = 1, *, limit: int = 3600, cores: int = 1, memory: in
 class Submitted(asyncio.Future):
     """A unit, and the future of its result."""
 
-    def __init__(self, call: Call, folder=None, *, releases: bool = True) -> None:
+    def __init__(self, call: Call, folder=None, *, releases: bool = True, data: bytes = b"") -> None:
         super().__init__()
-        self.call, self.error = call, None
+        self.call, self.error, self.is_running = call, None, False
+
+        def on_start():
+            self.is_running = True
+            return True
 
         def on_result(result):
             self.set_result(result)
@@ -190,9 +224,15 @@ class Submitted(asyncio.Future):
             self.error = error
             self.set_result(None)
 
-        parts = (make_part(pack_header(call)),)
+        parts = tuple(make_part(each) for each in (pack_header(call), data) if each)
         self.unit = WorkUnit(
-            PROGRAM, parts, call.fuel_limit, on_result=on_result, on_error=on_error, folder=folder
+            PROGRAM,
+            parts,
+            call.fuel_limit,
+            on_result=on_result,
+            on_error=on_error,
+            on_start=on_start,
+            folder=folder,
         )
 
 
@@ -249,7 +289,7 @@ def config_of(miners, budget=10_000 * NOR, replicas=1, first=None, patience=300.
 async def native_job(
     *miners: Miner, journal=None, spool=None, warn=print, queue=QUEUE_SECONDS, **options
 ) -> AsyncIterator[World]:
-    """Run a job. At its end, check that no miner may charge more than its receipts."""
+    """Run a job. At its end, check that no miner may charge more than its receipts and a small advance."""
     config = config_of(miners, **options)
     chain = Chain(list(miners), money=10**6 * NOR, block_seconds=2.0)
     job = NativeJob(
@@ -274,4 +314,5 @@ async def native_job(
     assert sum(row.cap for row in chain.rows) + chain.job_now.free == int(job.view().budget)
     for miner, row in zip(miners, chain.rows, strict=True):
         for side in miner.assignments.values():
-            assert side.earned == side.allowed <= row.cap
+            advance = 3 * CORE_SECOND * miner.machine.cores if miner.is_current else 0
+            assert side.earned <= side.allowed <= min(side.earned + advance, row.cap)

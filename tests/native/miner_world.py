@@ -43,7 +43,8 @@ class FakeRun(Run):
             self.settle(MachineFailure("stopped"))
 
     def end(self, stdout: bytes = b"out", *, file: bytes = b"", milliseconds: int = 1_000) -> None:
-        self.spool.write_bytes(file)
+        if file:
+            self.spool.write_bytes(file)
         folder = Folder([Entry("new", len(file), (blob_id(file),))]) if file else EMPTY_FOLDER
         self.settle(Ended(Status.OK, pack_output(stdout, folder), b"log", milliseconds))
 

@@ -156,6 +156,38 @@ async def test_a_call_is_paid_for_its_reserved_cores_and_its_files_can_be_read(w
     assert (world.status("kept"), len(world.runs)) == (0, 1)
 
 
+async def test_a_small_result_needs_no_file_and_survives_a_restart(world):
+    boss = await world.hire()
+    await boss.order(call(boss, 0))
+    (await world.run(0)).end(b"small")
+    await world.until(lambda: world.status("kept"))
+    await world.miner.restart()
+    await boss.hello(details=NATIVE_DETAILS)
+    await boss.order(call(boss, 0), voucher=RICH)
+    await boss.collect_all(1)
+    assert await boss.read(0, 0) == boss.results[0].output == pack_output(b"small", EMPTY_FOLDER)
+    assert (boss.results[0].log, world.files(), len(world.runs)) == (b"log", [], 1)
+
+
+async def test_a_recall_ends_only_the_calls_that_have_not_begun(world):
+    boss = await world.hire()
+    await boss.order(*[call(boss, number) for number in range(3)], voucher=RICH)
+    await world.run(1)
+    await boss.collect(0, recall=[1, 2, 2, 99])
+    for run in world.runs:
+        run.end()
+    await boss.collect_all(2, gather_milliseconds=1_000)
+    assert (boss.failures, len(world.runs)) == ({2: "recalled"}, 2)
+
+
+async def test_a_result_waits_for_a_long_call_only_as_long_as_the_poll_allows(world):
+    boss = await world.hire()
+    await boss.order(call(boss, 0), call(boss, 1), voucher=RICH)
+    (await world.run(1)).end()
+    await boss.collect_all(1, gather_milliseconds=10)
+    assert (list(boss.results), boss.last.running) == ([1], 1)
+
+
 async def test_a_held_result_survives_a_restart_and_any_wait(world):
     boss = await world.hire()
     await boss.order(*[call(boss, number) for number in range(3)])
@@ -267,7 +299,7 @@ async def test_another_member_gets_no_kept_result(world):
 async def test_a_damaged_result_and_a_failed_machine_cost_nothing(world):
     boss = await world.hire()
     await boss.order(call(boss, 0))
-    (await world.run(0)).end()
+    (await world.run(0)).end(file=b"frame")
     await world.until(lambda: world.status("kept"))
     await world.miner.restart()
     (file,) = world.files()
@@ -298,7 +330,7 @@ async def test_results_of_ended_jobs_expire_or_make_room(world, monkeypatch):
     assert world.status("kept") == 1
     world.now += 1
     await world.next_head()
-    await world.until(lambda: not world.files())
+    await world.until(lambda: not world.status("kept"))
 
 
 @pytest.mark.long

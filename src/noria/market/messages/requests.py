@@ -111,6 +111,10 @@ class Collect(Message, frozen=True, tag="collect"):
     seen
         Units whose results the requester is downloading, so that the answer leaves them out. This field needs
         `TRANSFER_VERSION`, and asks for a *lean* answer, which keeps polls quick on a slow line.
+    recall
+        Units to cancel only if they have not begun. They fail as `RECALLED`. It needs `TRANSFER_VERSION`.
+    gather_milliseconds
+        How long a result may wait for the other units, to share their answer. It needs `TRANSFER_VERSION`.
     """
 
     job: Count
@@ -123,6 +127,8 @@ class Collect(Message, frozen=True, tag="collect"):
     approvals: Annotated[list[Approval], Meta(max_length=64)] = msgspec.field(default_factory=list)
     flush: bool = False
     seen: Numbers | msgspec.UnsetType = msgspec.UNSET
+    recall: Numbers | msgspec.UnsetType = msgspec.UNSET
+    gather_milliseconds: Annotated[int, Meta(ge=0, le=1_000)] | msgspec.UnsetType = msgspec.UNSET
 
 
 class Read(Message, frozen=True, tag="read", omit_defaults=True):

@@ -19,6 +19,7 @@ from noria.market.messages import (
     NATIVE_PROGRAM,
     NATIVE_WINDOW,
     REASON_CHARACTERS_MAX,
+    RECALLED,
     UNIT_NUMBERS_MAX,
     UNITS_MAX,
     BatchOffer,
@@ -496,6 +497,11 @@ class Assignment:
             self._drop(unit, reason, message)
         return running
 
+    def recall(self, numbers: Iterable[int]) -> None:
+        """Cancel those of the units that have not begun."""
+        units = [self.units[number] for number in numbers if number in self.units]
+        self.cancel([unit.number for unit in units if unit.state is UnitStage.QUEUED], RECALLED)
+
     def acknowledge(self, numbers: Iterable[int]) -> list[int]:
         """Drop the results and failures that the requester has received; return their receipt indices."""
         indices = []
@@ -593,6 +599,13 @@ class Assignment:
         """
         return await self._poll.wait(
             wait_seconds, resend_seconds, lambda: bool(self.results or self.failures)
+        )
+
+    async def gather(self, seconds: float) -> bool:
+        """Wait up to `seconds` for the remaining results; return False if a newer request has come."""
+        # The requester must act on a held result or a failure, so these end the wait.
+        return await self._poll.gather(
+            seconds, lambda: bool(self.units) and not (self._held or self.failures)
         )
 
     def collected(self, *, empty: bool = False, seen: Container[int] | None = None) -> Collected:

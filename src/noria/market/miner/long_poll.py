@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 
 class LongPoll:
@@ -46,10 +47,20 @@ class LongPoll:
             due = min(end, self._sent_seconds + resend_seconds) if needs_resend() else end
             if loop.time() >= due:
                 break
-            self._wakeup = asyncio.Event() if self._wakeup.is_set() else self._wakeup
-            try:
-                async with asyncio.timeout_at(due):
-                    await self._wakeup.wait()
-            except TimeoutError:
-                continue
+            await self._sleep_until(due)
         return request == self._latest
+
+    async def gather(self, seconds: float, expects_more: Callable[[], bool]) -> bool:
+        """After `wait`, wait up to `seconds` while `expects_more`; return False if a newer request came."""
+        loop = asyncio.get_running_loop()
+        request = self._latest
+        end = loop.time() + seconds
+        while request == self._latest and expects_more() and loop.time() < end:
+            await self._sleep_until(end)
+        return request == self._latest
+
+    async def _sleep_until(self, due: float) -> None:
+        self._wakeup = asyncio.Event() if self._wakeup.is_set() else self._wakeup
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(due):
+                await self._wakeup.wait()

@@ -471,6 +471,7 @@ class WorkRequestHandler:
                 self._host().acknowledge(assignment.job, saved)
                 self._assignments.sweep()
         assignment.reveal(collect.open)
+        assignment.recall(collect.recall or ())
         self._assignments.scheduler.cancel(assignment, collect.cancel)
         written = self._assignments.release(assignment)
         self._assignments.scheduler.fill()
@@ -487,9 +488,11 @@ class WorkRequestHandler:
         may_gather = assignment.running > 0 or not assignment.is_native
         # While answers follow each other closely, a short wait lets one answer carry several results.
         is_soon = loop.time() - active.answered_seconds < 2 * GATHER_SECONDS
+        if collect.gather_milliseconds and not await assignment.gather(collect.gather_milliseconds / 1000):
+            return False
         if collect.wait_milliseconds and written is not None and not written.done():
             await asyncio.wait([written], timeout=WRITE_SECONDS)
-        elif collect.wait_milliseconds and may_gather and is_soon:
+        elif collect.wait_milliseconds and may_gather and is_soon and not collect.gather_milliseconds:
             await asyncio.sleep(GATHER_SECONDS)
         active.answered_seconds = loop.time()
         assignment.unplaced = self._assignments.scheduler.unplaced(assignment)

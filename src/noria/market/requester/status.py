@@ -88,6 +88,8 @@ class AssignmentView(msgspec.Struct, frozen=True):
         The progress of the current upload; 0 between uploads.
     lacks_room
         Whether files wait until the miner has room.
+    has_delivered
+        Whether a native miner owes no result, so that the rest of its voucher is an unused advance.
     files_problem
         Why the miner gets no files, or no large ones; empty if it gets all.
     sits_out
@@ -130,6 +132,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     received: str | None = None
     demanded: str = "0"
     earlier: str = "0"
+    has_delivered: bool = False
 
     @property
     def k(self) -> int:
@@ -363,9 +366,11 @@ def shortfalls(view: JobView) -> list[str]:
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
             f"{view.replicas} miners ran them"
         )
-    # A verified job's vouchers run ahead of its results, and only a dishonest miner collects that advance.
+    # Vouchers run ahead of verified and of short calls, and only a dishonest miner collects that advance.
     charging = [each for each in view.assignments if view.is_native or each.state == "banned"]
-    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in charging)
+    unanswered = sum(
+        max(0, int(each.allowed) - int(each.earned)) for each in charging if not each.has_delivered
+    )
     if view.state == "closing" and unanswered:
         amount = _money(str(unanswered))
         lines.append(

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from noria.market.messages import (
@@ -20,6 +21,7 @@ from noria.market.messages import (
     NO_ROOM,
     NOT_MEMBER,
     REASON_CHARACTERS_MAX,
+    RECALLED,
     Allow,
     Collect,
     Collected,
@@ -31,6 +33,7 @@ from noria.market.protocol import units_ahead
 from noria.market.requester.assignment.channel import (
     APPROVAL_WAIT_MILLISECONDS,
     FINAL_REFUSALS,
+    IDLE_WAIT_MILLISECONDS,
     MinerChannel,
 )
 from noria.market.requester.errors import plain_text
@@ -39,6 +42,7 @@ from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.native.calls import UNREADABLE, Call
+from noria.native.client.ahead import HEAVY_BYTES, SPARE_FUEL, advance_fuel, may_go_ahead
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.result import NativeResult
@@ -53,6 +57,9 @@ from noria.work.units.receipts import Receipt
 
 HEARTBEAT_MILLISECONDS: Final = 1_000
 """Length of a poll. Only an answer shows whether calls have started, and that this machine is online."""
+GATHER_SECONDS: Final = (0.01, 0.25)
+"""A short call's result waits half a round trip for the others, within these bounds. A result that just
+misses an answer would wait a whole one for the next poll."""
 UNITS_MAX: Final = 64
 """Most calls at an ordinary miner, which starts no more than that before it is paid."""
 LARGE_SHARE: Final = 1.25
@@ -92,6 +99,12 @@ class NativeAssignment:
         The ids of the blobs that the miner has, and of the folder that it got last.
     left_at
         When a call last moved to another miner.
+    is_brisk
+        Whether the miner's latest result was a short call's, and no call has been recalled since.
+    has_advance
+        Whether a voucher has ever run ahead of its short calls.
+    latency_seconds
+        The round trip to the miner, which the session measures.
     disk_problem
         Why this machine cannot store returned files at present.
     """
@@ -113,6 +126,8 @@ class NativeAssignment:
         self._clock = channel.clock
         self._writer = writer
         self._wants_flush = False
+        self._is_job_idle = False
+        self.has_advance = False
         self.machine = machine
         self.kept = set(machine.kept)
         """The ids of the units that the miner has from an earlier job, and that this job has not ordered yet.
@@ -140,6 +155,8 @@ class NativeAssignment:
         """No order leaves before this time, after the miner has refused one for lack of room."""
         self.left_at = -math.inf
         self.lacks_room = False
+        self.is_brisk = False
+        self.latency_seconds = 0.0
 
     # ------------------------------------------------------------ queries
 
@@ -234,10 +251,20 @@ class NativeAssignment:
     def _units_max(self) -> int:
         return max(UNITS_MAX, units_ahead(self.channel.workers, self.channel.window))
 
+    @property
+    def takes_recalls(self) -> bool:
+        """Whether the miner gives back waiting calls. To one with agents, most of these count as begun."""
+        return self.channel.is_ready and self.channel.has_transfers and not self.machine.has_agents
+
+    @property
+    def takes_orders(self) -> bool:
+        """Whether the miner is connected, and has neither too many calls nor too many results to send."""
+        is_full = len(self.attempts) >= self._units_max or len(self._in_transit) > self._cores
+        return self.channel.is_ready and not is_full
+
     def room(self) -> tuple[int, int]:
         """Return the cores and the memory that further calls may take."""
-        downloads = len(self._in_transit)
-        if not self.channel.is_ready or len(self.attempts) >= self._units_max or downloads > self._cores:
+        if not self.takes_orders:
             return 0, 0
         calls = [each.unit.call for each in self.pending if not (each.is_kept or each.is_released)]
         # The miner does not say which results it holds, so the smallest calls count as finished.
@@ -280,6 +307,7 @@ class NativeAssignment:
             held=self._held,
             note=self._note or (self._busy_reason if is_refusing or self.has_full_disk else ""),
             lacks_room=is_refusing and not self.has_full_disk,
+            has_delivered=self.has_advance and not self.attempts and not self.budget.is_banned,
         )
 
     # ------------------------------------------------------------ commands from the job
@@ -292,6 +320,37 @@ class NativeAssignment:
         self.attempts[attempt.number] = attempt
         unit.attempts.append(attempt)
         self.channel.has_orders.set()
+
+    def start_ahead(self, unit: NativeUnit) -> None:
+        """Queue a unit for which the miner has no room yet."""
+        self.start(unit)
+        self.attempts[self.started].is_ahead = True
+
+    def move_up(self) -> None:
+        """Note which of the calls that were ordered ahead have room now. The miner starts them in order."""
+        cores = self.machine.cores
+        memory_bytes = self.machine.memory_bytes
+        for attempt in [each for each in self.pending if not (each.is_kept or each.is_released)]:
+            cores -= attempt.unit.call.cores
+            memory_bytes -= attempt.unit.call.memory_bytes
+            if cores < 0 or memory_bytes < 0:
+                return
+            attempt.is_ahead = False
+
+    def recall(self, attempt: Attempt) -> None:
+        """Ask for a waiting call back. It stays this miner's until that confirms that it has not begun."""
+        self.is_brisk = False
+        attempt.is_recalled = True
+        attempt.queued_seconds = 0.0
+        if attempt.may_have_begun:
+            self.channel.has_news.set()
+        else:
+            self._on_recalled(attempt)
+
+    def _on_recalled(self, attempt: Attempt) -> None:
+        attempt.is_sent = attempt.is_accepted = False
+        self.cancel(attempt)
+        self._on_change(attempt.unit)
 
     def cancel(self, attempt: Attempt) -> None:
         """Withdraw an attempt. It is free unless the miner has released its result."""
@@ -317,7 +376,11 @@ class NativeAssignment:
         if attempt.number in self._unsaved:
             del self._unsaved[attempt.number]
             self.channel.to_acknowledge.add(attempt.number)
-            self.channel.has_news.set()
+            # A small result takes little of the miner's room, so the next poll is soon enough.
+            result = attempt.result
+            is_small = result is not None and len(result.output) <= HEAVY_BYTES and not attempt.has_files
+            if self._wants_flush or not (self.is_brisk and is_small):
+                self.channel.has_news.set()
 
     def give_up(self, attempt: Attempt, problem: str) -> None:
         """Withdraw an attempt, and keep its unit away from this miner."""
@@ -331,6 +394,12 @@ class NativeAssignment:
         self._wants_flush = True
         self.channel.has_news.set()
 
+    def set_idle(self, is_idle: bool) -> None:
+        """Note whether the job has no units. It then needs no heartbeat."""
+        if self._is_job_idle and not is_idle:
+            self.channel.has_news.set()
+        self._is_job_idle = is_idle
+
     def watch(self, seconds: float, *, is_online: bool) -> None:
         """Let time pass for the calls. `is_online` says whether any miner is connected."""
         self.channel.has_orders.set()
@@ -343,6 +412,12 @@ class NativeAssignment:
         # The youngest calls wait. A kept one does so only if the miner has lost it since its offer.
         for attempt in sorted(self.pending, key=lambda each: (each.is_kept, -each.number)):
             if attempt.is_released:
+                continue
+            if attempt.is_ahead:
+                attempt.ahead_seconds += seconds
+                # A recalled call that stays has overtaken an older order, which then waits in its place.
+                if attempt.is_accepted and not attempt.is_recalled:
+                    queued -= 1
                 continue
             if attempt.is_accepted:
                 waits = queued > 0
@@ -394,13 +469,14 @@ class NativeAssignment:
         """Forget the miner's last report. Its calls stay, because it may still run them."""
         self._running = self._queued = self._held = self._needed = 0
         self._note = ""
+        self.is_brisk = False
         self._on_change(None)
 
     def _order_again(self, attempt: Attempt, problem: str) -> None:
         """Send an order again under its number. Only a repeat with a `problem` counts against the miner."""
         if attempt.may_have_begun:
             self._lost_calls.warn(attempt.unit)
-        attempt.is_sent = attempt.is_accepted = attempt.is_released = False
+        attempt.is_sent = attempt.is_accepted = attempt.is_released = attempt.is_recalled = False
         self._unsent.clear()
         attempt.ran_seconds = 0.0
         if problem:
@@ -435,22 +511,39 @@ class NativeAssignment:
             if not attempt.is_sent:
                 self._unsent.append((attempt, fuel))
 
-    def begin_order(self, attempt: Attempt) -> Allow | None:
-        """Record that an order leaves, and return the voucher that goes with it."""
-        voucher = self.next_voucher()
-        attempt.is_sent = True
-        return voucher
+    def needs_upload(self, attempt: Attempt) -> bool:
+        """Return whether a blob or a folder must go to the miner before an attempt's order."""
+        work = attempt.unit.work
+        lacks_blob = any(part.blob is not None and part.blob not in self.uploaded for part in work.parts)
+        return lacks_blob or work.folder_id not in (None, self.folder)
+
+    def begin_order(self, first: Attempt) -> tuple[list[Attempt], Allow | None]:
+        """Record that an order leaves. Return `first` and the attempts that can join it, and the voucher."""
+        first.is_sent = True
+        batch = [first]
+        size = first.inline_bytes
+        while len(batch) < UNITS_MAX and (attempt := self.next_order()) is not None:
+            size += attempt.inline_bytes
+            # No call of an order starts before all its data has arrived.
+            if size > HEAVY_BYTES or self.needs_upload(attempt):
+                break
+            attempt.is_sent = True
+            batch.append(attempt)
+        return batch, self.next_voucher()
 
     def on_accepted(self, attempt: Attempt) -> None:
         """Record that the miner has taken an order."""
         attempt.is_accepted = True
         self.lacks_room = False
-        if attempt.is_cancelled:
+        if attempt.is_cancelled or attempt.is_recalled:
             self.channel.has_news.set()
+        work = attempt.unit.work
+        if may_go_ahead(attempt.unit.call) and (work.input_bytes > HEAVY_BYTES or work.folder is not None):
+            self._on_change(None)  # The line is free for the next call's data.
 
     def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:
         """Apply the miner's refusal of an order or an upload."""
-        attempt.is_sent = False
+        attempt.is_sent = attempt.is_recalled = False
         self._unsent.clear()
         if attempt.is_cancelled:
             self.attempts.pop(attempt.number, None)
@@ -468,12 +561,23 @@ class NativeAssignment:
             self.channel.close(f"{reason}: {message}")
 
     def next_voucher(self) -> Allow | None:
-        """Return a voucher for a held result, but none that a cancelled call could use."""
+        """Return a voucher for a held result or short calls, but none that a cancelled call could use."""
         if self.is_cancelling or self.channel.is_over:
             return None
         if self.budget.allowed < self._needed <= self._payable():
             self.budget.allow(self._needed)
+        if self.takes_recalls and (fuel := advance_fuel(self.pending)):
+            self._pay_in_advance(fuel)
         return self.channel.next_voucher()
+
+    def _pay_in_advance(self, fuel: int) -> None:
+        """Let the voucher cover this much beyond the receipts, but no more than the miner could demand."""
+        budget = self.budget
+        wanted = budget.received + fuel * budget.price
+        if budget.allowed < wanted:
+            # Each voucher costs a signature and a write at the miner, so one serves several orders.
+            budget.allow(min(wanted + SPARE_FUEL * budget.price, self._payable()))
+            self.has_advance = True
 
     def _payable(self) -> int:
         """Return the highest voucher that an honest miner could need: its receipts, and its calls' limits."""
@@ -488,18 +592,29 @@ class NativeAssignment:
 
     def next_poll(self) -> Collect:
         """Return a poll with all pending confirmations, cancellations and approvals."""
+        recalled = [each.number for each in self.pending if each.is_recalled]
+        gather_seconds = min(max(GATHER_SECONDS[0], self.latency_seconds / 2), GATHER_SECONDS[1])
         poll = self.channel.poll(
             Collect,
-            APPROVAL_WAIT_MILLISECONDS if self.channel.to_acknowledge else HEARTBEAT_MILLISECONDS,
+            self._poll_milliseconds(),
             cancel=[
                 number for number, each in self.attempts.items() if each.is_cancelled and each.is_accepted
             ],
             allow=self.next_voucher(),
             flush=self._wants_flush and not self.attempts,
-            seen=self._in_transit,
+            seen=self._in_transit.union(self._unsaved if self.is_brisk else ()),
+            recall=recalled if recalled and self.takes_recalls else UNSET,
+            gather_milliseconds=int(1000 * gather_seconds) if self.is_brisk and self.takes_recalls else UNSET,
         )
         self._fresh_polls.append(poll)
         return poll
+
+    def _poll_milliseconds(self) -> int:
+        # Only an answer confirms acknowledgements. But after each answer, results wait for the next poll.
+        if self.channel.to_acknowledge and (self._wants_flush or not self.is_brisk):
+            return APPROVAL_WAIT_MILLISECONDS
+        is_quiet = self._is_job_idle and not (self.attempts or self._unsaved or self._wants_flush)
+        return IDLE_WAIT_MILLISECONDS if is_quiet else HEARTBEAT_MILLISECONDS
 
     def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
         """Apply the answer to a poll, and return the results whose output must be downloaded."""
@@ -529,7 +644,9 @@ class NativeAssignment:
 
     def _on_failure(self, number: int, reason: str, message: str) -> None:
         attempt = self._find(number)
-        if attempt is not None:
+        if attempt is not None and reason == RECALLED and attempt.may_return:
+            self._on_recalled(attempt)
+        elif attempt is not None:
             attempt.is_accepted = True  # The failure may have overtaken the answer to the order.
             if reason == FOLDER_MISSING and not attempt.is_released:
                 # The miner remembers the failure under this number, so another order needs a new one.
@@ -552,6 +669,8 @@ class NativeAssignment:
             return False
         self.channel.check_length(result.number, result.output_bytes)
         attempt.is_released = attempt.is_accepted = True
+        attempt.is_ahead = False
+        self.is_brisk = attempt.unit.is_short and self.takes_recalls
         if result.output is None:
             self._fetching.add(result.number)
             return True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -35,6 +36,12 @@ class NativeUnit:
         Why miners do not get the unit again, the latest last.
     moves, handovers
         How often it has left a busy miner, and one that was still receiving data.
+    expected_seconds
+        The time of a short call, as of its first order; infinite for any other.
+    next_miner
+        The idle miner for which it was last recalled.
+    began_at, is_announced
+        When it was first ordered, and whether its future is running. Until then, the user can cancel it.
     """
 
     work: WorkUnit
@@ -45,6 +52,14 @@ class NativeUnit:
     handovers: int = 0
     began_at: float | None = None
     is_over: bool = False
+    is_announced: bool = False
+    expected_seconds: float = math.inf
+    next_miner: NativeAssignment | None = None
+
+    @property
+    def is_short(self) -> bool:
+        """Whether it may be ordered ahead and paid in advance."""
+        return self.expected_seconds < math.inf
 
 
 @dataclass(slots=True, eq=False)
@@ -60,6 +75,10 @@ class Attempt:
     is_sent, is_accepted, is_cancelled, is_released
         Whether the order has left, the miner has confirmed it, the job has withdrawn it, and the miner has
         shown a result.
+    is_ahead, ahead_seconds
+        Whether it waits for this job's other calls at the miner, and for how long it has done so.
+    is_recalled
+        Whether the miner is asked to give it back, unless it has begun.
     repeats
         How often the miner has lost the call or its input.
     ran_seconds, queued_seconds, away_seconds
@@ -81,7 +100,10 @@ class Attempt:
     is_accepted: bool = False
     is_cancelled: bool = False
     is_released: bool = False
+    is_ahead: bool = False
+    is_recalled: bool = False
     repeats: int = 0
+    ahead_seconds: float = 0.0
     ran_seconds: float = 0.0
     queued_seconds: float = 0.0
     away_seconds: float = 0.0
@@ -112,6 +134,22 @@ class Attempt:
     def may_have_begun(self) -> bool:
         """Whether the miner has got the order, or may have, and has not refused it."""
         return self.is_sent or self.is_accepted
+
+    @property
+    def may_return(self) -> bool:
+        """Whether the job waits for the miner to give it back."""
+        return self.is_recalled and not (self.is_cancelled or self.is_released)
+
+    @property
+    def inline_bytes(self) -> int:
+        """The size of the input that travels in its order."""
+        return sum(len(part.data) for part in self.unit.work.parts if part.blob is None)
+
+    @property
+    def has_files(self) -> bool:
+        """Whether it has a result with files for this machine."""
+        files = None if self.result is None else self.result.files
+        return files is not None and bool(files.folder.entries)
 
     @property
     def is_complete(self) -> bool:

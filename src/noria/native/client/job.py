@@ -36,6 +36,7 @@ from noria.market.requester.status import JobView, explain, rough_duration
 from noria.market.requester.transfer.handover import HANDOVERS_MAX, quicker_miners
 from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.calls import split_input
+from noria.native.client.ahead import AHEAD_SECONDS, OVERDUE_SECONDS, CallTimes, may_go_ahead, takes_ahead
 from noria.native.client.assignment import TOKEN_WEI, UNITS_MAX, NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
@@ -119,6 +120,7 @@ class NativeJob:
         self._promised_gpus = set[NativeAssignment]()
         """The miners whose next free GPUs go to an older unit."""
         self._counts = UnitCounts()
+        self._times = CallTimes()
         self._lacks_money = False
         self._kept = {unit for machine in machines.values() for unit in machine.kept}
         self._ticked_at = self._clock()
@@ -216,9 +218,9 @@ class NativeJob:
 
     def _begin(self, unit: NativeUnit) -> bool:
         """Return False if the user has cancelled a unit that has not begun."""
-        if unit.began_at is not None:
+        if unit.is_announced:
             return True
-        unit.began_at = self._clock()
+        unit.is_announced = True
         return unit.work.on_start()
 
     def _remove(self, unit: NativeUnit) -> None:
@@ -246,9 +248,13 @@ class NativeJob:
                     attempt.assignment.acknowledge(attempt)
 
     def _deliver(self, unit: NativeUnit) -> None:
+        if not self._begin(unit):
+            self._fail(unit, CancelledError())
+            return
         self._remove(unit)
         attempts = list(unit.attempts)
         results = [each.result for each in attempts if each.result is not None]
+        self._times.note(unit, max(each.fuel for each in results))
         if len({(each.status, each.output) for each in results}) == 1:
             result = replace(
                 results[0],
@@ -308,6 +314,7 @@ class NativeJob:
                 for attempt in [each for each in assignment.attempts.values() if not each.is_cancelled]:
                     assignment.cancel(attempt)
                     self._on_change(attempt.unit)
+            assignment.move_up()
         if not self._is_paused():
             self._move()
             self._lacks_money = False
@@ -321,6 +328,7 @@ class NativeJob:
                     break
             self._hand_over([each for each in ready if each not in promised])
         for assignment in self._assignments:
+            self._follow_queue(assignment)
             if assignment.has_presumed:
                 self._fund_presumed(assignment)
             else:
@@ -350,18 +358,69 @@ class NativeJob:
             others = [each for each in others if each not in self._promised_gpus]
         roomy = self._by_preference(unit, [each for each in others if each not in promised])
         chosen = self._payable(unit, [*keepers, *roomy], count)
+        if unit.began_at is None:
+            unit.expected_seconds = self._times.expected_seconds(unit)
+        # While an older unit waits for room, the queues must run empty.
+        ahead = [] if promised else self._queues_for(unit, others, count - len(chosen))
         if sum(each in keepers for each in chosen) < (kept := min(count, len(keepers))):
             self._wait(unit, kept, keepers, promised)  # Another miner would charge for the call again.
-        elif len(chosen) < count:
+        elif len(chosen) + len(ahead) < count:
             self._wait(unit, count, fitting, promised)
-        elif not self._begin(unit):
+        elif chosen and not self._begin(unit):
             self._fail(unit, CancelledError())
         else:
+            if unit.began_at is None:
+                unit.began_at = self._clock()
             for assignment, is_presumed_paid in chosen.items():
                 assignment.start(unit, is_presumed_paid=is_presumed_paid)
+            for assignment in ahead:
+                assignment.start_ahead(unit)
             self._waiting.pop(unit, None)
             self._urgent.pop(unit, None)
             self._changed.set()
+
+    def _queues_for(
+        self, unit: NativeUnit, miners: list[NativeAssignment], count: int
+    ) -> list[NativeAssignment]:
+        """Return up to `count` miners at which to order a unit ahead, the shortest queue first."""
+        if count <= 0 or not may_go_ahead(unit.call):
+            return []
+        # An early upload must not slow one that a core waits for. The last units wait for the first free
+        # miner, because a recall would waste their uploads.
+        may_upload = (
+            unit in self._waiting
+            and len(self._waiting) >= len(self._assignments)
+            and all(one.is_accepted or one.is_ahead for each in self._assignments for one in each.pending)
+        )
+        willing = [each for each in miners if takes_ahead(each, unit, may_upload=may_upload)]
+        full = [each for each in willing if not each.has_room(unit.call)]
+        return sorted(full, key=lambda each: len(each.attempts) / max(1, each.machine.cores))[:count]
+
+    def _follow_queue(self, assignment: NativeAssignment) -> None:
+        """Mark the calls whose turn has come as running, and recall those that wait too long for it."""
+        for attempt in assignment.pending:
+            if attempt.is_ahead:
+                if self._should_recall(attempt):
+                    assignment.recall(attempt)
+            elif not self._begin(attempt.unit):
+                self._fail(attempt.unit, CancelledError())
+
+    def _should_recall(self, attempt: Attempt) -> bool:
+        # A recall takes a round trip, in which a queue of short calls would have ended.
+        if attempt.is_recalled or attempt.ahead_seconds <= AHEAD_SECONDS:
+            return False
+        if not attempt.is_sent and attempt.assignment.channel.up.transfers:
+            return False  # `_hand_over` knows whether it pays to abandon an upload.
+        unit = attempt.unit
+        is_overdue = unit.is_short and attempt.ahead_seconds > OVERDUE_SECONDS
+        return is_overdue or bool(self._idle_miner(unit))
+
+    def _idle_miner(self, unit: NativeUnit) -> dict[NativeAssignment, bool]:
+        """Return at most one other miner that could start a unit now, in the form of `_payable`."""
+        idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
+        # A miner's other jobs show only when a call waits there, so the call tries all in turn.
+        idle = sorted(self._by_preference(unit, idle), key=lambda each: each.left_at)
+        return self._payable(unit, idle, 1)
 
     def _wait(
         self, unit: NativeUnit, count: int, fitting: list[NativeAssignment], promised: set[NativeAssignment]
@@ -395,6 +454,7 @@ class NativeJob:
         return sorted(
             roomy,
             key=lambda each: (
+                each is not unit.next_miner,
                 each.is_busy,
                 each.slack < unit.work.fuel_limit * each.budget.price,
                 -each.room()[0],
@@ -432,15 +492,19 @@ class NativeJob:
         for assignment in self._assignments:
             for attempt in [each for each in assignment.attempts.values() if each.should_move]:
                 unit = attempt.unit
-                idle = [each for each in self._candidates(unit)[0] if not each.is_busy]
-                # A miner's other jobs show only when a call waits there, so the call tries all in turn.
-                idle = sorted(self._by_preference(unit, idle), key=lambda each: each.left_at)
-                for target, is_presumed_paid in self._payable(unit, idle, 1).items():
+                for target, is_presumed_paid in self._idle_miner(unit).items():
                     if assignment.channel.is_ready:
                         unit.moves += 1
                     assignment.left_at = self._clock()
-                    attempt.assignment.cancel(attempt)
-                    target.start(unit, is_presumed_paid=is_presumed_paid)
+                    # The call may begin just now, and an advance would pay for it. A miner that ignores the
+                    # recall loses the call the next time.
+                    may_recall = assignment.has_advance and assignment.takes_recalls
+                    if may_recall and attempt.is_sent and not attempt.is_recalled:
+                        unit.next_miner = target
+                        assignment.recall(attempt)
+                    else:
+                        assignment.cancel(attempt)
+                        target.start(unit, is_presumed_paid=is_presumed_paid)
 
     def _hand_over(self, free: list[NativeAssignment]) -> None:
         """Move the calls that wait for an upload to `free` miners that would have their data much sooner."""
@@ -468,8 +532,10 @@ class NativeJob:
     def _fund(self, assignment: NativeAssignment) -> None:
         """Raise a cap by what its calls lack, and by an advance for later calls."""
         budget = assignment.budget
-        slack = assignment.slack
-        reserved = assignment.reserved
+        # Calls that are ordered ahead only use what the cap has to spare.
+        queued = budget.price * sum(each.reserved_fuel for each in assignment.pending if each.is_ahead)
+        slack = assignment.slack + queued
+        reserved = assignment.reserved - queued
         # A raise takes a transaction, so it starts before the cap is used up: when the slack is below a
         # quarter of what the miner's calls reserve.
         if budget.raising or 4 * slack >= reserved or not reserved or not self.lifecycle.may_raise:
@@ -515,6 +581,7 @@ class NativeJob:
         assignments = self._assignments
         is_online = any(each.is_answering for each in assignments)
         for assignment in assignments:
+            assignment.set_idle(not self._units)
             assignment.watch(seconds, is_online=is_online)
         self._changed.set()
         if (problem := self._disk_problem) and problem != PAUSED:

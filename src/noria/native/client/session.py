@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
-from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Order, Unit
+from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Allow, Order, Unit
 from noria.market.requester.assignment.connection import KEEPS_INPUTS, Connection, MinerRefused
 from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.result_poller import ResultPoller
@@ -18,12 +18,15 @@ from noria.market.requester.transfer.downloads import Downloader
 from noria.market.requester.transfer.mover import SILENCE_SECONDS, Mover
 from noria.market.requester.transfer.uploads import Uploader
 from noria.market.requester.units import WorkUnit
+from noria.native.client.ahead import HEAVY_BYTES
 from noria.native.client.assignment import NativeAssignment
 from noria.native.client.attempts import Attempt, NativeUnit
-from noria.primitives.concurrency.background import race
+from noria.primitives.concurrency.background import race, stop_tasks
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import BlobId
 
+ORDERS_MAX: Final = 4
+"""Most unanswered orders. A map's chunks come one by one, and should not wait a round trip for each other."""
 DISK_RETRY_SECONDS: Final = 1.0
 SESSION_REFUSALS: Final = ("no-session", "unknown-job", "busy", "not-mining", "closed")
 """These refusals of a `Read` do not mean that the miner has lost the chunk."""
@@ -70,40 +73,63 @@ class NativeSession:
 
     async def _order_all(self) -> None:
         assignment = self._assignment
-        while True:
-            assignment.channel.has_orders.clear()
-            if (attempt := assignment.next_order()) is None:
-                await assignment.channel.has_orders.wait()
-                continue
-            try:
-                await self._upload(attempt)
-            except ChunkUnavailable as error:
-                self._fail(attempt.unit, error)
-            except MinerRefused as refusal:
-                if refusal.name not in (NO_ROOM, FOLDER_REFUSED, "busy", "malformed"):
-                    raise
-                if refusal.is_old_quota:
-                    assignment.on_not_taken(attempt, "machine", f"the miner {KEEPS_INPUTS} ({refusal})")
-                else:
-                    assignment.on_not_taken(attempt, refusal.name, str(refusal))
-            else:
-                # The call may have been cancelled or moved during the upload.
-                if attempt is assignment.next_order():
-                    await self._order(attempt)
+        has_orders = assignment.channel.has_orders
+        orders: set[asyncio.Task[None]] = set()
+        try:
+            while True:
+                has_orders.clear()
+                for answered in [each for each in orders if each.done()]:
+                    orders.remove(answered)
+                    answered.result()
+                attempt = assignment.next_order()
+                if attempt is None or len(orders) >= self._orders_max(attempt):
+                    await has_orders.wait()
+                elif await self._prepare(attempt):
+                    order = asyncio.create_task(self._order(*assignment.begin_order(attempt)))
+                    order.add_done_callback(lambda _: has_orders.set())
+                    orders.add(order)
+        finally:
+            await stop_tasks(orders)
 
-    async def _order(self, attempt: Attempt) -> None:
+    def _orders_max(self, attempt: Attempt) -> int:
+        # An upload could displace the inputs of an unanswered order. Orders may also overtake each other,
+        # which matters little only for short calls.
+        is_light = attempt.inline_bytes <= HEAVY_BYTES and not self._assignment.needs_upload(attempt)
+        return ORDERS_MAX if is_light and attempt.unit.is_short and self._assignment.is_brisk else 1
+
+    async def _prepare(self, attempt: Attempt) -> bool:
+        """Upload an attempt's inputs, and return whether its order may leave."""
         assignment = self._assignment
-        work = attempt.unit.work
-        number = attempt.number
-        unit = Unit(number, work.fuel_limit, [part.message() for part in work.parts], folder=work.folder_id)
-        order = Order(self._claimant.job, self._claimant.index, [unit], assignment.begin_order(attempt))
+        try:
+            await self._upload(attempt)
+        except ChunkUnavailable as error:
+            self._fail(attempt.unit, error)
+            return False
+        except MinerRefused as refusal:
+            if refusal.name not in (NO_ROOM, FOLDER_REFUSED, "busy", "malformed"):
+                raise
+            if refusal.is_old_quota:
+                assignment.on_not_taken(attempt, "machine", f"the miner {KEEPS_INPUTS} ({refusal})")
+            else:
+                assignment.on_not_taken(attempt, refusal.name, str(refusal))
+            return False
+        # The call may have been cancelled or moved during the upload.
+        return attempt is assignment.next_order()
+
+    async def _order(self, attempts: list[Attempt], voucher: Allow | None) -> None:
+        assignment = self._assignment
+        units = [_message_of(each) for each in attempts]
+        order = Order(self._claimant.job, self._claimant.index, units, voucher)
         answer = await self._uploader.send_order(order, SILENCE_SECONDS)
-        if attempt.number != number or attempt.is_released or not attempt.is_sent:
-            return  # A poll has brought the outcome first.
-        if answer.refused:
-            assignment.on_not_taken(attempt, answer.refused[0].reason, answer.refused[0].message)
-        else:
-            assignment.on_accepted(attempt)
+        assignment.latency_seconds = self._connection.latency_seconds
+        refusals = {each.number: each for each in answer.refused}
+        for attempt, unit in zip(attempts, units, strict=True):
+            if attempt.number != unit.number or attempt.is_released or not attempt.is_sent:
+                continue  # A poll has brought the outcome first.
+            if (refusal := refusals.get(unit.number)) is None:
+                assignment.on_accepted(attempt)
+            else:
+                assignment.on_not_taken(attempt, refusal.reason, refusal.message)
 
     async def _upload(self, attempt: Attempt) -> None:
         assignment = self._assignment
@@ -183,6 +209,12 @@ class NativeSession:
         await self._downloader.fetch_chunks(
             attempt.number, attempt.missing, store, lambda: not attempt.is_cancelled
         )
+
+
+def _message_of(attempt: Attempt) -> Unit:
+    work = attempt.unit.work
+    parts = [part.message() for part in work.parts]
+    return Unit(attempt.number, work.fuel_limit, parts, folder=work.folder_id)
 
 
 def _may_fetch(attempt: Attempt) -> bool:

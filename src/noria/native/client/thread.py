@@ -32,6 +32,7 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
+from noria.native.client.ahead import AHEAD_CALLS, may_go_ahead
 from noria.native.client.chunk_sizes import CHUNKS_PER_WORKER
 from noria.native.client.job import QUEUE_SECONDS, WARN_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
@@ -50,6 +51,8 @@ from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Wei
 
+AHEAD_PART: Final = 8
+"""For calls that are ordered ahead, the first caps grow to at most the budget divided by this."""
 SURVEY_SECONDS: Final = 120.0
 NOT_OPEN: Final = (
     "The job is not open yet: it waits for the miners' offers, or for a block with its payment. "
@@ -79,7 +82,11 @@ def native_config(
     most = plan.budget // (count if count == plan.replicas else 2 * count)
     # For each call that the largest miner runs at once, the cap starts with three limits. A held result and
     # the call that follows it each reserve one, and the third pays for finished calls.
-    share = min(most, 3 * limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values()))
+    at_once = limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values())
+    share = min(most, 3 * at_once)
+    if may_go_ahead(call):
+        # Calls that are ordered ahead reserve their limits too, but most of the budget stays free.
+        share = max(share, min((3 + AHEAD_CALLS) * at_once, plan.budget // (AHEAD_PART * count)))
     return directed_config(config, tuple(offers), Wei(share if share >= limits[-1] and not unfit else 0))
 
 

@@ -162,8 +162,10 @@ class Exchange:
         self.has_left_files = not is_success
         self.on_end()
         if is_success:
-            with spool.open("wb") as file:
-                files = self._receive_files(file)
+            files = EMPTY_FOLDER
+            if (frame := self._receive(worker.FILE, worker.DONE))[0] == worker.FILE:
+                with spool.open("wb") as file:
+                    files = self._receive_files(frame, file)
             self.has_succeeded = True
             return Status.OK, pack_output(stdout, files)
         self._receive(worker.DONE)
@@ -184,11 +186,11 @@ class Exchange:
             raise JailBroken("the jail has sent an unexpected message")
         return frame
 
-    def _receive_files(self, spool: BinaryIO) -> Folder:
+    def _receive_files(self, frame: tuple[int, bytes], spool: BinaryIO) -> Folder:
         entries: list[Entry] = []
         written: dict[BlobId, None] = {}
         total = names = 0
-        while (frame := self._receive(worker.FILE, worker.DONE))[0] == worker.FILE:
+        while frame[0] == worker.FILE:
             size = int.from_bytes(frame[1][:8], "little")
             path = frame[1][8:]
             total = total + size
@@ -206,8 +208,9 @@ class Exchange:
                     written[chunks[-1]] = None
                     self.spooled_bytes += spool.write(data)
             entries.append(Entry(path.decode(errors="surrogateescape"), size, tuple(chunks)))
+            frame = self._receive(worker.FILE, worker.DONE)
         try:
-            folder = Folder(entries, bytes_max=FOLDER_BYTES_MAX) if entries else EMPTY_FOLDER
+            folder = Folder(entries, bytes_max=FOLDER_BYTES_MAX)
         except InvalidFolder as error:
             raise LimitReached(Status.OUTPUT_LIMIT, f"its new files cannot travel: {error}") from None
         if list(written) != list(folder.chunks):

@@ -13,6 +13,6 @@ Terms:
 `host.Host` makes offers and checks orders for the market's miner. `runs.Runs` starts their calls on the
 machine, or attaches them to a running call or a kept result. `kept.KeptResults` stores the results.
 
-A result is on disk before any order gets it, and only its first receipt charges for it. Everything here
+A result is on disk before its requester gets it, and only its first receipt charges for it. Everything here
 belongs to the miner's event loop, and uses other threads for the disk.
 """

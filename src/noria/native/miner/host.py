@@ -22,6 +22,7 @@ from noria.market.messages import (
 from noria.market.miner.admission import Declined, input_bytes
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.storage.uploads import UploadStore
+from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.connections.destinations import InvalidDestination, check_canonical
 from noria.native.gpus.devices import sizes_of
@@ -232,9 +233,13 @@ class Host:
                 unit.number, "machine", f"a part of the input cannot be read: {type(error).__name__}"
             )
         places = self._places()
-        problem, input_id = await asyncio.to_thread(
-            lambda: (unfit_reason(places, call), joined_blob_id(pieces))
-        )
+
+        def inspect() -> tuple[str, BlobId]:
+            return unfit_reason(places, call), joined_blob_id(pieces)
+
+        # A turn in another thread takes longer than hashing a little data. A command is sought on the disk.
+        is_quick = not call.command and len(places) == 1 and sum(map(len, pieces)) <= JOIN_BYTES_MAX
+        problem, input_id = inspect() if is_quick else await asyncio.to_thread(inspect)
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))

@@ -2,7 +2,7 @@
 
 A result is a row of the journal and one file: the chunks of the new files, then the output, then the log. The
 file is on disk before the row. The mark that a result is paid shares a transaction with its receipt, so no
-crash separates them.
+crash separates them. A small result without new files lies in its row, and so shares the journal's syncs.
 """
 
 from __future__ import annotations
@@ -29,6 +29,8 @@ from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
 
 KEPT_MAX: Final = 5_120
+ROW_BYTES_MAX: Final = 4 << 10
+"""Most output and log in a row. All rows are in memory, and each is written several times."""
 SHARE_FACTOR: Final = 3
 """An account may hold this many times the room that is still free. Absent users thus leave room for others,
 and an offer can list all results of one account."""
@@ -54,6 +56,8 @@ class KeptResult(msgspec.Struct):
         Whether it is acknowledged, but stays while there is room.
     ticket
         That of the agent that has run the call, if any.
+    content
+        The output and the log, if it has no file.
     """
 
     file: str
@@ -71,6 +75,7 @@ class KeptResult(msgspec.Struct):
     is_acknowledged: bool = False
     is_spare: bool = False
     ticket: str | None = None
+    content: bytes | None = None
 
     @property
     def size(self) -> int:
@@ -145,7 +150,8 @@ class KeptResults:
         if (kept := self.results.pop(key, None)) is not None:
             self._count(key[0], kept, -1)
             written = self._journal.write_soon(journal_records.delete_kept_result(*key))
-            self._tasks.spawn(self._delete_file(written, kept.file))
+            if kept.content is None:
+                self._tasks.spawn(self._delete_file(written, kept.file))
 
     async def _delete_file(self, written: asyncio.Future[None], file: str) -> None:
         await asyncio.wait([written])
@@ -203,14 +209,17 @@ class KeptResults:
         output = self.piece(kept, 0, kept.output_bytes)
         if blob_id(output) != kept.output_id:
             raise OSError(f"{self._folder / kept.file} is damaged")
-        return output, _read(self._folder / kept.file, kept.chunk_bytes + kept.output_bytes, kept.log_bytes)
+        return output, self._after_chunks(kept, kept.output_bytes, kept.log_bytes)
 
     def piece(self, kept: KeptResult, offset: int, size: int) -> bytes:
         """Return up to `size` bytes of the output, or raise `OSError`."""
         offset = min(offset, kept.output_bytes)
-        return _read(
-            self._folder / kept.file, kept.chunk_bytes + offset, min(size, kept.output_bytes - offset)
-        )
+        return self._after_chunks(kept, offset, min(size, kept.output_bytes - offset))
+
+    def _after_chunks(self, kept: KeptResult, offset: int, size: int) -> bytes:
+        if kept.content is not None:
+            return kept.content[offset : offset + size]
+        return _read(self._folder / kept.file, kept.chunk_bytes + offset, size)
 
     def chunk(self, kept: KeptResult, chunk: BlobId) -> bytes | None:
         """Return a verified chunk of the new files, or None if they have no such chunk.
@@ -220,6 +229,8 @@ class KeptResults:
         OSError, MalformedResult, ChunkUnavailable
             If the file is damaged.
         """
+        if not kept.chunk_bytes:
+            return None
         files = _files(self._folder / kept.file, kept.status, kept.chunk_bytes, kept.output_bytes)
         return files.read(chunk) if chunk in files.folder.chunks else None
 

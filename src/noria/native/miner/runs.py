@@ -24,7 +24,7 @@ from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.native.calls import Call
 from noria.native.gpus.devices import choose_gpus, sizes_of
 from noria.native.machine import Machine, MachineSettings, Run
-from noria.native.miner.kept import KeptResult, KeptResults, Key
+from noria.native.miner.kept import ROW_BYTES_MAX, KeptResult, KeptResults, Key
 from noria.native.miner.places import MachineCluster, QueuedRun
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
@@ -345,7 +345,10 @@ class Runs:
                 return False  # type: ignore[unreachable]
             raise MachineFailure("this miner has stopped the call")
         ended = outcome.result()
-        offset = await asyncio.to_thread(self.kept.complete, spool, ended.output, ended.log)
+        fits_row = len(ended.output) + len(ended.log) <= ROW_BYTES_MAX and not spool.exists()
+        offset = (
+            0 if fits_row else await asyncio.to_thread(self.kept.complete, spool, ended.output, ended.log)
+        )
         is_small = len(ended.output) <= INLINE_BYTES_MAX
         output_id = blob_id(ended.output) if is_small else await asyncio.to_thread(blob_id, ended.output)
         if running.is_stopped:
@@ -362,11 +365,13 @@ class Runs:
             is_resumable=call.is_resumable,
             assignment=running.assignment,
             ticket=running.run.ticket if isinstance(running.run, QueuedRun) else None,
+            content=ended.output + ended.log if fits_row else None,
         )
-        self.kept.add(key, kept)
         log("native_call_ended", status=ended.status.name.lower(), seconds=ended.milliseconds / 1000)
         for order in running.orders:
             order.answer(kept, ended.output, ended.log)
+        # The orders get their receipts in the loop's next turn. Coming last, the row shares that write.
+        self.kept.add(key, kept)
         return True
 
 

@@ -33,7 +33,7 @@ Receiver = TypeVar("Receiver", bound=UploadReceiver)
 def quicker_miners(unit: WorkUnit, holder: Receiver, idle: Iterable[Receiver]) -> list[Receiver]:
     """Return the idle miners that would have a unit's data much sooner than its holder, the soonest first."""
     seconds = {
-        each: _missing_bytes(unit, each) / max(FLOOR_BYTES_PER_SECOND, _rate(each))
+        each: missing_bytes(unit, each) / max(FLOOR_BYTES_PER_SECOND, _rate(each))
         for each in idle
         if not each.channel.up.transfers
     }
@@ -49,7 +49,7 @@ def _seconds_left(unit: WorkUnit, holder: UploadReceiver) -> float:
     if not flow.transfers:
         return 0.0
     transfer = flow.transfers[0]
-    size = max(transfer.size, _missing_bytes(unit, holder)) - transfer.moved
+    size = max(transfer.size, missing_bytes(unit, holder)) - transfer.moved
     is_warming = flow.line.clock() - transfer.began_at < WARMING_SECONDS
     return size / max(FLOOR_BYTES_PER_SECOND, flow.line.best_rate if is_warming else _rate(holder))
 
@@ -58,7 +58,8 @@ def _rate(miner: UploadReceiver) -> float:
     return miner.channel.line.up.rate_of(miner.channel.up)
 
 
-def _missing_bytes(unit: WorkUnit, miner: UploadReceiver) -> int:
+def missing_bytes(unit: WorkUnit, miner: UploadReceiver) -> int:
+    """Return about how much of a unit's data a miner lacks."""
     size = sum(len(part.data) for part in unit.parts if part.blob not in miner.uploaded)
     latest = miner.channel.latest_folder
     if unit.folder is None or (latest is not None and latest.id == unit.folder_id):

@@ -194,12 +194,13 @@ class PrepaidAssignment(NativeAssignment):
         attempt.is_presumed_paid = attempt.is_kept
         super()._order_again(attempt, problem)
 
-    def begin_order(self, attempt: Attempt) -> None:
-        """Store the order. Its voucher follows in a poll, once the miner has accepted it."""
-        if attempt.number != self._last_saved:
-            self._book.save_order(attempt)
-            self._last_saved = attempt.number
-        attempt.is_sent = True
+    def begin_order(self, first: Attempt) -> tuple[list[Attempt], None]:
+        """Store the order of one call. Its voucher follows in a poll, once the miner has accepted it."""
+        if first.number != self._last_saved:
+            self._book.save_order(first)
+            self._last_saved = first.number
+        first.is_sent = True
+        return [first], None
 
     def on_accepted(self, attempt: Attempt) -> None:
         """Send the voucher at once after the last order."""
