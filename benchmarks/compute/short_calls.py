@@ -1,37 +1,51 @@
-"""Maps of short native calls on a local network, compared with Dask.
+"""Many short calls on a local network, compared with Dask.
 
-    python -m benchmarks.compute.short_calls [--quick] [--record]
+python -m benchmarks.compute.short_calls [--quick] [--record] [--only ROW ...] [--rounds N] [--replicas N ...]
 
 It needs `pip install distributed` and `apt install bubblewrap`.
 """
 
 from __future__ import annotations
 
-import argparse
-import os
+import pickle
+import secrets
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
 from benchmarks.compute.market import network
-from benchmarks.compute.native import MINERS, Timed, compare, need_modules, need_program
+from benchmarks.compute.native import MINERS, Timed, compare, need_modules
 from benchmarks.compute.workloads import row
-from benchmarks.peers import PeerMissing
-from benchmarks.report import publish
-from benchmarks.targets import target_table, verdict
+from benchmarks.dask_peer import stay_local
+from benchmarks.networks.transfers import (
+    SMALL_FILE_BYTES,
+    Contest,
+    OnDask,
+    OnNoria,
+    Run,
+    Work,
+    run_program,
+    sandbox_job,
+    write_small_files,
+)
+from benchmarks.targets import Row
 
 RATIO_MAX: Final = 1.15
 CALLS: Final = 200
 MILLISECONDS: Final = 35
-ROUNDS: Final = 5
 GENERATIONS: Final = ((16, 35), (16, 1), (200, 1))
 """The calls and milliseconds of maps that a sampler or a genetic algorithm sends one after another."""
 END_SECONDS: Final = 120
+GROUP_CALLS: Final = 4096
+"""Dask's map makes a task of each call, so it gets groups of the largest size that Noria forms by itself."""
+TENFOLD_RATIO_MAX: Final = 11
+RELEASED_FUEL: Final = 2_900_000
+"""The fuel of a trivial call of a scientific map in release 0.5.0."""
 
 SCRIPT: Final = """
 import sys, time
@@ -61,7 +75,11 @@ with noria.NativeExecutor("500 NOR", node=sys.argv[1], progress=False) as execut
     serve(lambda function, items: list(executor.map(function, items, timeout=120)))
 """
 DASK: Final = """
+import distributed.utils
 from distributed import Client, LocalCluster
+
+# Dask would look up its route to a public address.
+distributed.utils._get_ip = lambda *_, **__: "127.0.0.1"
 
 if __name__ == "__main__":
     with LocalCluster(
@@ -99,41 +117,114 @@ def client(script: Path, source: str, node: str) -> Iterator[TimeMap]:
             process.kill()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="measure one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
-    options = parser.parse_args()
-    rounds = 1 if options.quick else ROUNDS
-    try:
-        need_program("bwrap", "bubblewrap")
-        need_modules("distributed", package="distributed")
-    except PeerMissing as problem:
-        print(f"skipped: {problem}")
-        return
+def measure_generations(run: Run) -> list[Row]:
+    need_modules("distributed", package="distributed")
     with ExitStack() as stack:
-        home = stack.enter_context(tempfile.TemporaryDirectory())
-        os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home)
         node = stack.enter_context(network(MINERS, "--native", "--units", "1"))
         sides = [
-            stack.enter_context(client(Path(home, name), source, node))
+            stack.enter_context(client(Path.cwd() / name, source, node))
             for name, source in (("on_noria.py", NORIA), ("on_dask.py", DASK))
         ]
 
         def measure(rounds: int, calls: int, milliseconds: int, *, is_new: bool) -> list[float]:
             return compare(rounds, *(partial(side, calls, milliseconds, is_new) for side in sides))
 
-        ours, theirs = measure(rounds, CALLS, MILLISECONDS, is_new=True)
+        ours, theirs = measure(run.rounds, CALLS, MILLISECONDS, is_new=True)
         title = f"a first map of {CALLS} calls of {MILLISECONDS} ms"
         rows = [row(title, ours, "`dask.distributed`", theirs, "s", RATIO_MAX)]
         for calls, milliseconds in GENERATIONS:
             measure(1, calls, milliseconds, is_new=False)
-            ours, theirs = measure(3 * rounds, calls, milliseconds, is_new=False)
+            ours, theirs = measure(3 * run.rounds, calls, milliseconds, is_new=False)
             title = f"a later map of {calls} calls of {milliseconds} ms"
             shown = row(title, 1000 * ours, "`dask.distributed`", 1000 * theirs, "ms", RATIO_MAX)
             rows.append(shown._replace(target="", is_met=True))
-    publish("short_calls", [target_table("Short native calls", rows)], [verdict(rows)], record=options.record)
+    return rows
 
+
+# ---------------------------------------------------------------- trivial calls
+
+
+def increment(number):
+    return number + 1
+
+
+def increment_all(numbers):
+    return pickle.dumps(list(map(increment, pickle.loads(numbers))))
+
+
+def length(file):
+    return len(file if isinstance(file, bytes) else file.read_bytes())
+
+
+def new_numbers(count: int) -> range:
+    """Return arguments whose results no miner has kept."""
+    first = secrets.randbits(30)
+    return range(first, first + count)
+
+
+def trivial_map(side: OnNoria | OnDask, count: int) -> Work:
+    numbers = new_numbers(count)
+
+    def work() -> int:
+        if isinstance(side, OnNoria):
+            return sum(side.map(increment, numbers))
+        groups = [pickle.dumps(list(numbers[at : at + GROUP_CALLS])) for at in range(0, count, GROUP_CALLS)]
+        return sum(sum(pickle.loads(group)) for group in side.map(increment_all, groups))
+
+    return work, sum(numbers) + count
+
+
+def submits(side: OnNoria | OnDask, count: int) -> Work:
+    numbers = new_numbers(count)
+    return lambda: sum(side.submit_each(increment, list(zip(numbers)))), sum(numbers) + count
+
+
+def file_each(side: OnNoria | OnDask, count: int) -> Work:
+    paths = sorted(write_small_files(count).iterdir())
+
+    def work() -> list:
+        return side.map(length, paths if isinstance(side, OnNoria) else list(map(Path.read_bytes, paths)))
+
+    return work, [SMALL_FILE_BYTES] * count
+
+
+def measure_map(run: Run) -> list[Row]:
+    contest = Contest("a sandbox map of {:,} trivial calls", trivial_map, 100_000, 6, sandbox_job)
+    size = run.size(contest.size)
+    rows = []
+    for job, replicas in contest.warm_jobs(run):
+        rows.append(contest.beside_dask(run, job, replicas))
+        maps = (partial(contest.time, OnNoria(job), calls) for calls in (size, size // 10))
+        whole, tenth = compare(run.rounds, *maps)
+        name = f"growth of {contest.name(size, replicas)}"
+        rows.append(row(name, 1000 * whole, f"{size // 10:,} calls", 1000 * tenth, "ms", TENFOLD_RATIO_MAX))
+    return rows
+
+
+def measure_science(run: Run) -> list[Row]:
+    open_job = partial(sandbox_job, runtime="python-science")
+    contest = Contest("a scientific map of {:,} trivial calls", trivial_map, 5000, 15, open_job)
+    size = run.size(contest.size)
+    rows = []
+    for job, replicas in contest.warm_jobs(run):
+        before = job.stats().fuel
+        rows.append(contest.beside_dask(run, job, replicas))
+        fuel = (job.stats().fuel - before) / (run.rounds * size)
+        name = f"fuel per call of {contest.name(size, replicas)}"
+        rows.append(row(name, fuel / 1e6, "release 0.5.0", RELEASED_FUEL / 1e6, "million", 0.1))
+    return rows
+
+
+ROWS: Final[dict[str, Callable[[Run], list[Row]]]] = {
+    "generations": measure_generations,
+    "map": measure_map,
+    "science": measure_science,
+    "submits": Contest("{:,} native submits", submits, 500, 1.5),
+    "files": Contest("{:,} native calls with one small file each", file_each, 200, 2),
+}
+"""The first has a network and a cluster of its own, which end before the shared ones start."""
 
 if __name__ == "__main__":
-    main()
+    run_program("short_calls", "Short calls", __doc__, ROWS)
+elif __name__ == "__mp_main__" and find_spec("distributed"):
+    stay_local()

@@ -14,7 +14,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -70,13 +70,14 @@ class Run:
     rounds: int
     replicas: Sequence[int]
     stack: ExitStack
+    network_options: Sequence[str]
 
     def size(self, full: int) -> int:
         return full // 10 if self.is_quick else full
 
     @cached_property
     def node(self) -> str:
-        return self.stack.enter_context(network(3, "--native"))
+        return self.stack.enter_context(network(3, "--native", *self.network_options))
 
     @cached_property
     def dask(self) -> Any:
@@ -192,11 +193,16 @@ def shared(side: OnNoria | OnDask, megabytes: int) -> Work:
     return work, array[:CALLS].tolist()
 
 
-def small_files(side: OnNoria | OnDask, count: int) -> Work:
+def write_small_files(count: int) -> Path:
     folder = Path(f"files-{os.urandom(4).hex()}")
     folder.mkdir()
     for number in range(count):
         (folder / f"{number}.bin").write_bytes(os.urandom(SMALL_FILE_BYTES))
+    return folder
+
+
+def small_files(side: OnNoria | OnDask, count: int) -> Work:
+    folder = write_small_files(count)
     return lambda: side.submit_each(length_of_all, [(side.files(folder),)]), [count * SMALL_FILE_BYTES]
 
 
@@ -211,23 +217,30 @@ class Contest:
     open_job: Callable[..., Any] = native_job
 
     def __call__(self, run: Run) -> list[Row]:
-        size = run.size(self.size)
-        rows = []
+        return [self.beside_dask(run, job, replicas) for job, replicas in self.warm_jobs(run)]
+
+    def warm_jobs(self, run: Run) -> Iterator[tuple[Any, int]]:
+        """Yield an open job for each number of replicas."""
         # One job at a time, because a second one's calls would take the places of the first one's warm jails.
         for replicas in run.replicas:
             with self.open_job(run.node, miners=WORKERS, replicas=replicas) as job:
-                sides = OnDask(run.dask), OnNoria(job)
-                for side in sides:
+                for side in OnDask(run.dask), OnNoria(job):
                     side.submit_each(abs, [(number,) for number in range(CALLS)])
-                    self._time(side, 1)
-                theirs, seconds = compare(run.rounds, *(partial(self._time, side, size) for side in sides))
-            name = f"{self.title.format(size)}, {'one replica' if replicas == 1 else 'two replicas'}"
-            target = self.target if replicas == 1 else None
-            baseline = f"Dask, median of {run.rounds}"
-            rows.append(row(name, 1000 * seconds, baseline, 1000 * theirs, "ms", target))
-        return rows
+                    self.time(side, 1)
+                yield job, replicas
 
-    def _time(self, side: OnNoria | OnDask, size: int) -> Timed:
+    def beside_dask(self, run: Run, job: Any, replicas: int) -> Row:
+        size = run.size(self.size)
+        sides = OnDask(run.dask), OnNoria(job)
+        theirs, seconds = compare(run.rounds, *(partial(self.time, side, size) for side in sides))
+        target = self.target if replicas == 1 else None
+        baseline = f"Dask, median of {run.rounds}"
+        return row(self.name(size, replicas), 1000 * seconds, baseline, 1000 * theirs, "ms", target)
+
+    def name(self, size: int, replicas: int) -> str:
+        return f"{self.title.format(size)}, {'one replica' if replicas == 1 else 'two replicas'}"
+
+    def time(self, side: OnNoria | OnDask, size: int) -> Timed:
         work, right = self.prepare(side, size)
         begin = time.perf_counter()
         result = work()
@@ -374,11 +387,14 @@ ROWS: Final[dict[str, Callable[[Run], list[Row]]]] = {
 """Memory comes first, because a node would reuse what earlier rows have freed. Dask starts last."""
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+def run_program(
+    section: str, title: str, usage: str, measures: Mapping[str, Callable[[Run], list[Row]]]
+) -> None:
+    """Measure and publish the rows that the command line chooses."""
+    parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="a tenth of the sizes, and one round")
     parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
-    parser.add_argument("--only", nargs="*", choices=ROWS, default=list(ROWS), help="measure these rows")
+    parser.add_argument("--only", nargs="*", choices=measures, default=list(measures), help="measure these")
     parser.add_argument("--rounds", type=int, help="the default is five")
     parser.add_argument("--replicas", nargs="+", type=int, choices=(1, 2), default=(1, 2))
     parser.add_argument("--keep", type=Path, help="a file that collects the rows of several runs")
@@ -387,27 +403,28 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     kept = KeptRows(options.keep)
     with ExitStack() as stack:
-        run = Run(options.quick, options.rounds or (1 if options.quick else 5), options.replicas, stack)
+        rounds = options.rounds or (1 if options.quick else 5)
+        network_options = ["--science"] if "science" in options.only else []
+        run = Run(options.quick, rounds, options.replicas, stack, network_options)
         home = stack.enter_context(tempfile.TemporaryDirectory())
         os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home, NORIA_NICENESS="0")
         stack.enter_context(chdir(stack.enter_context(tempfile.TemporaryDirectory())))
-        for name in (name for name in ROWS if name in options.only):
+        for name in (name for name in measures if name in options.only):
             begin = time.monotonic()
             try:
                 need_program("bwrap", "bubblewrap")
-                kept.add(name, ROWS[name](run))
+                kept.add(name, measures[name](run))
             except PeerMissing as problem:
                 print(f"{name} skipped: {problem}")
             except Error as error:
                 print(f"{name} failed: {error!r}", file=sys.stderr)
                 kept.add(name, [Row(f"`{name}`", "failed", "", "", "", "", False)])
             print(f"{name} took {time.monotonic() - begin:.0f} s", file=sys.stderr)
-    if rows := [Row(*cells) for cells in kept.of(ROWS)]:
-        table = target_table("Transfers on loopback", rows)
-        publish("transfers", [table], [verdict(rows)], record=options.record)
+    if rows := [Row(*cells) for cells in kept.of(measures)]:
+        publish(section, [target_table(title, rows)], [verdict(rows)], record=options.record)
 
 
 if __name__ == "__main__":
-    main()
+    run_program("transfers", "Transfers on loopback", __doc__, ROWS)
 elif __name__ == "__mp_main__" and find_spec("distributed"):
     stay_local()
