@@ -18,7 +18,6 @@ from noria import LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
 from noria.work.functions import capture
-from noria.work.preludes.patch_code import GAP_GUEST, compiled
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
 
@@ -134,13 +133,6 @@ def test_code_with_nothing_to_observe_keeps_its_input():
 
     prepared = PreparedFunction(double, RuntimeChoice(None, ()))
     assert prepared.call([1]).archive == capture(double).call([1]).archive
-
-
-@pytest.mark.long
-def test_the_compiled_observer_is_current():
-    python_runtime()
-    stored = GAP_GUEST.with_suffix(".z").read_bytes()
-    assert compiled(GAP_GUEST.stem) == stored, "run: python -m noria.work.preludes.patch_code"
 
 
 def until_deadline():

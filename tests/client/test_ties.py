@@ -7,13 +7,12 @@ import pytest
 from noria import LocalExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
-from noria.work.preludes.patch_code import TIE_GUEST, compiled
-from noria.work.science_patches.intent import marks
+from noria.work.preludes.bytecode import packed
 
 pytestmark = pytest.mark.long
 
 TABLE = pd.DataFrame({"score": np.arange(100) % 3, "age": np.arange(100.0)})
-OBSERVER = TIE_GUEST.with_suffix(".z").read_bytes()
+OBSERVER = packed("tie_guest")
 
 
 def defined_orders(table):
@@ -49,8 +48,3 @@ def test_only_a_sorting_call_carries_the_observer(science):
 
     assert has_observer(defined_orders)
     assert not has_observer(lambda table: table.age.mean())
-
-
-def test_the_compiled_observer_is_current_and_names_no_integer_type():
-    assert compiled(TIE_GUEST.stem) == OBSERVER, "run: python -m noria.work.preludes.patch_code"
-    assert not any(marks(OBSERVER, ()))

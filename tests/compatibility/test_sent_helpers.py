@@ -14,7 +14,7 @@ from noria.client.maps.isolation import CALL_ISOLATED
 from noria.work.capture import class_recipes, graph, libraries, pickled, pickling_hooks, recipes
 from noria.work.capture.large import file_writer
 from noria.work.functions import capture
-from noria.work.preludes import file_setup, objects, patch_code, streams
+from noria.work.preludes import patch_code
 from noria.work.preludes.results_text import results_text
 
 
@@ -53,9 +53,6 @@ def test_a_helper_keeps_its_bytes_wherever_its_source_moves(helper, digest):
 @pytest.mark.parametrize(
     ("read", "digest"),
     [
-        (file_setup._sources, "63005b019d0b45bc"),
-        (objects._sources, "e2bc6873458d63a9"),
-        (streams._source, "87e4110f0e35b477"),
         (file_writer._source, "3e7aa9b138f067da"),
         (results_text, "e967b8470e957202"),
         (patch_code.packed_modules, "94db4c249df95e67"),

@@ -12,6 +12,7 @@ from noria.client.remote import Remote
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.pickled import Pickle
 from noria.work.functions import Call, MalformedResult
+from noria.work.preludes.extension import with_compiled_extension
 from noria.work.preludes.objects import may_return_objects, needs_pickles, with_pickles
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
@@ -47,6 +48,7 @@ class ReturnedObjects:
     ) -> tuple[Call, Conclusion]:
         """Return the call as it is sent, and the decoder of its outcome. `kind` identifies its function."""
         function = kind or name
+        call = with_compiled_extension(call)
         # A call with a folder may well return a path.
         if has_folder or function in self.known or may_return_objects(call, is_wide=self.is_confidential):
             with suppress(ArchiveTooLarge):

@@ -1,37 +1,11 @@
 """Emulate what the runtimes lack: modes, memory maps, WAL databases, `dbm` and locks.
 
-Unit ids depend on the text of each function. `install` compiles the others at their first use.
+`file_guest` loads this module when a call first needs one of them, and calls each function at most once.
 """
 
 # ruff: noqa: D103, PTH116
 
 from typing import Any
-
-
-def install(sources: dict[str, str]) -> None:
-    import os
-    import sys
-
-    loaded: Any = {}
-
-    def load(name: str, *given: Any) -> Any:
-        if name not in loaded:
-            exec("from __future__ import annotations\n" + sources[name], globals(), loaded)
-            loaded[name] = loaded[name](*given)
-        return loaded[name]
-
-    def lazy(name: str, *first: Any) -> Any:
-        return lambda *given, **named: load(name, *first)(*given, **named)
-
-    class Finder:
-        def find_spec(self, name: str, *_: Any) -> Any:
-            return load("imports", load, lazy)(name) if name in names else None
-
-    names = "sqlite3", "mmap", "fcntl", "dbm"
-    vars(os).update(access=lazy("access", os.access), chmod=lazy("chmod", load), fchmod=lazy("chmod", load))
-    sys.meta_path.insert(0, Finder())
-    for name in filter(sys.modules.get, names):
-        Finder().find_spec(name)
 
 
 def imports(load: Any, lazy: Any) -> Any:

@@ -1,4 +1,4 @@
-"""Complete a call's files, as Python does at exit. Unit ids depend on the text of `install`."""
+"""Complete a call's files, as Python does at exit."""
 
 from typing import Any
 

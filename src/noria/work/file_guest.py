@@ -1,9 +1,44 @@
-"""Correct the Python runtime's answers about files. Unit ids depend on the text of `install`."""
+"""Correct the Python runtime's answers about files."""
 
 from typing import Any
 
 
-def install() -> None:  # noqa: D103
+def install(disk_code: bytes) -> None:
+    """Change `os` and the import system. `disk_code` is the compressed bytecode of `disk_guest`."""
+    _correct_os()
+    _emulate_on_demand(disk_code)
+
+
+def _emulate_on_demand(disk_code: bytes) -> None:
+    import marshal
+    import os
+    import sys
+    import zlib
+
+    loaded: Any = {}
+
+    def load(name: str, *given: Any) -> Any:
+        if name not in globals():
+            exec(marshal.loads(zlib.decompress(disk_code)), globals())
+        if name not in loaded:
+            loaded[name] = globals()[name](*given)
+        return loaded[name]
+
+    def lazy(name: str, *first: Any) -> Any:
+        return lambda *given, **named: load(name, *first)(*given, **named)
+
+    class Finder:
+        def find_spec(self, name: str, *_: Any) -> Any:
+            return load("imports", load, lazy)(name) if name in names else None
+
+    names = "sqlite3", "mmap", "fcntl", "dbm"
+    vars(os).update(access=lazy("access", os.access), chmod=lazy("chmod", load), fchmod=lazy("chmod", load))
+    sys.meta_path.insert(0, Finder())
+    for name in filter(sys.modules.get, names):
+        Finder().find_spec(name)
+
+
+def _correct_os() -> None:
     import errno
     import os
     import stat

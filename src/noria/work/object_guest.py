@@ -1,7 +1,6 @@
-"""Pickle the parts of a result that the codec refuses. Unit ids depend on this file's text.
+"""Pickle the parts of a result that the codec refuses.
 
-A unit compiles only `install`, and the rest when it needs a pickle. `noria.work.objects` adds the steps, and
-`restore_guest` reads the pickles. The text must match none of the patterns of `science_patches.intent`.
+`preludes.object_hook` loads this module when a result needs it, and `restore_guest` reads the pickles.
 """
 
 import io
@@ -15,37 +14,6 @@ KEPT = ("the encoding is longer", "more than", "an array of", "an integer of", "
 LOSSY = ("OrderedDict", "defaultdict", "deque", "date", "time", "timedelta", "Decimal", "Random", "array")
 """The standard classes whose subclasses would lose their content in `results_guest`."""
 DEPTH_MAX = 32
-
-
-def install(text: str, shared: list[int], is_strict: bool) -> None:  # noqa: D103
-    import sys
-
-    harness: Any = sys.modules["noria_guest.harness"]
-    # Tracebacks omit the frames of the harness's package.
-    names: dict[str, Any] = {"__package__": "noria_guest", "__name__": __name__}
-
-    def begin(position: int, numbers: list[int]) -> None:
-        plain = harness.encode
-
-        def encode(value: Any, **options: Any) -> Any:
-            if options.get("path") != "result":
-                return plain(value, **options)
-            try:
-                if not is_strict:
-                    return plain(value, **options)
-            except harness.UnencodableValue:
-                pass
-            program = options["class_name"].__self__
-            if "Packer" not in names:
-                exec(text, names)
-            return names["Packer"](plain, program, position, shared + numbers).encode(value)
-
-        harness.encode = encode
-        hook = getattr(sys.modules.get("noria_patches.notices"), "_hook", [None])
-        if hook[0] is plain:
-            hook[0] = encode
-
-    globals().update(begin=begin, __package__="noria_guest")
 
 
 class Closed:

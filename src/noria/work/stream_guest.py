@@ -1,4 +1,4 @@
-"""Give a call its own random numbers inside the Python runtime. Unit ids depend on the text of `install`."""
+"""Give a call its own random numbers inside the Python runtime."""
 
 from typing import Any
 

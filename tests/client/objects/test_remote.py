@@ -232,11 +232,11 @@ def test_calls_that_share_a_returned_generator_get_a_warning() -> None:
             list(executor.map(sample, ["ab", "cd"], [1, 1]))
 
 
-def test_other_calls_keep_their_input() -> None:
+def test_other_calls_carry_no_code_for_pickles() -> None:
     objects = ReturnedObjects((), trusts=False)
     for function in (abs, Ledger, lambda: np.random.default_rng().random()):
         call = PreparedFunction(function, RuntimeChoice(None, ())).call(())
-        assert objects.prepare("f", call, has_folder=False)[0] is call
+        assert not objects.prepare("f", call, has_folder=False)[0].has_pickles
     assert may_return_objects(capture(lambda model: model.fit()).call((1,)))
 
 

@@ -14,7 +14,6 @@ from noria.work.capture import archive
 from noria.work.functions import capture
 from noria.work.globals_guest import observe
 from noria.work.guest import container
-from noria.work.preludes.patch_code import GLOBALS_GUEST, compiled
 from tests.client.runtime import python_runtime
 
 MODEL = None
@@ -117,12 +116,6 @@ def test_only_changes_after_the_initializer_count():
 def test_a_later_call_of_a_scientific_group_is_observed(science):
     with LocalExecutor(1, runtime=science) as executor, pytest.warns(SandboxWarning, match="global SEEN"):
         assert list(executor.map(lambda x: x and remember(x), range(3), chunksize=3)) == [0, 1, 2]
-
-
-@pytest.mark.long
-def test_the_compiled_observer_is_current():
-    python_runtime()
-    assert GLOBALS_GUEST.with_suffix(".z").read_bytes() == compiled(GLOBALS_GUEST.stem)
 
 
 @pytest.mark.parametrize("count", [0, 1, 126, 128])

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from noria.client.job.corrections import Corrector, Origin
-from noria.client.job.shared_parts import edited
+from noria.client.job.shared_parts import edited, with_shared
 from noria.client.network_futures import AnyNetworkFuture, outcome_of
 from noria.client.returned_objects import second_input
 from noria.market.requester.confidential.sealed_units import open_result
@@ -17,7 +17,9 @@ from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
-from noria.work.preludes.file_setup import with_file_setup
+from noria.work.preludes.bytecode import packed
+from noria.work.preludes.file_setup import file_helpers, with_file_setup
+from noria.work.preludes.results_text import results_text
 
 if TYPE_CHECKING:
     from noria.client.job.verified import VerifiedJob
@@ -102,7 +104,13 @@ class UnitAttempts:
         options = self._options
         # A sealed input holds its folder itself.
         folder = future.unit_files.source if thread.job_key is None else None
-        needs_setup = folder is not None and future.unit_files.is_python
+        parts = self._parts
+        if folder is not None and future.unit_files.is_python:
+            link = future.unit_files.link
+            parts = parts_with_file_setup(parts, link)
+            # These would be most of each order, because every call with files is a unit of its own.
+            for code in file_helpers(link), packed("object_guest"), results_text():
+                parts = with_shared(parts, code)
         corrector = None if self._origin is None else Corrector(self._job.corrections, self._origin, future)
         on_error: Callable[[Exception], None] = future.fail
         # If no miner accepts a folder, the call ends with its first attempt's result. Not so with audits,
@@ -111,7 +119,7 @@ class UnitAttempts:
             on_error = partial(future.fail_over, before)
         unit = WorkUnit(
             (future.unit_runtime or thread.program).id,
-            parts_with_file_setup(self._parts, future.unit_files.link) if needs_setup else self._parts,
+            parts,
             self._limit,
             on_result=partial(self._on_result, corrector),
             on_error=on_error,

@@ -45,6 +45,19 @@ def edited(parts: Sequence[Part], data: bytes) -> tuple[Part, ...]:
     return *kept, make_part(data[done:])
 
 
+def with_shared(parts: tuple[Part, ...], data: bytes) -> tuple[Part, ...]:
+    """Cut data that many units contain out of its part, unless the unit would then have too many parts."""
+    if len(parts) + 2 > PARTS_MAX:
+        return parts
+    for position, part in enumerate(parts):
+        # A blob is already shared, or so large that `data` adds little to it.
+        if part.blob is None and data in part.data:
+            before, _, after = part.data.partition(data)
+            cut = make_part(before), make_part(data, is_shared=True), make_part(after)
+            return *parts[:position], *cut, *parts[position + 1 :]
+    return parts
+
+
 class SharedParts:
     """A cache of the parts of a job's inputs, through which equal data is held and uploaded only once.
 

@@ -6,6 +6,7 @@ steps of its archive. `streams` gives a call its own random numbers, `objects` l
 corrects the scientific runtime. `call_setup` validates an executor's environment and initializer.
 
 Steps cost fuel and are part of the unit's id, so each prelude is added only to the calls that may need it.
+`bytecode` loads their guest code, because compiling it would cost more than most short calls.
 
 Two preludes only observe. `gaps` reports what the sandbox lacks, and `changed_globals` names a global whose
 change the next unit will not have. Their findings precede the result as notices. `observers` adds both.

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import inspect
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import Final
 
-from noria.work import disk_guest, exit_guest, file_guest
 from noria.work.capture import archive
-from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest import container
-from noria.work.preludes import folder_link
+from noria.work.preludes.bytecode import installing, module_steps, packed
 from noria.work.science_guest import layout
 
 HOME: Final = "noria_files"
@@ -38,40 +35,20 @@ def with_file_setup(data: bytes, link: str = "") -> bytes:
     return data[:start] + last
 
 
+@lru_cache(maxsize=4)
+def file_helpers(link: str = "") -> bytes:
+    """Return the guest code that `with_file_setup` adds, which is the same for all calls."""
+    code = installing(HOME, "file_guest", packed("disk_guest")) + installing(HOME, "exit_guest")
+    return code + installing(HOME, "folder_link", link.encode()) if link else code
+
+
 def _part(function: bytes, arguments: bytes, link: str) -> bytes:
     first = _step_count(function)
     steps, call = container.parse_part(arguments, container.ARGUMENTS_TAG, first)
-    module = (container.MODULE, HOME, "<noria>")
-    home = first + len(steps)
-    if module in steps:
-        return arguments
-    more: list[container.Step] = [module]
-    linking = [(_link_source(), (link,))] if link else []
-    for source, given in (*_sources(), *linking):
-        more += (
-            (container.FUNCTION, home, "install", "install", "install", "<noria files>", 1, source, (), ()),
-            (container.CALL, encode_with_refs((StepRef(home + len(more)), given, {}))),
-        )
-    return archive.pack_arguments((*steps, *more), call)
+    more = module_steps(first + len(steps), HOME, file_helpers(link))
+    return arguments if more[0] in steps else archive.pack_arguments((*steps, *more), call)
 
 
 @lru_cache(maxsize=2)
 def _step_count(function: bytes) -> int:
     return len(container.parse_part(function, container.FUNCTION_TAG)[0])
-
-
-@cache
-def _link_source() -> str:
-    return inspect.getsource(folder_link.install)
-
-
-@cache
-def _sources() -> tuple[tuple[str, tuple[object, ...]], ...]:
-    """Return the text of each `install`, and its arguments."""
-    text = inspect.getsource
-    lazy = {name: text(each) for name, each in inspect.getmembers(disk_guest, inspect.isfunction)}
-    return (
-        (text(file_guest.install), ()),
-        (text(exit_guest.install), ()),
-        (lazy.pop("install"), (lazy,)),
-    )

@@ -1,13 +1,14 @@
-"""Guest code that gives a unit's folder a second, absolute name. Unit ids depend on the text of `install`."""
+"""Guest code that gives a unit's folder a second, absolute name."""
 
 # ruff: noqa: PTH103, PTH116, PTH211
 
 from typing import Any
 
 
-def install(name: str) -> None:  # noqa: D103
+def install(encoded_name: bytes) -> None:  # noqa: D103
     import os
 
+    name = encoded_name.decode()
     parent, last = os.path.split(name)
     os.makedirs(parent, exist_ok=True)
     os.symlink(os.path.relpath("/", parent), name)

@@ -5,17 +5,16 @@ Code that cannot catch an error, read a clock or sort is not observed.
 
 from __future__ import annotations
 
-import pickle
 import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
-from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
-from noria.work.preludes.patch_code import FOLDER, GAP_GUEST, TIE_GUEST
+from noria.work.preludes.bytecode import call_steps, packed, pickled
+from noria.work.preludes.patch_code import FOLDER
 from noria.work.science_guest import layout
 
 SIGNS: Final = {
@@ -95,7 +94,7 @@ def installation(first: int, subjects: str) -> tuple[Step, ...]:
 
 def _gap_installation(first: int, subjects: str) -> tuple[Step, ...]:
     """Return the steps that run `gap_guest`, numbered from `first`."""
-    values = GAP_GUEST.with_suffix(".z").read_bytes(), (FOLDER / "notices.z").read_bytes(), subjects.encode()
+    values = packed("gap_guest"), (FOLDER / "notices.z").read_bytes(), subjects.encode()
     # This pickle runs `exec(marshal.loads(zlib.decompress(code)), {"NOTICES": ..., "SUBJECTS": ...})`, for
     # less fuel than further steps would. Only the sandbox loads it.
     template = (
@@ -107,10 +106,8 @@ def _gap_installation(first: int, subjects: str) -> tuple[Step, ...]:
 def _tie_installation(first: int) -> tuple[Step, ...]:
     """Return the steps that run `tie_guest` likewise. It stands apart, so that only sorting calls load it."""
     template = b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtR}tR."
-    return _loading(first, template, [TIE_GUEST.with_suffix(".z").read_bytes()])
+    return _loading(first, template, [packed("tie_guest")])
 
 
 def _loading(first: int, template: bytes, values: Iterable[bytes]) -> tuple[Step, ...]:
-    program = template % tuple(pickle.BINBYTES + len(data).to_bytes(4, "little") + data for data in values)
-    call = encode_with_refs((StepRef(first), (program,), {}))
-    return (container.IMPORT, "pickle", "loads"), (container.CALL, call)
+    return call_steps(first, "pickle", "loads", template % tuple(map(pickled, values)))

@@ -6,20 +6,19 @@ fuel, and a finished input can get the steps for a second attempt.
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import Final
 
 from noria.work import object_guest
 from noria.work.capture import archive
-from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
-from noria.work.guest.container import ARGUMENTS_TAG, Step, parse_raised
+from noria.work.guest.container import ARGUMENTS_TAG, parse_raised
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.kinds import HINTS
+from noria.work.preludes.bytecode import call_steps, executing, module_steps, packed
 from noria.work.preludes.patch_code import packed_modules
 from noria.work.preludes.results_text import results_text
 from noria.work.results.decode import has_raised
@@ -97,22 +96,10 @@ def _part(call: Call, arguments: bytes, position: int) -> bytes:
     """Return the arguments part of one call with the steps. Only a unit's first call installs the code."""
     first = call.code.steps
     steps, values = container.parse_part(arguments, ARGUMENTS_TAG, first)
-
-    def with_call(step: Step, *given: object) -> tuple[Step, ...]:
-        return *steps, step, (container.CALL, encode_with_refs((StepRef(first + len(steps)), given, {})))
-
     if position == 0:
-        install, text = _sources()
         is_strict = any(map(object_guest.is_lossy, call.classes.values()))
-        home = first + len(steps)
-        steps += ((container.MODULE, HOME, "<noria>"),)
-        function = (container.FUNCTION, home, "install", "install", "install", "<noria objects>", 1, install)
-        steps = with_call((*function, (), ()), text, list(call.code.function), is_strict)
-    steps = with_call((container.IMPORT, HOME, "begin"), position, list(call.code.arguments[position]))
+        steps += module_steps(first + len(steps), HOME, executing(HOME, "object_hook"))
+        given = packed("object_guest"), list(call.code.function), is_strict
+        steps += call_steps(first + len(steps), HOME, "install", *given)
+    steps += call_steps(first + len(steps), HOME, "begin", position, list(call.code.arguments[position]))
     return archive.pack_arguments(steps, values)
-
-
-@cache
-def _sources() -> tuple[str, str]:
-    install = inspect.getsource(object_guest.install)
-    return install, inspect.getsource(object_guest).replace(install, "")

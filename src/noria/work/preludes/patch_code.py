@@ -1,7 +1,8 @@
 """The compiled code of `science_patches`, and the steps that install it in a unit.
 
 Compiling would cost each unit far more fuel than loading. The sandbox's own CPython compiles and compresses
-the modules, so the committed ``.z`` files do not depend on the machine. After a change, regenerate them::
+these modules and those of `bytecode.GUESTS`, so the committed ``.z`` files do not depend on the machine.
+After a change, regenerate them::
 
     python -m noria.work.preludes.patch_code
 """
@@ -9,7 +10,6 @@ the modules, so the committed ``.z`` files do not depend on the machine. After a
 from __future__ import annotations
 
 import marshal
-import pickle
 import re
 import warnings
 import zlib
@@ -17,16 +17,14 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from noria.work.capture.recipes import StepRef, encode_with_refs, guest_function
+from noria.work.capture.recipes import guest_function
 from noria.work.guest import container
+from noria.work.preludes.bytecode import GUESTS, call_steps, pickled
 from noria.work.results.notices import SandboxWarning
+from noria.work.science_patches.intent import marks
 from noria.work.science_patches.start import INSTALLED
 
 FOLDER: Final = Path(__file__).parents[1] / "science_patches"
-GAP_GUEST: Final = Path(__file__).with_name("gap_guest.py")
-TIE_GUEST: Final = GAP_GUEST.with_name("tie_guest.py")
-GLOBALS_GUEST: Final = FOLDER.with_name("globals_guest.py")
-OBSERVERS: Final = {path.stem: path for path in (GAP_GUEST, TIE_GUEST, GLOBALS_GUEST)}
 COMPILE_FUEL: Final = 10**11
 
 
@@ -47,8 +45,7 @@ def packed_modules() -> bytes:
 
 def patch_steps(first: int = 0) -> tuple[container.Step, ...]:
     """Return the steps that install the patches, numbered from `first`."""
-    call = encode_with_refs((StepRef(first), (_installer(),), {}), "the patches")
-    return (container.IMPORT, "pickle", "loads"), (container.CALL, call)
+    return call_steps(first, "pickle", "loads", _installer())
 
 
 def warn_if_unpatched(archive: bytes) -> None:
@@ -67,9 +64,8 @@ def _installer() -> bytes:
     start = zlib.decompress((FOLDER / "start.z").read_bytes())
     # This pickle runs `exec(marshal.loads(start), {"PACKED": ...})`. Each call of a group repeats the steps,
     # and the same in further steps would cost more fuel. Only the sandbox loads it.
-    return b"cbuiltins\nexec\n(cmarshal\nloads\n(%btR}VPACKED\n%bstR." % tuple(
-        pickle.BINBYTES + len(data).to_bytes(4, "little") + data for data in (start, packed_modules())
-    )
+    template = b"cbuiltins\nexec\n(cmarshal\nloads\n(%btR}VPACKED\n%bstR."
+    return template % (pickled(start), pickled(packed_modules()))
 
 
 def compiled(name: str) -> bytes:
@@ -83,13 +79,18 @@ def compiled(name: str) -> bytes:
     sandbox = Sandbox(compiled_folder())
     program = sandbox.load_cached(runtime.program_id) or sandbox.load(runtime.path.read_bytes())
     texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("[!.]*.py")}
-    text = OBSERVERS[name].read_text("utf-8") if name in OBSERVERS else texts.pop(name)
+    text = GUESTS[name].read_text("utf-8") if name in GUESTS else texts.pop(name)
     others = set(re.findall(r"\b[A-Z_]+\b", "\n".join(texts.values())))
-    call = capture(guest_function(_compile)).call((name, text, others))
-    return bytes(decode_result(program.run(call.archive, COMPILE_FUEL).output))
+    for level in range(9, 0, -1):
+        call = capture(guest_function(_compile)).call((name, text, others, level))
+        code = bytes(decode_result(program.run(call.archive, COMPILE_FUEL).output))
+        # Preludes are searched for integer types along with the user's data, and may spell one by chance.
+        if name not in GUESTS or not any(marks(code, ())):
+            return code
+    raise ValueError(f"the bytecode of {name} spells an integer type: rename one of its variables")
 
 
-def _compile(name: str, text: str, others: set[str]) -> bytes:
+def _compile(name: str, text: str, others: set[str], level: int) -> bytes:
     """Leave out comments, annotations and columns: they would cost fuel, and their edits would change ids.
 
     Names cost fuel too, so integer constants are inlined. Those that other modules name also stay.
@@ -123,12 +124,14 @@ def _compile(name: str, text: str, others: set[str]) -> bytes:
     tree = Strip().visit(ast.parse(text))
     for node in ast.walk(tree):
         vars(node).update({key: None for key in ("annotation", "returns") if hasattr(node, key)})
+        if isinstance(node, ast.FunctionDef | ast.ClassDef) and not node.body:
+            node.body = [ast.Pass()]
     tree = ast.parse(ast.unparse(tree))
     for node in ast.walk(tree):
         vars(node).update(col_offset=-1, end_col_offset=-1)
-    return zlib.compress(marshal.dumps(compile(tree, f"<noria {name}>", "exec", optimize=2)), 9)
+    return zlib.compress(marshal.dumps(compile(tree, f"<noria {name}>", "exec", optimize=2)), level)
 
 
 if __name__ == "__main__":
-    for each in (*FOLDER.glob("[a-z]*.py"), *OBSERVERS.values()):
+    for each in (*FOLDER.glob("[a-z]*.py"), *GUESTS.values()):
         each.with_suffix(".z").write_bytes(compiled(each.stem))

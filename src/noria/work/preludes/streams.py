@@ -7,18 +7,17 @@ call's group and fuel limit, which depend on timing. A call that may draw theref
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
+from functools import lru_cache
 from typing import Final
 
-from noria.work import stream_guest
 from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
+from noria.work.preludes.bytecode import call_steps, installing, module_steps
 from noria.work.science_guest import layout
 
 HOME: Final = "noria_streams"
@@ -70,19 +69,10 @@ class KeyWriter:
         return archive.pack_arguments(steps, encode_with_refs(StepRef(self._first + len(steps) - 1)))
 
     def _with_call(self, steps: tuple[Step, ...], name: str, argument: object) -> tuple[Step, ...]:
-        call = encode_with_refs((StepRef(self._first + len(steps)), (argument,), {}))
-        return (*steps, (container.IMPORT, HOME, name), (container.CALL, call))
+        return *steps, *call_steps(self._first + len(steps), HOME, name, argument)
 
 
+@lru_cache(maxsize=16)
 def _installation(home: int) -> tuple[Step, ...]:
     """Return the steps that run `stream_guest.install`, the first of which has the number `home`."""
-    return (
-        (container.MODULE, HOME, "<noria>"),
-        (container.FUNCTION, home, "install", "install", "install", "<noria streams>", 1, _source(), (), ()),
-        (container.CALL, encode_with_refs((StepRef(home + 1), (), {}))),
-    )
-
-
-@cache
-def _source() -> str:
-    return inspect.getsource(stream_guest.install)
+    return module_steps(home, HOME, installing(HOME, "stream_guest"))

@@ -1,0 +1,59 @@
+"""The steps that load guest modules from their bytecode, which `patch_code` compiles.
+
+A unit loads them with a pickle, because the runtime unpickles in C but decodes steps in Python, for far more
+fuel. Only the sandbox opens these pickles.
+"""
+
+from __future__ import annotations
+
+import pickle
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.work.guest import container
+from noria.work.guest.container import Step
+
+_HERE: Final = Path(__file__).parent
+_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "object", "stream")
+GUESTS: Final = {
+    **{name: _HERE / f"{name}.py" for name in ("folder_link", "gap_guest", "object_hook", "tie_guest")},
+    **{f"{name}_guest": _HERE.parent / f"{name}_guest.py" for name in _IN_WORK},
+}
+"""The sources of the preludes' guest modules. The bytecode of each lies beside it, with the suffix ``.z``."""
+
+
+@cache
+def packed(guest: str) -> bytes:
+    """Return a guest module's compressed bytecode."""
+    return GUESTS[guest].with_suffix(".z").read_bytes()
+
+
+def pickled(data: bytes) -> bytes:
+    """Return the instruction of a pickle that pushes these bytes."""
+    return pickle.BINBYTES + len(data).to_bytes(4, "little") + data
+
+
+def executing(home: str, guest: str) -> bytes:
+    """Return the instructions for ``exec(marshal.loads(zlib.decompress(code)), home.__dict__)``."""
+    template = b"cbuiltins\nexec\n(cmarshal\nloads\n(czlib\ndecompress\n(%btRtRc%b\n__dict__\ntR"
+    return template % (pickled(packed(guest)), home.encode())
+
+
+def installing(home: str, guest: str, *arguments: bytes) -> bytes:
+    """Return the instructions of `executing`, and those for ``home.install(*arguments)``."""
+    given = b"".join(map(pickled, arguments))
+    return executing(home, guest) + b"c%b\ninstall\n(%btR" % (home.encode(), given)
+
+
+def module_steps(first: int, home: str, instructions: bytes) -> tuple[Step, ...]:
+    """Return the steps that create a module and run a pickle's instructions, numbered from `first`."""
+    loading = call_steps(first + 1, "pickle", "loads", instructions + pickle.STOP)
+    return (container.MODULE, home, "<noria>"), *loading
+
+
+def call_steps(first: int, module: str, name: str, *arguments: object) -> tuple[Step, ...]:
+    """Return the two steps that call a module's function, numbered from `first`."""
+    call = encode_with_refs((StepRef(first), arguments, {}))
+    return (container.IMPORT, module, name), (container.CALL, call)

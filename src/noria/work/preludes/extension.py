@@ -1,0 +1,67 @@
+"""Replace the source of `extend_guest` in a finished input with its bytecode.
+
+A capture must keep that source, because the keys of random streams and of resume folders cover it. Here two
+steps replace two others, so all steps keep their numbers.
+"""
+
+from __future__ import annotations
+
+import pickle
+from dataclasses import replace
+from functools import lru_cache
+from typing import Final
+
+from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.work.functions import STANDARD, Call
+from noria.work.guest import container
+from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG
+from noria.work.preludes.bytecode import executing, pickled
+from noria.work.preludes.results_text import results_text
+from noria.work.science_guest import layout
+
+HOME: Final = "noria_calls"
+PIECE_BYTES_MAX: Final = 1 << 20
+"""Copying a larger piece would take the client about as long as compiling takes the miner."""
+
+
+def with_compiled_extension(call: Call) -> Call:
+    """Return a call or a group that extends the encoder of results without compiling. It does not grow."""
+    head, *buffers, last = call.pieces
+    if _has_extension(head):
+        return replace(call, pieces=(_head(head), *buffers, last))
+    if not _has_extension(last):
+        return call
+    if call.runtime == STANDARD.runtime:
+        last = _part(last, ARGUMENTS_TAG, call.code.steps)
+    else:
+        tail = layout._parse_tail(last[:-4])
+        parts = tuple(_part(part, ARGUMENTS_TAG, call.code.steps) for part in tail.calls)
+        last = layout.pack_tail(tail._replace(calls=parts))
+    return replace(call, pieces=(head, *buffers, last))
+
+
+def _has_extension(piece: bytes) -> bool:
+    return len(piece) <= PIECE_BYTES_MAX and results_text() in piece
+
+
+@lru_cache(maxsize=4)
+def _head(head: bytes) -> bytes:
+    function = _part(head[12 : 12 + int.from_bytes(head[8:12])], FUNCTION_TAG, 0)
+    return layout.pack_head(function) if head.startswith(layout.MAGIC) else container.join(function, b"")
+
+
+def _part(part: bytes, tag: str, first: int) -> bytes:
+    steps, last = container.parse_part(part, tag, first)
+    for at, step in enumerate(steps[:-1]):
+        is_named = step[0] == container.FUNCTION and step[2] == "extend"
+        if is_named and steps[at + 1] == _call(first + at, results_text()):
+            calling = b"c%b\nextend\n(%btR" % (HOME.encode(), pickled(results_text()))
+            program = executing(HOME, "extend_guest") + calling + pickle.STOP
+            # Returned pickles name code by its step, so this one must give an object that no result holds.
+            loading = (container.IMPORT, "pickle", "loads.__call__"), _call(first + at, program)
+            return container.pack_part(tag, (*steps[:at], *loading, *steps[at + 2 :]), last)
+    return part
+
+
+def _call(callee: int, argument: bytes) -> container.Step:
+    return container.CALL, encode_with_refs((StepRef(callee), (argument,), {}))
