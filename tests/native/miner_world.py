@@ -71,6 +71,7 @@ class World:
     def start(self, owner, call, payload, folder, spool, on_log, gpus, requester):
         self.runs.append(FakeRun(call, bytes(payload), spool))
         self.runs[-1].on_log = on_log
+        self.runs[-1].folder = folder
         self.runs[-1].gpus = gpus
         self.runs[-1].requester = requester
         return self.runs[-1]

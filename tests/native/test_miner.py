@@ -13,7 +13,7 @@ from noria.bindings.market.values import JobState
 from noria.cli.mining.events import print_event
 from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
-from noria.market.messages import NATIVE_DETAILS, BlobPart, Read, ReadChunks
+from noria.market.messages import NATIVE_DETAILS, BlobPart, InlineFolder, Read, ReadChunks
 from noria.market.miner import assignment_table, self_check
 from noria.market.miner.admission import Declined
 from noria.market.miner.model_offers import OfferedModel
@@ -380,6 +380,34 @@ async def test_a_job_that_only_fetches_a_paid_result_is_no_unpaid_work(world):
 
 
 @pytest.mark.long
+async def test_a_small_folder_needs_no_upload_if_the_order_holds_exactly_its_bytes(world, echo):  # noqa: F811
+    folder = Folder([Entry(name, 3, (blob_id(name.encode()),)) for name in ("one", "two")])
+    boss = await world.hire()
+
+    def carrying(unit, manifest=folder.manifest, data=b"onetwo"):
+        return msgspec.structs.replace(unit, files=InlineFolder(manifest, data))
+
+    unit = call(boss, 0, folder=folder.id)
+    for wrong in (
+        *(carrying(unit, data=data) for data in (b"twoone", b"one", b"onetwo!")),
+        carrying(unit, b"\xff" * 512),
+        carrying(unit, EMPTY_FOLDER.manifest, b""),
+        carrying(call(boss, 1)),
+    ):
+        assert await boss.order(wrong) == [(wrong.number, "folder-refused")]
+    assert await boss.order(carrying(unit), voucher=RICH) == []
+    run = await world.run(0)
+    assert list(map(run.folder.read, folder.chunks)) == [b"one", b"two"]
+    run.end()
+    await boss.collect_all(1)
+    assert boss.results[0].weight == 0
+
+    world.miner.chain.open(2, program=echo)
+    verified = Requester(world.miner, echo, 2)
+    await verified.hello()
+    assert await verified.order(carrying(verified.unit(0, b"", folder=folder.id))) == [(0, "folder-missing")]
+
+
 async def test_only_a_native_job_may_send_a_large_folder(world, echo):  # noqa: F811
     chunks = tuple(blob_id(b"%d" % number) for number in range(FOLDER_BYTES_MAX // CHUNK_BYTES))
     folder = Folder([Entry("data", FOLDER_BYTES_MAX, chunks)], bytes_max=FOLDER_BYTES_MAX)

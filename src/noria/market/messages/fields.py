@@ -23,6 +23,9 @@ INLINE_BYTES_MAX: Final = 256 << 10
 """Largest inline input part or output. Larger data is transferred in pieces."""
 LEAN_INLINE_BYTES_MAX: Final = 32 << 10
 """Largest inline output if the poll has `Collect.seen`. A smaller one is not worth a request of its own."""
+INLINE_MANIFEST_BYTES_MAX: Final = 512
+INLINE_FILES_BYTES_MAX: Final = 16 << 10
+"""The limits of an `InlineFolder`. Those of a full `NATIVE_WINDOW` take about 64 MiB of a miner's memory."""
 CHUNKS_MAX: Final = 256
 """Most chunks in one `PutChunks` or `ReadChunks`. Together they have at most `PIECE_BYTES_MAX` bytes."""
 PARTS_MAX: Final = 16

@@ -9,6 +9,8 @@ from msgspec import Meta
 
 from noria.market.messages.fields import (
     INLINE_BYTES_MAX,
+    INLINE_FILES_BYTES_MAX,
+    INLINE_MANIFEST_BYTES_MAX,
     LOG_BYTES_MAX,
     PARTIAL_BYTES_MAX,
     PARTS_MAX,
@@ -50,6 +52,13 @@ class BytesPart(Message, frozen=True, tag="bytes"):
     data: Annotated[bytes, Meta(max_length=INLINE_BYTES_MAX)]
 
 
+class InlineFolder(Message, frozen=True):
+    """A small folder inside an order: its manifest, and its distinct chunks in the order of first use."""
+
+    manifest: Annotated[bytes, Meta(max_length=INLINE_MANIFEST_BYTES_MAX)]
+    data: Annotated[bytes, Meta(max_length=INLINE_FILES_BYTES_MAX)]
+
+
 class Unit(Message, frozen=True, omit_defaults=True):
     """An order for one call of the job's program.
 
@@ -67,6 +76,8 @@ class Unit(Message, frozen=True, omit_defaults=True):
         The id of the unit's folder. A unit without one omits the field, because older miners reject it.
     runtime
         The program id of a runtime that replaces the job's program. See `RUNTIME_KIND`.
+    files
+        The content of a native unit's `folder`, in place of an upload. It needs `TRANSFER_VERSION`.
     """
 
     number: Count
@@ -75,6 +86,7 @@ class Unit(Message, frozen=True, omit_defaults=True):
     sealed: bool = msgspec.field(default_factory=bool)  # The factory keeps False on the wire.
     folder: Hash | None = None
     runtime: Hash | None = None
+    files: InlineFolder | None = None
 
 
 class Refused(Message, frozen=True):

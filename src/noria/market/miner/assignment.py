@@ -252,7 +252,8 @@ class Assignment:
         )
         entry.runtime = unit.runtime
         entry.stream = OutputStream() if streamed else None
-        if unit.folder is not None:
+        # A native order holds its inline files itself.
+        if unit.folder is not None and (native is None or unit.files is None):
             assert folder is not None
             entry.folder = folder
             folder.add_unit()

@@ -25,6 +25,7 @@ from noria.market.messages import (
     Allow,
     Collect,
     Collected,
+    InlineFolder,
     NativeOffer,
     Result,
     Welcome,
@@ -48,6 +49,7 @@ from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.result import NativeResult
 from noria.native.client.search import lacks
 from noria.native.client.values.returned import appendix_of
+from noria.native.inline_folders import pack_inline
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.native.shapes import usable_gpus
 from noria.primitives.disk.temporary import process_folder
@@ -144,6 +146,7 @@ class NativeAssignment:
         self.has_files = asyncio.Event()
         self.uploaded: set[bytes] = set()
         self.folder: FolderId | None = None
+        self._started_folder: FolderId | None = None
         self.disk_problem = self._note = self._busy_reason = ""
         self._unsaved: dict[int, int] = {}
         """The bytes that each unacknowledged result takes in an answer, by number."""
@@ -316,10 +319,19 @@ class NativeAssignment:
         """Queue a unit. Its order leaves once the cap covers what it reserves."""
         self.started += 1
         attempt = Attempt(unit, self, self.started, unit.work.unit_id in self.kept, is_presumed_paid)
+        attempt.inline_files = self._inline_files(unit)
         self.kept.discard(unit.work.unit_id)
         self.attempts[attempt.number] = attempt
         unit.attempts.append(attempt)
         self.channel.has_orders.set()
+
+    def _inline_files(self, unit: NativeUnit) -> InlineFolder | None:
+        """Return a small folder for a unit's order. One that comes again is uploaded once for all units."""
+        if (source := unit.work.folder) is None or not self.channel.has_transfers:
+            return None
+        is_repeated = source.folder.id in (self._started_folder, self.folder)
+        self._started_folder = source.folder.id
+        return None if is_repeated else pack_inline(source)
 
     def start_ahead(self, unit: NativeUnit) -> None:
         """Queue a unit for which the miner has no room yet."""
@@ -449,6 +461,8 @@ class NativeAssignment:
         self.channel.to_acknowledge &= known
         for number, attempt in list(self.attempts.items()):
             attempt.away_seconds = 0.0
+            # The miner may have come back with an older release.
+            attempt.inline_files = None
             if number in known:
                 attempt.is_sent = attempt.is_accepted = True
             elif attempt.is_cancelled:
@@ -515,7 +529,7 @@ class NativeAssignment:
         """Return whether a blob or a folder must go to the miner before an attempt's order."""
         work = attempt.unit.work
         lacks_blob = any(part.blob is not None and part.blob not in self.uploaded for part in work.parts)
-        return lacks_blob or work.folder_id not in (None, self.folder)
+        return lacks_blob or (attempt.inline_files is None and work.folder_id not in (None, self.folder))
 
     def begin_order(self, first: Attempt) -> tuple[list[Attempt], Allow | None]:
         """Record that an order leaves. Return `first` and the attempts that can join it, and the voucher."""

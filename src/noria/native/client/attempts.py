@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from noria.market.messages import InlineFolder
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call
 from noria.native.client.result import NativeResult
@@ -79,6 +80,8 @@ class Attempt:
         Whether it waits for this job's other calls at the miner, and for how long it has done so.
     is_recalled
         Whether the miner is asked to give it back, unless it has begun.
+    inline_files
+        Its folder, if that travels in its order.
     repeats
         How often the miner has lost the call or its input.
     ran_seconds, queued_seconds, away_seconds
@@ -102,6 +105,7 @@ class Attempt:
     is_released: bool = False
     is_ahead: bool = False
     is_recalled: bool = False
+    inline_files: InlineFolder | None = None
     repeats: int = 0
     ahead_seconds: float = 0.0
     ran_seconds: float = 0.0
@@ -142,8 +146,9 @@ class Attempt:
 
     @property
     def inline_bytes(self) -> int:
-        """The size of the input that travels in its order."""
-        return sum(len(part.data) for part in self.unit.work.parts if part.blob is None)
+        """The size of the input and the files that travel in its order."""
+        file_bytes = 0 if self.inline_files is None else len(self.inline_files.data)
+        return file_bytes + sum(len(part.data) for part in self.unit.work.parts if part.blob is None)
 
     @property
     def has_files(self) -> bool:

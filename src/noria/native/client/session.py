@@ -146,7 +146,7 @@ class NativeSession:
                 if not await self._uploader.send_blob(part.blob, part.data, is_needed=is_needed):
                     return
                 assignment.uploaded.add(part.blob)
-        if (source := work.folder) is None or source.folder.id == assignment.folder:
+        if (source := work.folder) is None or attempt.inline_files or source.folder.id == assignment.folder:
             return
         assignment.folder = None
         missing = await self._uploader.open_folder(source.folder, asks_first=assignment.lacks_room)
@@ -214,7 +214,7 @@ class NativeSession:
 def _message_of(attempt: Attempt) -> Unit:
     work = attempt.unit.work
     parts = [part.message() for part in work.parts]
-    return Unit(attempt.number, work.fuel_limit, parts, folder=work.folder_id)
+    return Unit(attempt.number, work.fuel_limit, parts, folder=work.folder_id, files=attempt.inline_files)
 
 
 def _may_fetch(attempt: Attempt) -> bool:

@@ -48,9 +48,13 @@ class FolderSource:
     places: Mapping[BlobId, tuple[Path, int]] = field(repr=False, hash=False)
     owners: tuple[object, ...] = field(default=(), repr=False, compare=False)
     """References that keep the temporary files in `places` from being deleted."""
+    in_memory: Mapping[BlobId, bytes] = field(default_factory=dict, repr=False, compare=False)
+    """Checked chunks that have no place. The sandbox's workers cannot read them."""
 
     def read(self, chunk: BlobId) -> bytes:
         """Return a chunk after checking its hash, or raise `ChunkUnavailable`."""
+        if chunk in self.in_memory:
+            return self.in_memory[chunk]
         if chunk not in self.places or chunk not in self.folder.chunks:
             raise ChunkUnavailable(chunk, None)
         path, offset = self.places[chunk]

@@ -74,7 +74,8 @@ class OrderInputs:
         return check_blobs(unit, sizes)
 
     async def _open_folder(self, unit: Unit, own: ExitStack) -> Refused | None:
-        if unit.folder is None or unit.folder in self.folders:
+        is_inline = unit.files is not None and self._assignment.is_native
+        if unit.folder is None or is_inline or unit.folder in self.folders:
             return None
         if unit.folder not in self._declined:
             try:

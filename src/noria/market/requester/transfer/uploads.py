@@ -167,6 +167,7 @@ class Uploader:
         self._flow.line.leave_queue(self._flow)
         parts = (part for unit in order.units for part in unit.parts)
         size = sum(len(part.data) for part in parts if isinstance(part, BytesPart))
+        size += sum(len(unit.files.data) for unit in order.units if unit.files is not None)
         if size < PIECE_BYTES_MIN:
             return await self._mover.connection.ask(order, Ordered, timeout_seconds=silence_seconds)
         answers: list[Ordered] = []
