@@ -4,8 +4,10 @@ import heapq
 
 import pytest
 
+from noria.client.maps.call_costs import CallCosts
+from noria.client.maps.chunks import CHUNKS_PER_WORKER, ChunkSizer
 from noria.client.maps.input_meter import CHUNK_BYTES
-from noria.native.client.chunk_sizes import NETWORK_SECONDS, CallCosts, ChunkSizes
+from noria.native.client.backend import NETWORK_SECONDS
 
 PAUSE_SECONDS = 0.02
 
@@ -13,10 +15,10 @@ PAUSE_SECONDS = 0.02
 def simulate(seconds, workers, costs=None, start_seconds=0):
     """Run calls of these lengths as a map would. Return the chunks' sizes and the time of the last result."""
     costs = costs or CallCosts()
-    sizes = ChunkSizes(costs, len(seconds), lambda: workers, NETWORK_SECONDS)
+    sizes = ChunkSizer(costs=costs, count=len(seconds), workers=lambda: workers, seconds=NETWORK_SECONDS)
     rest, chunks, waiting, running, now = list(seconds), [], [], [], 0.0
     while rest or waiting or running:
-        while rest and len(waiting) + len(running) < sizes.window():
+        while rest and len(waiting) + len(running) < CHUNKS_PER_WORKER * workers:
             size = sizes.take()
             waiting.append(rest[:size])
             chunks.append(len(waiting[-1]))
@@ -68,7 +70,7 @@ def test_the_long_end_of_a_new_list_is_shared():
 
 def test_an_iterator_starts_with_single_calls_and_then_gets_full_chunks():
     costs = CallCosts()
-    sizes = ChunkSizes(costs, 0, lambda: 2, NETWORK_SECONDS)
+    sizes = ChunkSizer(costs=costs, seconds=NETWORK_SECONDS)
     assert sizes.take() == 1
     costs.note(1, NETWORK_SECONDS / 64, 0)
     assert sizes.take() == 64
@@ -76,7 +78,7 @@ def test_an_iterator_starts_with_single_calls_and_then_gets_full_chunks():
 
 def test_large_results_or_arguments_make_chunks_small():
     costs = CallCosts()
-    sizes = ChunkSizes(costs, 0, lambda: 2, NETWORK_SECONDS)
+    sizes = ChunkSizer(costs=costs, seconds=NETWORK_SECONDS)
     costs.note(1, 0.001, CHUNK_BYTES // 5)
     assert sizes.take() == 5
     assert sizes.take(3) == 3

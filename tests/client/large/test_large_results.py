@@ -3,7 +3,8 @@
 import pytest
 
 from noria import LocalExecutor
-from noria.client.maps.chunks import RESULTS_BYTES, ChunkSizer
+from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.input_meter import CHUNK_BYTES
 from noria.client.maps.isolation import CALL_ISOLATED
 from noria.work.guest.kinds import UnencodableValue
 from tests.client.network_world import executor, world
@@ -14,7 +15,7 @@ def test_chunks_shrink_at_once_for_large_results_and_recover():
     sizer = ChunkSizer(10**9)
     sizer.note(1, 10**6, 0, 10)
     usual = sizer.size()
-    sizer.note(2, 2 * 10**6, 0, RESULTS_BYTES)
+    sizer.note(2, 2 * 10**6, 0, CHUNK_BYTES)
     assert sizer.size() == 2 < usual
     for _ in range(20):
         sizer.note(1, 10**6, 0, 10)

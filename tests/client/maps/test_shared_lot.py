@@ -29,17 +29,14 @@ def by_joblib(made):
 @pytest.mark.parametrize("run", [by_map, by_joblib])
 def test_a_group_that_stops_early_continues_on_the_same_miners(monkeypatch, tmp_path, run):
     seats = defaultdict(list)
-    create, ended = ChunkSizer.__init__, ChunkFuture._ended
-
-    def stop_after_each_call(sizer, most):
-        create(sizer, most)
-        sizer.unit_fuel = 0
+    ended = ChunkFuture._ended
 
     def note_seats(chunk, calls, unit):
-        seats[chunk].append(frozenset(each.receipt.miner for each in unit.settled.replicas))
+        last = calls[-1][0] if run is by_map else calls[-1][1][1][0]
+        seats[last // GROUP].append(frozenset(each.receipt.miner for each in unit.settled.replicas))
         ended(chunk, calls, unit)
 
-    monkeypatch.setattr(ChunkSizer, "__init__", stop_after_each_call)
+    monkeypatch.setattr(ChunkSizer, "unit_fuel", 0)
     monkeypatch.setattr(ChunkSizer, "size", lambda _: GROUP)
     monkeypatch.setattr(ChunkFuture, "_ended", note_seats)
     with world(monkeypatch, tmp_path, [Behaviour() for _ in range(4)]), executor(choose="lot") as made:

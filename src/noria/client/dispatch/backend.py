@@ -88,12 +88,15 @@ class MapPlan:
         Without a ``chunksize``: returns the number of calls for the next unit.
     note
         Without a ``chunksize``: learns from a unit that has ended, given its number of calls and its future.
+    last_size
+        Without a ``chunksize``: returns the fewest calls for each part of a chunk that has stopped early.
     """
 
     start: Callable[[MapUnit], Future[Any]]
     window: int | Callable[[], int]
     size: Callable[[], int] = lambda: 1
     note: Callable[[int, Any], None] = lambda _calls, _future: None
+    last_size: Callable[[], int] = lambda: 1
 
 
 class ExecutorBackend(Protocol[F_co]):

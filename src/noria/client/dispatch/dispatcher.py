@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any, Generic, TypeAlias, TypeVar
 
@@ -15,7 +15,7 @@ from noria.client.dispatch.views import ViewCalls
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import ChunkFuture, each_result
+from noria.client.maps.chunks import ChunkFuture, each_result, equal_ranges
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
 from noria.market.requester.scheduling.lot import SeatLot
@@ -199,6 +199,7 @@ class MapUnits:
     submission: int
     chunksize: int | None
     is_lazy: bool
+    _running: set[Future[Any]] = field(default_factory=set)
 
     def start(self, group: Group) -> Any:
         """Start a group, count its calls, and return its future."""
@@ -222,17 +223,29 @@ class MapUnits:
             self.calls.counter.expect(len(items))
         self.calls.counter.end(len(items))
 
-    def _chunk(self, items: Items, first: int) -> ChunkFuture:
+    def _chunk(self, items: Items, first: int, earlier_lot: SeatLot | None = None) -> ChunkFuture:
         """Start calls as one unit, which becomes several if they cannot run together."""
         is_fixed = self.chunksize is not None
         positions: list[int] = []
-        lot = SeatLot()
+        lot = earlier_lot or SeatLot()
 
         def start(some: Items, /, *, is_next: bool, may_grow: bool) -> Any:
             position = first + positions.pop()
-            return self._unit(some, position, lot, is_next=is_next and not is_fixed, may_grow=may_grow)
+            is_next = (is_next and not is_fixed) or earlier_lot is not None
+            return self._unit(some, position, lot, is_next=is_next, may_grow=may_grow)
 
-        return ChunkFuture(items, start, self.plan.note, positions.append, is_fixed=is_fixed)
+        hand_on = partial(self._hand_on, first, lot)
+        return ChunkFuture(items, start, self.plan.note, positions.append, is_fixed=is_fixed, hand_on=hand_on)
+
+    def _hand_on(self, first: int, lot: SeatLot, rest: Items, position: int) -> list[ChunkFuture]:
+        """Divide the rest of a chunk among the free places of the window, if there are several."""
+        room = self.calls.window(self.plan.window) - len(self._running)
+        parts = min(room, len(rest) // self.plan.last_size())
+        # The user has chosen how many units a lazy map has at once, and which calls share a fixed chunk.
+        if parts <= 1 or self.is_lazy or self.chunksize is not None:
+            return []
+        ranges = equal_ranges(len(rest), parts)
+        return [self._chunk(rest[start:end], first + position + start, lot) for start, end in ranges]
 
     def _unit(
         self,
@@ -247,5 +260,7 @@ class MapUnits:
         future = self.plan.start(
             MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk, lot)
         )
+        self._running.add(future)
+        future.add_done_callback(self._running.discard)
         self.calls.start_bar()
         return self.calls.name(future, chunk_label(self.function, items, first))

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from noria.client.calls import PreparedFunction
-from noria.client.dispatch.backend import CallPlan, MapPlan, MapUnit, ReadItems
+from noria.client.dispatch.backend import CallPlan, Items, MapPlan, MapUnit, ReadItems
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -24,7 +24,7 @@ from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
-from noria.client.maps.chunks import FUEL_PER_SECOND, ChunkSizer
+from noria.client.maps.chunks import FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.scheduling.lot import SeatLot
@@ -38,6 +38,8 @@ REPEATED: Final = (
     "a long call of {} raised among short ones, so it runs again for its exception, and you pay for both "
     "runs. Set chunksize=1 to avoid this"
 )
+LOT_CALLS_MAX: Final = 256
+"""Under the lot, a longer map measures its calls anew, because a chunk can never move to other miners."""
 
 
 class NetworkBackend:
@@ -123,12 +125,31 @@ class NetworkBackend:
         if chunksize is not None:
             start = partial(self._start_fixed, function, chunksize, meter)
             return MapPlan(start, lambda: meter.window(widen(WINDOW)))
-        sizer = ChunkSizer(self._job.thread.facts.number("unit_fuel_max"))
-        start = partial(self._start_automatic, function, sizer.unit_fuel, meter)
-        note = partial(self._note, function.name, sizer)
+        sizer = self._sizer(function, items)
         return MapPlan(
-            start, lambda: meter.window(sizer.window(widen)), lambda: min(sizer.size(), meter.calls_max), note
+            partial(self._start_automatic, function, sizer, meter),
+            lambda: meter.window(sizer.window(widen)),
+            lambda: sizer.take(meter.calls_max),
+            partial(self._note, function.name, sizer),
+            sizer.last_size,
         )
+
+    def _sizer(self, function: PreparedFunction, items: Items) -> ChunkSizer:
+        thread = self._job.thread
+        replicas = thread.settings.choice.replicas
+        starts_anew = thread.is_lot and len(items) > LOT_CALLS_MAX
+        sizer = ChunkSizer(
+            thread.facts.number("unit_fuel_max"),
+            costs=None if starts_anew else self.calls.costs_of(function.kind, len(items)),
+            count=len(items),
+            # Under the lot, a miner's claim of workers counts as little as its time; see `_note`.
+            workers=lambda: WINDOW_UNKNOWN * replicas if thread.is_lot else thread.count_workers(),
+            replicas=replicas,
+        )
+        sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
+        # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
+        sizer.is_single = bool(items) and not {int, float}.issuperset(map(type, items[0]))
+        return sizer
 
     def start_archive(
         self, name: str, archive: bytes, conclude: Callable[[Outcome], Any], shared: bytes, label: str
@@ -161,8 +182,10 @@ class NetworkBackend:
         return self._job.start(future, parts, options)
 
     def _start_automatic(
-        self, function: PreparedFunction, fuel: int, meter: InputMeter, unit: MapUnit
+        self, function: PreparedFunction, sizer: ChunkSizer, meter: InputMeter, unit: MapUnit
     ) -> AnyNetworkFuture:
+        fuel = sizer.unit_fuel
+        sizer.is_single = False
         kept = tuple(unit.calls) if len(unit.calls) > 1 else ()
         options = UnitOptions(
             fuel_limit=self.fuel_limit,
@@ -188,6 +211,7 @@ class NetworkBackend:
         # Only the miner vouches for its time. Under the lot, smaller chunks mean more units and so more
         # miners, which would let colluders influence who runs the calls. Only the fuel counts there.
         sizer.note(calls, settled.fuel, 0 if self._job.thread.is_lot else slowest, len(settled.output))
+        sizer.fuel_limit = settled.fuel_limit
         if settled.fuel > sizer.unit_fuel + FUEL_PER_SECOND and _has_raised(unit):
             # A filter may turn the warning into an error, which would leave the chunk unfinished for ever.
             with suppress(Warning):

@@ -6,7 +6,7 @@ import atexit
 import itertools
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sized
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sized
 from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Protocol, TypeVar
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, ParamSpec, Protocol, TypeVar
 from noria.client.dispatch.unread_errors import UnreadError, UnreadErrors
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.graph.task_graph import TaskGraph
+from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.call_counter import CallCounter
 from noria.client.maps.mapping import MapFuture, MapRun
 from noria.client.notebook.futures import ShownFuture
@@ -67,6 +68,7 @@ class Submissions:
         """The executor's use of its resume folder."""
         self._runs: weakref.WeakSet[MapRun[Any, Any]] = weakref.WeakSet()
         self._futures: weakref.WeakValueDictionary[int, Future[Any]] = weakref.WeakValueDictionary()
+        self._costs: dict[Hashable, CallCosts] = {}
         self._feeders: weakref.WeakSet[_Feeder] = weakref.WeakSet()
         self._listing = threading.RLock()
         self._numbers = itertools.count()
@@ -151,6 +153,13 @@ class Submissions:
             self._feeders.add(feeder)
         # Its window may have grown just before.
         feeder.refill()
+
+    def costs_of(self, kind: Hashable, count: int) -> CallCosts:
+        """Return the costs with which a map of `count` known items starts, and to which it adds."""
+        # Samplers map one function again and again, so a list starts with the costs of the earlier maps. But
+        # no length would bound an iterator's first chunk, and a resumed run finds only the units it repeats.
+        remembers = count > 0 and self.run is None
+        return self._costs.setdefault(kind, CallCosts()) if remembers else CallCosts()
 
     def refill_maps(self) -> None:
         """Let the maps queue more calls, because their windows have grown."""

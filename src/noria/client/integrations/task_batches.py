@@ -110,7 +110,7 @@ class BatchRunner:
             # A unit that never ran has no fuel. An unwritable stream must not lose a result.
             with suppress(InvalidStateError, OSError, ValueError):
                 result_bytes = unit._result_bytes if isinstance(unit, NetworkFuture) else 0
-                sizer.note(max(1, calls), unit.fuel, 0, result_bytes)
+                sizer.note(calls, unit.fuel, 0, result_bytes)
                 if not self._dispatcher.backend.prints_logs:
                     print(unit.log, end="", file=sys.stderr)
 

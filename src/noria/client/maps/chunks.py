@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import builtins
+import math
+import sys
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
-from itertools import pairwise
+from itertools import chain, pairwise
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
 from noria.client.errors import OutOfFuel, UnitFailed
 from noria.client.files.errors import NeedsOwnUnit
+from noria.client.maps.call_costs import CallCosts
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.errors import Error
 from noria.work.capture.archive import ArchiveTooLarge
@@ -32,19 +35,34 @@ Chunk: TypeAlias = tuple[list[Any], Exception | None]
 
 TARGET_SECONDS: Final = 0.075
 """Target duration of a unit: long compared with its overhead, but too short for a user to notice."""
+SECONDS_PER_WORKER: Final = 0.005
+"""Units last this long for each worker. Then 200 end in a second, and take a fifth of the client's time."""
+GROWN_SECONDS_MAX: Final = 5.0
+"""Enough for 1,000 workers. No claim of further workers makes a chunk longer."""
+CLIENT_SECONDS: Final = 0.001
+"""The client's own time for one unit."""
+FEW_WORKERS: Final = 64
+"""Even the shortest calls are divided among so many workers, because they may have become long."""
+CHUNKS_PER_WORKER: Final = 4
+"""A new list gets at least this many chunks for each worker, because its later calls may be much longer."""
+SHORTEST_SHARE: Final = 1 / 3
+"""The last chunks shrink only to this share of a full one. Shorter ones would lose more time in pauses."""
+UNITS_PER_WORKER: Final = 32
+STRETCHED_SECONDS: Final = 0.5
+"""A list that would need more units for each worker gets chunks of up to this time.
+
+A unit's time includes its start. If that is slow, as on a busy machine, even the shortest call seems to fill
+a chunk, and would never share one. With so many units, the workers still end together.
+"""
 FUEL_PER_SECOND: Final = 1e10
-"""Assumed speed until miners report running times."""
+"""Assumed speed if miners report no running times."""
 FUEL_PER_SECOND_BOUNDS: Final = (1e9, 4e10)
 CHUNK_MAX: Final = 4096
-RESULTS_BYTES: Final = 4 << 20
-"""Target size of a unit's results. Their transfer already takes much longer than a unit's overhead."""
 WINDOW_UNKNOWN: Final = 8
 WINDOW: Final = 256
-"""Maximum number of queued or running units per map, before and after the first measurement."""
+"""The number of queued or running units of a map: before the first measurement, and at most."""
 FUEL_SHARE: Final = 2
-"""A unit aims for at most the fuel limit of a certificate divided by this."""
-SMOOTHING: Final = 0.7
-"""Weight of the previous value in the moving averages."""
+"""A unit begins no call after its fuel limit divided by this, so that a call like the earlier ones fits."""
 
 
 @sent_from("chunks.py", 38)
@@ -76,58 +94,117 @@ Returns the results and whether the next call raised. Like `CALL_EACH`, it has i
 
 
 class ChunkSizer:
-    """Decides how many calls go into the next unit.
+    """Decides how many calls go into each unit of one map, in the sandbox or natively.
+
+    Long chunks make the overhead of a unit rare, and short ones keep all workers busy until the map ends. So
+    chunks grow with the workers, and shrink towards the end of a list, as in guided self-scheduling.
 
     Parameters
     ----------
     unit_fuel_max
         Largest fuel limit of a unit that a certificate can show.
+    costs
+        What earlier maps have measured of the function.
+    count
+        The number of calls; 0 if the map reads them from an iterator as it goes.
+    workers, replicas
+        Returns the number of workers; and how many of them run each unit.
+    seconds, seconds_max
+        The time of a full chunk with few workers, and with very many.
 
     Attributes
     ----------
-    unit_fuel
-        Fuel after which a unit begins no further call.
+    fuel_limit
+        The limit that the function's units get anyway. No chunk aims beyond it, because a higher limit would
+        cost the unit its weight or the court's cover, and would let a dishonest miner demand more.
     is_single
-        Whether each call needs a unit of its own.
+        Whether the next call needs a unit of its own.
     """
 
-    def __init__(self, unit_fuel_max: int) -> None:
-        self.unit_fuel = unit_fuel_max // FUEL_SHARE
+    def __init__(
+        self,
+        unit_fuel_max: int = sys.maxsize,
+        *,
+        costs: CallCosts | None = None,
+        count: int = 0,
+        workers: Callable[[], int] = lambda: 1,
+        replicas: int = 1,
+        seconds: float = TARGET_SECONDS,
+        seconds_max: float = GROWN_SECONDS_MAX,
+    ) -> None:
+        self.costs = costs or CallCosts()
+        self.fuel_limit = self._unit_fuel_max = unit_fuel_max
         self.is_single = False
-        self._most = float(self.unit_fuel)
-        self._lock = threading.Lock()
-        self._fuel: float | None = None
-        self._worst = 0.0
-        self._result_bytes = 1.0
-        self._rate = FUEL_PER_SECOND
+        self._count = self._left = count
+        # After as many calls as the list has, their times are a fair sample, and a worker may get one chunk.
+        self._chunks_per_worker = 1 if self.costs.calls >= count else CHUNKS_PER_WORKER
+        self._workers = workers
+        self._replicas = replicas
+        self._seconds = seconds
+        self._seconds_max = seconds_max
+        self._ended_units = 0
+
+    @property
+    def unit_fuel(self) -> int:
+        """The fuel after which a unit begins no further call."""
+        grown = int(self.full_seconds() * FUEL_PER_SECOND_BOUNDS[1])
+        return min(self.fuel_limit, max(self._unit_fuel_max, grown)) // FUEL_SHARE
 
     def note(self, calls: int, fuel: int, milliseconds: int, output_bytes: int = 0) -> None:
-        """Update the averages with a finished unit."""
-        each = fuel / calls
-        with self._lock:
-            self._fuel = each if self._fuel is None else SMOOTHING * self._fuel + (1 - SMOOTHING) * each
-            self._worst = max(self._worst * SMOOTHING, each)
-            self._result_bytes = max(self._result_bytes * SMOOTHING, output_bytes / calls, 1.0)
-            if milliseconds > 0:
-                rate = min(
-                    max(1000 * fuel / milliseconds, FUEL_PER_SECOND_BOUNDS[0]), FUEL_PER_SECOND_BOUNDS[1]
-                )
-                self._rate = SMOOTHING * self._rate + (1 - SMOOTHING) * rate
+        """Record a unit that has ended. Its time, or 0 if unknown, counts as far as its fuel explains it."""
+        slowest, fastest = FUEL_PER_SECOND_BOUNDS
+        seconds = milliseconds / 1000 or fuel / FUEL_PER_SECOND
+        self.costs.note(calls, min(max(seconds, fuel / fastest), fuel / slowest), output_bytes, fuel)
+        self._ended_units += 1
 
     def window(self, widen: Callable[[int], int] = int) -> int:
-        """Return how many units may be queued or running: few until the first measurement."""
-        with self._lock:
-            return WINDOW_UNKNOWN if self._fuel is None else widen(WINDOW)
+        """Return how many units may be queued or running."""
+        if not self.costs.calls:
+            return WINDOW_UNKNOWN
+        if self.costs.calls_in(self._seconds, self.unit_fuel) == 1:
+            return widen(WINDOW)
+        # The first units of short calls measure mostly their own start. A wide window would fill with chunks
+        # that are far too small, so it only doubles with each round of results.
+        return min(widen(WINDOW), max(WINDOW_UNKNOWN, 2 * self._units_at_once()) + self._ended_units)
 
     def size(self) -> int:
         """Return the number of calls for the next unit: 1 until the first measurement."""
-        with self._lock:
-            if self._fuel is None or self.is_single:
-                return 1
-            wanted = min(self._rate * TARGET_SECONDS, self._most) / max(self._fuel, 1.0)
-            # The mean can hide a few long calls, so the chunk must also fit if all are like the recent worst.
-            safe = self._most / max(self._worst, 1.0)
-            return max(1, min(CHUNK_MAX, int(min(wanted, safe, RESULTS_BYTES / self._result_bytes))))
+        if self.is_single:
+            return 1
+        calls_in = partial(self.costs.calls_in, fuel=self.unit_fuel)
+        size = calls_in(self.full_seconds())
+        if self._count:
+            at_once = self._units_at_once()
+            wanted = self._count // (UNITS_PER_WORKER * at_once)
+            size = max(size, min(wanted, calls_in(STRETCHED_SECONDS)))
+            longest = math.ceil(self._count / (self._chunks_per_worker * at_once))
+            # With half of a worker's share of the rest, the others can catch up if the chunk is slow.
+            share = self._left // (2 * at_once)
+            size = min(size, longest, max(share, self.last_size()))
+        return min(size, CHUNK_MAX)
+
+    def last_size(self) -> int:
+        """Return the fewest calls that are worth a unit when workers run out of work."""
+        return self.costs.calls_in(SHORTEST_SHARE * self.full_seconds(), self.unit_fuel)
+
+    def take(self, most: int = CHUNK_MAX) -> int:
+        """Count and return the calls of the next chunk, whose inputs allow at `most` so many."""
+        size = min(self.size(), most)
+        self._left -= size
+        return size
+
+    def full_seconds(self) -> float:
+        """Return the time of a full chunk."""
+        grown = SECONDS_PER_WORKER * self._replicas * self._units_at_once()
+        return min(max(self._seconds, grown), self._seconds_max)
+
+    def _units_at_once(self) -> int:
+        possible = max(1, math.ceil(self._workers() / self._replicas))
+        if not self._count:
+            return possible
+        # Work of T seconds in n parallel units takes T / n + n * CLIENT_SECONDS, which is least at this n.
+        useful = math.sqrt(self._count * self.costs.seconds / CLIENT_SECONDS)
+        return min(possible, max(FEW_WORKERS, int(useful)))
 
 
 class StartUnit(Protocol):
@@ -178,6 +255,9 @@ class ChunkFuture(Future[Chunk]):
         Called before each unit starts, with the position of its first call in `calls`.
     is_fixed
         Whether the units are those of `CALL_EACH`. An error other than size then replaces all results.
+    hand_on
+        Gets the calls that a unit has left undone, and the position of the first. It may start them as
+        several chunks, and returns these. Otherwise the calls continue here, in one unit at a time.
     """
 
     def __init__(
@@ -188,10 +268,14 @@ class ChunkFuture(Future[Chunk]):
         on_position: Callable[[int], None] = lambda _: None,
         *,
         is_fixed: bool = False,
+        hand_on: Callable[[list[Arguments], int], list[ChunkFuture]] = lambda _calls, _position: [],
     ) -> None:
         super().__init__()
         self._is_fixed = is_fixed
         self._start_unit = in_this_context(start)
+        self._hand_on = in_this_context(hand_on)
+        self._parts: list[ChunkFuture] = []
+        """The chunks that have taken over the remaining calls, with the last one first."""
         self._note = note
         self._on_position = on_position
         self._lock = threading.RLock()
@@ -219,6 +303,9 @@ class ChunkFuture(Future[Chunk]):
         with self._lock:
             self._is_stopping = True
             inner = self._inner
+            parts = self._parts.copy()
+        if parts:
+            return sum(part.stop() for part in parts) > 0
         return inner.stop() if inner is not None else self.cancelled()
 
     def _next(self) -> None:
@@ -258,8 +345,7 @@ class ChunkFuture(Future[Chunk]):
         return len(calls) > 1 and (is_too_large or (not self._is_fixed and isinstance(error, curable)))
 
     def _split(self, calls: list[Arguments], parts: int = 2) -> None:
-        ends = [len(calls) * part // parts for part in range(parts + 1)]
-        self._left[:0] = [calls[start:end] for start, end in pairwise(ends)]
+        self._left[:0] = [calls[start:end] for start, end in equal_ranges(len(calls), parts)]
         self._next()
 
     def _ended(self, calls: list[Arguments], inner: Any) -> None:
@@ -280,6 +366,8 @@ class ChunkFuture(Future[Chunk]):
                 return
             self._results += results
             rest = calls[len(results) :]
+            if rest and not has_raised and self._share_out(rest):
+                return
             if rest:
                 # The call that raised runs alone, because only a unit's first call returns its exception.
                 self._left[:0] = [rest[:1], rest[1:]] if has_raised and len(rest) > 1 else [rest]
@@ -307,6 +395,38 @@ class ChunkFuture(Future[Chunk]):
         else:
             self.set_exception(error)
 
+    def _share_out(self, rest: list[Arguments]) -> bool:
+        """Let idle workers have the calls after a unit that has stopped early; return whether they do."""
+        with self._lock:
+            # A chunk that is going to fail must not pay for the calls after the failing one.
+            if self._is_stopping or self._exhausted is not None or self._last_error is not None:
+                return False
+            self._parts = self._hand_on(list(chain(rest, *self._left)), len(self._results))[::-1]
+            if not self._parts:
+                return False
+        self._gather()
+        return True
+
+    def _gather(self, _: object = None) -> None:
+        """Take the parts' results in order, up to the first error, which stops the later parts."""
+        while self._parts:
+            if not self._parts[-1].done():
+                self._parts[-1].add_done_callback(self._gather)
+                return
+            part = self._parts.pop()
+            if part.cancelled():
+                self._end_cancelled()
+            elif (failure := part.exception()) is not None:
+                self.set_exception(failure)
+            else:
+                results, error = part.result()
+                self._results += results
+                if error is not None or not self._parts:
+                    self._end(error)
+            if self.done():
+                self.stop()
+                self._parts = []
+
     def _end(self, error: Exception | None) -> None:
         with self._lock:
             self._inner = None
@@ -328,6 +448,11 @@ class ChunkFuture(Future[Chunk]):
 
 class UnexpectedChunk(Error, ValueError):
     """A unit returned an impossible number of results, or no list of them."""
+
+
+def equal_ranges(length: int, parts: int) -> Iterator[tuple[int, int]]:
+    """Yield the start and the end of each of so many nearly equal parts of a list."""
+    return pairwise(length * part // parts for part in range(parts + 1))
 
 
 def each_result(chunks: Iterable[Chunk]) -> Iterator[Any]:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from noria.market.requester.units import Part
 
 CHUNK_BYTES: Final = 4 << 20
-"""The input of an automatic chunk. Its transfer already takes much longer than a unit's overhead."""
+"""The input or output of an automatic chunk. Its transfer takes much longer than a unit's overhead."""
 WINDOW_BYTES: Final = 256 << 20
 """The input of a map's queued and running units, unless the workers need more to stay busy."""
 UNITS_PER_WORKER: Final = 2

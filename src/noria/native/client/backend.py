@@ -27,7 +27,9 @@ from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.client.job.verified import WINDOW
+from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.chunks import CHUNKS_PER_WORKER, GROWN_SECONDS_MAX, TARGET_SECONDS, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
 from noria.market.requester.scheduling.lot import SeatLot
@@ -35,7 +37,6 @@ from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, Call, check_env
-from noria.native.client.chunk_sizes import LOCAL_SECONDS, NETWORK_SECONDS, CallCosts, ChunkSizes
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.build import ImageBuilder
@@ -64,7 +65,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CHUNK_NS: Final = 10**9
-"""Time after which an automatic chunk begins no further call."""
+"""Time after which an automatic chunk begins no further call, unless it has grown for many workers."""
+NETWORK_SECONDS: Final = 0.3
+"""The time of a full chunk at a miner. It is long beside a pause, yet a failure makes little run again."""
 
 
 class NativeCalls:
@@ -178,8 +181,8 @@ class NativeCalls:
 
     def prepare_map(
         self, fn: Callable[..., Any], items: Items, chunksize: int | None, *, is_resumed: bool
-    ) -> Callable[[MapUnit], NativeCall]:
-        """Copy a function for a map, and return an encoder of its units."""
+    ) -> Callable[[MapUnit, float], NativeCall]:
+        """Copy a function for a map, and return an encoder of its units, given their planned time."""
         streams = self.streams
         target = partial(call_seeded, fn) if streams.is_seeded else fn
         function = self.prepare(target if chunksize else partial(call_isolated, call_some, target))
@@ -189,12 +192,13 @@ class NativeCalls:
             function.freeze()
         key = streams.next_key(b"map " + name_of(fn).encode()) if streams.is_seeded else b""
 
-        def encode(unit: MapUnit) -> NativeCall:
+        def encode(unit: MapUnit, seconds: float) -> NativeCall:
             calls = unit.calls
             if key:
                 keys = unit.files.streams or [streams.key(key, unit.first + at) for at in range(len(calls))]
                 calls = [(own, *call) for own, call in zip(keys, calls, strict=True)]
-            return function.chunk(calls, chunksize) if chunksize else function.call((calls, CHUNK_NS))
+            stop_ns = max(CHUNK_NS, int(2e9 * seconds))
+            return function.chunk(calls, chunksize) if chunksize else function.call((calls, stop_ns))
 
         return encode
 
@@ -225,7 +229,6 @@ class NativeBackend:
         self.detached: DetachedThread | None = None
         """The job if it is detached. A map then hands over all its units at once, so the user can leave."""
         self._requirements: dict[Hashable, Requirements] = {}
-        self._costs: dict[Hashable, CallCosts] = {}
         if not isinstance(job, LocalJob):
             job.on_hired = self.calls.refill_maps
         # The header takes one part.
@@ -299,7 +302,7 @@ class NativeBackend:
 
         def start(unit: MapUnit) -> NativeFuture[Any]:
             label = chunk_label(name, unit.calls, unit.first)
-            call = encode(unit)
+            call = encode(unit, sizes.full_seconds())
             may_split = chunksize is None and len(unit.calls) > 1
             is_large = call.own_bytes > CHUNK_BYTES_MAX
             if is_large and may_split:
@@ -322,16 +325,23 @@ class NativeBackend:
             return MapPlan(start, sys.maxsize)
         if chunksize is not None or not self.native.may_group:
             return MapPlan(start, lambda: meter.window(self._widen(WINDOW)))
-        note = partial(self._note, sizes.costs)
-        return MapPlan(start, lambda: meter.window(sizes.window()), lambda: sizes.take(meter.calls_max), note)
+        return MapPlan(
+            start,
+            lambda: meter.window(CHUNKS_PER_WORKER * self._calls_at_once()),
+            lambda: sizes.take(meter.calls_max),
+            partial(self._note, sizes.costs),
+            sizes.last_size,
+        )
 
-    def _chunk_sizes(self, kind: Hashable, count: int) -> ChunkSizes:
-        # Samplers map one function again and again, so a list starts with the costs of the earlier maps. But
-        # no length would bound an iterator's first chunk, and a resumed run finds only the units it repeats.
-        remembers = count > 0 and self.calls.run is None
-        costs = self._costs.setdefault(kind, CallCosts()) if remembers else CallCosts()
-        seconds = LOCAL_SECONDS if isinstance(self._job, LocalJob) else NETWORK_SECONDS
-        return ChunkSizes(costs, count, self._calls_at_once, seconds)
+    def _chunk_sizes(self, kind: Hashable, count: int) -> ChunkSizer:
+        return ChunkSizer(
+            costs=self.calls.costs_of(kind, count),
+            count=count,
+            workers=self._calls_at_once,
+            seconds=TARGET_SECONDS if isinstance(self._job, LocalJob) else NETWORK_SECONDS,
+            # A chunk may run twice as long as planned, and its last call must still end in time.
+            seconds_max=min(GROWN_SECONDS_MAX, self.native.limits.seconds / 4),
+        )
 
     def _calls_at_once(self) -> int:
         if isinstance(self._job, LocalJob):
@@ -378,7 +388,7 @@ class NativeBackend:
         # A unit that never ran has no fuel.
         with suppress(InvalidStateError):
             seconds = unit.fuel / (unit.priced_cores * FUEL_PER_CORE_SECOND)
-            costs.note(max(1, calls), seconds, unit._result_bytes)
+            costs.note(calls, seconds, unit._result_bytes)
 
     def _resumed(self, files: UnitFiles, sent: NativeCall | None) -> ResumedUnit | None:
         if files.record is None:

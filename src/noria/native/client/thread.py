@@ -21,6 +21,7 @@ from noria.client.job.thread import JobThread
 from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
+from noria.client.maps.chunks import CHUNKS_PER_WORKER
 from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMachine
@@ -33,7 +34,6 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
 from noria.native.client.ahead import AHEAD_CALLS, may_go_ahead
-from noria.native.client.chunk_sizes import CHUNKS_PER_WORKER
 from noria.native.client.job import QUEUE_SECONDS, WARN_SECONDS, NativeJob
 from noria.native.client.reports import without_reports
 from noria.native.client.search import (
