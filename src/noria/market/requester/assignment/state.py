@@ -588,6 +588,9 @@ class AssignmentState:
 
     def refresh_voucher(self) -> None:
         """Poll at once if the miner is waiting for a voucher that it can have now."""
+        # A poll that is due computes the voucher anyway, and that takes time for every unit in flight.
+        if self.channel.has_news.is_set():
+            return
         if self._needed > self.channel.sent_total and self._raise_total():
             self.channel.has_news.set()
 
