@@ -145,6 +145,8 @@ class NetworkBackend:
             # Under the lot, a miner's claim of workers counts as little as its time; see `_note`.
             workers=lambda: WINDOW_UNKNOWN * replicas if thread.is_lot else thread.count_workers(),
             replicas=replicas,
+            # A miner gets only two units for each worker at first, so further chunks would cost round trips.
+            chunks_per_worker=1,
         )
         sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.

@@ -109,6 +109,8 @@ class ChunkSizer:
         The number of calls; 0 if the map reads them from an iterator as it goes.
     workers, replicas
         Returns the number of workers; and how many of them run each unit.
+    chunks_per_worker
+        The fewest chunks for each worker, if the list is longer than all earlier ones together.
     seconds, seconds_max
         The time of a full chunk with few workers, and with very many.
 
@@ -129,6 +131,7 @@ class ChunkSizer:
         count: int = 0,
         workers: Callable[[], int] = lambda: 1,
         replicas: int = 1,
+        chunks_per_worker: int = CHUNKS_PER_WORKER,
         seconds: float = TARGET_SECONDS,
         seconds_max: float = GROWN_SECONDS_MAX,
     ) -> None:
@@ -137,7 +140,7 @@ class ChunkSizer:
         self.is_single = False
         self._count = self._left = count
         # After as many calls as the list has, their times are a fair sample, and a worker may get one chunk.
-        self._chunks_per_worker = 1 if self.costs.calls >= count else CHUNKS_PER_WORKER
+        self._chunks_per_worker = 1 if self.costs.calls >= count else chunks_per_worker
         self._workers = workers
         self._replicas = replicas
         self._seconds = seconds
