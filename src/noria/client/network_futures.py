@@ -92,7 +92,7 @@ class NetworkFuture(ShownFuture[T]):
         return self._known().seconds
 
     def cancel(self) -> bool:
-        """Cancel the call if no miner has it yet.
+        """Cancel the call if it is not known to be running.
 
         Returns False if the call has ended or is running. Use `stop` for a running call.
         """

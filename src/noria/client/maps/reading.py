@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import warnings
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
@@ -11,7 +12,7 @@ from noria.client.maps.contents import digest_of_data
 from noria.work.results.notices import SandboxWarning
 
 PLAIN_ITERABLES: Final = (list, tuple, range, dict, set, str, bytes)
-"""Iterating over these runs no code of the user."""
+"""Iterating over these, or over a plain NumPy array, runs no code of the user."""
 SCALARS: Final = (int, float, str, bytes)
 
 
@@ -23,7 +24,8 @@ def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -
     them only before the first item and after the last, so its cost does not grow with the number of items.
     """
     items = zip(*iterables, strict=False)
-    if all(type(each) in PLAIN_ITERABLES for each in iterables):
+    array = getattr(sys.modules.get("numpy"), "ndarray", None)
+    if all(type(each) in (*PLAIN_ITERABLES, array) for each in iterables):
         return list(items)
     # These references keep the ids from being reused.
     found = survey(function, ())

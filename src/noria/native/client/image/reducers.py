@@ -114,6 +114,9 @@ def reduce_object(value: Any, notes: PickleDependencies, origins: ModuleTransfer
     It raises whatever the object's own methods raise.
     """
     kind = type(value)
+    if kind is namespace(sys.modules.get("numpy")).get("ndarray") and kind not in DISPATCH:
+        # An optimiser sends an array for each call, and only one of the rules below can apply to it.
+        return _reduce_shared(value, notes, origins) or tuple(value.__reduce_ex__(5))
     if issubclass(kind, Pickled):
         return _reduce_returned(value._current(), notes)
     if name := references.global_name(value) or _name_of_marker(value, origins):
