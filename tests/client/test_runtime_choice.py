@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from noria import LocalExecutor
-from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.calls import PreparedFunction
 from noria.client.job import thread
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.receipt_files import verify_receipt_file
@@ -121,7 +121,7 @@ def test_plain_calls_get_the_patches_once_the_job_uses_science(scientific):
 
 def test_groups_get_the_patches_once_the_job_uses_science():
     choice = RuntimeChoice(None, ())
-    function = PreparedFunction(abs, choice, CALL_EACH)
+    function = PreparedFunction(abs, choice)
     assert packed_modules() not in function.group([(1,), (2,)]).archive
     choice.fix(SCIENCE)
     assert packed_modules() in function.group([(1,), (2,)]).archive

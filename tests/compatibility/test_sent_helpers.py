@@ -5,12 +5,9 @@ import hashlib
 import pytest
 
 from noria.client import remote, runtime_choice
-from noria.client.calls import CALL_EACH
-from noria.client.dispatch.sandbox import POOL_CALL_EACH
 from noria.client.graph.arguments import CALL_WITH
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
-from noria.client.maps.isolation import CALL_ISOLATED
 from noria.work.capture import class_recipes, graph, libraries, pickled, pickling_hooks, recipes
 from noria.work.capture.large import file_writer
 from noria.work.functions import capture
@@ -22,9 +19,7 @@ from noria.work.preludes.results_text import results_text
 @pytest.mark.parametrize(
     ("helper", "digest"),
     [
-        (CALL_EACH, "77b0eba395307b63"),
         (CALL_SOME, "51e739dc0f7d072e"),
-        (CALL_ISOLATED, "e50be0d08ee40c46"),
         (CALL_WITH, "64f07002cbd667bc"),
         (RUN_TASK, "5894dd8424b8fbff"),
         (recipes._MAKE_ALIAS, "e8552f6ddd03e614"),
@@ -41,7 +36,6 @@ from noria.work.preludes.results_text import results_text
         (remote.CALL_METHOD, "72e7446aa7729d9e"),
         (recipes.guest_function(remote._reflected), "3710ccd825691d8b"),
         (runtime_choice.MOUNT, "8e328748bdc67cd4"),
-        (POOL_CALL_EACH, "77b0eba395307b63"),
         (pickling_hooks.CALL, "f02ef30b63311fda"),
         (pickling_hooks.NAME_HOOKED, "0de15e6943f676ef"),
     ],

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import builtins
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from types import FunctionType
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.errors import failure
@@ -19,7 +18,6 @@ from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import CALL_SOME
-from noria.client.maps.isolation import CALL_ISOLATED, share_objects
 from noria.client.maps.item_state import ItemState
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
@@ -29,7 +27,6 @@ from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.large.repeats import repeated_values
 from noria.work.capture.pickling_hooks import guest_text
-from noria.work.capture.recipes import sent_from
 from noria.work.functions import Call, CapturedFunction, decode_result
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.guest.kinds import UnencodableValue
@@ -45,20 +42,6 @@ from noria.work.workers import Outcome
 T = TypeVar("T")
 
 
-@sent_from("calls.py", 29)
-def _call_each(function: Callable[..., T], calls: Iterable[tuple[Any, ...]]) -> list[T]:
-    return [function(*call) for call in calls]
-
-
-CALL_EACH: Final = FunctionType(
-    _call_each.__code__, {"__name__": "noria_calls", "__builtins__": builtins}, "call_each"
-)
-"""Calls a function several times in one unit.
-
-This package's functions cannot be sent, so it belongs to a module that exists only in the sandbox.
-"""
-
-
 class PreparedFunction:
     """A function that is captured once for many calls.
 
@@ -68,8 +51,6 @@ class PreparedFunction:
         The function to run in the sandbox.
     choice
         The executor's runtime and packages.
-    caller
-        `CALL_EACH` or `CALL_ISOLATED`, if the function is for `group`.
     streams
         The executor's random streams; None leaves each call with the random numbers of its unit.
     is_pool
@@ -89,23 +70,17 @@ class PreparedFunction:
         self,
         function: Callable[..., Any],
         choice: RuntimeChoice,
-        caller: Callable[..., Any] | None = None,
         streams: RandomStreams | None = None,
         *,
         is_pool: bool = False,
         dropped: DroppedGlobals | None = None,
     ) -> None:
-        capture = partial(choice.capture, is_pool=is_pool)
-        self._captured = _briefly(capture, function)
+        self._captured = _briefly(partial(choice.capture, is_pool=is_pool), function)
         self.name = self._captured.name
         self.runtime = self._captured.runtime
         self.libraries = self._captured.libraries
         self.has_files = self._captured.has_files
         self.kind = kind_of(function)
-        self._wrapped: CapturedFunction | None = None
-        self._is_isolated = caller is CALL_ISOLATED
-        if caller is not None and self.runtime != SCIENCE:
-            self._wrapped = _briefly(capture, function, caller)
         self._function = function
         self._choice = choice
         self._on_change = None if dropped is None else dropped.warn
@@ -157,10 +132,8 @@ class PreparedFunction:
 
         Here and below, `keys` replaces the keys of the calls' random streams.
         """
-        captured = _briefly(self._captured.for_science) if self._is_on_science else self._captured
-        call = _briefly(
-            partial(captured.call, repeated=self._repeated_in_batch(positional)), positional, named
-        )
+        encode_call = partial(self._for_runtime().call, repeated=self._repeated_in_batch(positional))
+        call = _briefly(encode_call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
         if self._items is not None:
@@ -168,7 +141,7 @@ class PreparedFunction:
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
-        call = self._keyed(call, list(keys or usual), is_group=False)
+        call = self._keyed(call, list(keys or usual))
         return self._observed(call, watches_draws=self._repeats_draws and not keys)
 
     def group(
@@ -178,18 +151,22 @@ class PreparedFunction:
         first: int = 0,
         keys: Sequence[bytes] = (),
     ) -> Call:
-        """Encode several calls as one unit. It acts like `CALL_EACH`, or with `fuel` like `CALL_ISOLATED`.
+        """Encode several calls as one unit. See `CapturedFunction.group`.
 
         `first` is the position of the first call in its map.
         """
-        call = self._group(calls, fuel)
+        if len(calls) > 1 and self.has_files:
+            raise NeedsOwnUnit
+        call = _briefly(self._for_runtime().group, calls, fuel)
+        if len(calls) > 1 and call.needs_own_unit:
+            raise NeedsOwnUnit
         warn_of_set_order(self.name, self._function, calls, {})
         if self._items is not None:
             self._items.check(call)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
-        call = self._keyed(call, list(keys or usual), is_group=True)
+        call = self._keyed(call, list(keys or usual))
         return self._observed(call, watches_draws=self._repeats_draws and not keys)
 
     def chunk(
@@ -226,10 +203,9 @@ class PreparedFunction:
             return self._streams.key(self._map_key + what, index)
         return self._streams.next_key(what)
 
-    @property
-    def _is_on_science(self) -> bool:
-        """An earlier call's arguments may have chosen that runtime. Every later call needs its patches."""
-        return self._choice.name == SCIENCE
+    def _for_runtime(self) -> CapturedFunction:
+        """Follow an earlier call that has chosen the scientific runtime. All later ones need its patches."""
+        return _briefly(self._captured.for_science) if self._choice.name == SCIENCE else self._captured
 
     @cached_property
     def _digest(self) -> bytes:
@@ -239,14 +215,11 @@ class PreparedFunction:
         """Return whether a call may draw random numbers. Only then does its input carry a stream's key."""
         return self._streams is not None and (self._draws or may_draw(call.pieces[-1]))
 
-    def _keyed(self, call: Call, keys: list[bytes], *, is_group: bool) -> Call:
+    def _keyed(self, call: Call, keys: list[bytes]) -> Call:
         head = call.pieces[0]
         if head not in self._writers:
             self._writers[head] = KeyWriter(head[12 : 12 + int.from_bytes(head[8:12])])
-        return self._writers[head].call(call, keys, is_group=is_group)
-
-    def _repeated(self, calls: list[tuple[Any, ...]]) -> dict[int, object] | None:
-        return repeated_values(calls, is_isolated=self._is_isolated) if len(calls) > 1 else None
+        return self._writers[head].call(call, keys)
 
     def _observed(self, call: Call, *, watches_draws: bool = False) -> Call:
         if call.changeable:
@@ -257,20 +230,7 @@ class PreparedFunction:
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""
         is_batch = type(self._function) is FunctionType and self._function.__code__ is CALL_SOME.__code__
-        return self._repeated(positional[1]) if is_batch else None
-
-    def _group(self, calls: list[tuple[Any, ...]], fuel: int | None) -> Call:
-        if len(calls) > 1 and (self._wrapped or self._captured).has_files:
-            raise NeedsOwnUnit
-        if (wrapped := self._wrapped) is not None and not self._is_on_science:
-            rest = () if fuel is None else (fuel, share_objects(calls)) if self._is_isolated else (fuel,)
-            call = _briefly(partial(wrapped.call, repeated=self._repeated(calls)), (calls, *rest))
-            if call.runtime != SCIENCE:
-                return call
-        call = _briefly(self._captured.group, calls, fuel)
-        if call.needs_own_unit and len(calls) > 1:
-            raise NeedsOwnUnit
-        return call
+        return repeated_values(positional[1], is_isolated=False) if is_batch and positional[1][1:] else None
 
 
 def _briefly(serialise: Callable[..., T], *arguments: object) -> T:

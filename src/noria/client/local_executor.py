@@ -22,7 +22,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, TypeVar, Unpack
 
-from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
 from noria.client.dispatch.interrupts import is_interrupt
 from noria.client.dispatch.local_backend import LocalBackend
@@ -338,7 +338,7 @@ class LocalExecutor(Executor):
 
     def _run_chunk(self, fn: Callable[..., Any], arguments: list[Any], files: ExecutorFiles) -> list[Any]:
         """Return the results of a sample that runs as one unit."""
-        function = PreparedFunction(fn, self._backend.sandbox.choice, CALL_EACH, RandomStreams(0))
+        function = PreparedFunction(fn, self._backend.sandbox.choice, RandomStreams(0))
         call = function.group([(argument,) for argument in arguments])
         unit = files.call(function.kind, calls=len(arguments))[2]
         future = self._calls.start(self._backend.start_call, function, call, unit)

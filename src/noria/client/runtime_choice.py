@@ -100,9 +100,7 @@ class RuntimeChoice:
         other.options = replace(self.options, setup=setup)
         return other
 
-    def capture(
-        self, function: Callable[..., Any], caller: Callable[..., Any] | None = None, *, is_pool: bool = False
-    ) -> CapturedFunction:
+    def capture(self, function: Callable[..., Any], *, is_pool: bool = False) -> CapturedFunction:
         """Capture a function together with the packages and the setup, or raise `CannotTravel`."""
         guest = self._guest
         # A package that is not loaded has no state, so the call can import it.
@@ -110,4 +108,4 @@ class RuntimeChoice:
             guest = replace(guest, packages=guest.packages - loaded, own=loaded)
         first = (MOUNT, (self.bundle,)) if self.bundle else None
         options = replace(self.options, is_pool=True) if is_pool else self.options
-        return capture(function, guest, first=first, options=options, caller=caller)
+        return capture(function, guest, first=first, options=options)

@@ -9,9 +9,9 @@ from typing import Any
 from noria.client.dispatch.dispatcher import CallDispatcher
 from noria.client.dispatch.options import FREE, JAILS
 from noria.client.job.corrections import refuse_audit
-from noria.client.maps.isolation import share_objects
 from noria.native.client.opening import AnyExecutor, chosen_kind, open_executor
 from noria.primitives.errors import InvalidOption
+from noria.work.capture.large.repeats import share_objects
 from noria.work.guest.encoder import SCALARS
 
 

@@ -13,9 +13,10 @@ A function is sent as source text and copied data, never as pickled code::
 from __future__ import annotations
 
 import copy
+import sys
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -31,6 +32,7 @@ from noria.work.capture.data_warnings import warn_of_data, warn_of_moments
 from noria.work.capture.data_writer import CyclicValue, shared_within
 from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.work.capture.large.refusals import is_too_long, name_native_tier
+from noria.work.capture.large.repeats import repeated_values, share_objects
 from noria.work.capture.large.stored import StoredValue
 from noria.work.capture.libraries import LibraryVersionDiffers
 from noria.work.capture.origins import (
@@ -50,6 +52,7 @@ from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
+from noria.work.preludes.groups import SCIENCE_CALLS_MIN, Calls, loop_arguments, suit_columns, with_loop
 from noria.work.preludes.patch_code import patch_steps
 from noria.work.results.decode import MalformedResult, RemoteError, RemoteTraceback, decode_result
 from noria.work.results.misses import NOTHING_UNSENT, UnsentState
@@ -124,6 +127,8 @@ class Call:
     """The values that the archive has no room for, by their names in the unit's folder."""
     changeable: frozenset[str] = frozenset()
     """The user's modules, if the call is able to change a global."""
+    has_columns: bool = False
+    """Whether the first arguments part holds several calls. See `noria.work.preludes.groups`."""
 
     @property
     def archive(self) -> bytes:
@@ -252,24 +257,27 @@ class CapturedFunction:
         # If the plain runtime refuses an argument, such as an array, the scientific one gets the call.
         if not self._guest.is_science:
             with _suppress_refusal():
-                part, graph = self._arguments(arguments, options, Buffers(), repeated=repeated)
-                archive.check_size(len(self._head) + len(part))
-                return Call(
-                    (self._head, part),
-                    graph.classes,
-                    code=self._sent([code_of(graph)]),
-                    unsent=unsent_of(self._graph, [graph]),
-                    setup=graph.options.setup,
-                    steps_hash=_steps_hash([graph]),
-                    files=graph.files.named,
-                    changeable=self._changeable_with([graph]),
-                )
+                return self._plain_unit(*self._arguments(arguments, options, Buffers(), repeated=repeated))
         return self.for_science()._science_call([arguments], options, is_group=False, fuel=None)
 
-    def group(self, calls: Sequence[Sequence[object]], fuel: int | None = None) -> Call:
-        """Encode several calls as one unit of the scientific runtime. It raises the errors of `call`.
+    def _plain_unit(self, part: bytes, graph: FunctionCapture) -> Call:
+        archive.check_size(len(self._head) + len(part))
+        return Call(
+            (self._head, part),
+            graph.classes,
+            code=self._sent([code_of(graph)]),
+            unsent=unsent_of(self._graph, [graph]),
+            setup=graph.options.setup,
+            steps_hash=_steps_hash([graph]),
+            files=graph.files.named,
+            changeable=self._changeable_with([graph]),
+        )
 
-        Each call gets its own copy of the function's data and of its arguments.
+    def group(self, calls: Calls, fuel: int | None = None) -> Call:
+        """Encode several calls as one unit. It raises the errors of `call`.
+
+        In the scientific runtime, each call gets its own copy of the function's data and of its arguments.
+        In the plain one, they share that data, and only with `fuel` are their arguments and results safe.
 
         Parameters
         ----------
@@ -279,12 +287,45 @@ class CapturedFunction:
             The fuel after which the unit begins no further call. The unit's result is then the list of
             results so far, and whether the next call raised. Without `fuel`, it is the list of all results.
         """
-        arguments: list[Arguments] = [(call, {}) for call in calls]
+        return self._encode(
+            lambda captured, options: captured._group(calls, fuel, options), is_single=len(calls) == 1
+        )
 
-        def encode(captured: CapturedFunction, options: CaptureOptions) -> Call:
-            return captured.for_science()._science_call(arguments, options, is_group=True, fuel=fuel)
+    def _group(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call:
+        if not self._guest.is_science:
+            with _suppress_refusal():
+                return self._plain_columns(calls, fuel, options)
+        science = self.for_science()
+        if len(calls) >= SCIENCE_CALLS_MIN and suit_columns(calls):
+            # The codec's limits hold for each part, so separate parts may still fit.
+            with suppress(UnencodableValue):
+                if call := science._science_columns(calls, fuel, options):
+                    return call
+        return science._science_call([(each, {}) for each in calls], options, is_group=True, fuel=fuel)
 
-        return self._encode(encode, is_single=len(calls) == 1)
+    def _plain_columns(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call:
+        is_isolated = fuel is not None
+        repeated = repeated_values(calls, is_isolated=is_isolated) if len(calls) > 1 else NO_REPEATS
+        columns = loop_arguments(calls, fuel, is_shared=is_isolated and share_objects(calls))
+        part, graph = self._arguments((columns, {}), options, Buffers(), repeated=repeated)
+        part = with_loop(part, graph.first, is_science=False)
+        return replace(self._plain_unit(part, graph), has_columns=True)
+
+    def _science_columns(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call | None:
+        """Return None if the arguments need steps, for example because two calls get the same list."""
+        # The columns get no buffers, in which `may_draw` would overlook a name.
+        buffers = self._graph.buffers.fork(sys.maxsize)
+        columns, graph = self._arguments((loop_arguments(calls[:-1]), {}), options, buffers)
+        # The runtime lets its last part write to the function's buffers, so that part holds only one call.
+        last, last_graph = self._arguments((calls[-1], {}), options, buffers)
+        if graph.steps or last_graph.steps:
+            return None
+        for call in calls if "time" in graph.used_names else ():
+            warn_of_moments(graph, (call, {}))
+        tail = archive.pack_tail(
+            buffers, [with_loop(columns, graph.first, is_science=True), last], True, fuel
+        )
+        return replace(self._science_unit(buffers, tail, [graph, last_graph]), has_columns=True)
 
     def state_digest(self, code: list[object]) -> bytes:
         """Hash the state that these functions and classes read, beyond this function's. See `call`."""
@@ -333,14 +374,16 @@ class CapturedFunction:
         parts: list[bytes] = []
         classes: dict[str, type] = {}
         walks = []
-        passes = _passes_positions(self._graph)
         for arguments in calls:
             part, graph = self._arguments(arguments, options, buffers, classes)
             parts.append(part)
             walks.append(graph)
             classes |= graph.classes
-            passes |= _passes_positions(graph)
-        tail = archive.pack_tail(buffers, parts, is_group, fuel)
+        return self._science_unit(buffers, archive.pack_tail(buffers, parts, is_group, fuel), walks)
+
+    def _science_unit(self, buffers: Buffers, tail: bytes, walks: list[FunctionCapture]) -> Call:
+        # Each walk begins with the classes of the earlier ones.
+        classes = walks[-1].classes
         pieces = (self._head, *(buffer.data for buffer in buffers.numbers), tail)
         archive.check_size(sum(map(len, pieces)))
         shared = 1 + len(self._graph.buffers)
@@ -349,7 +392,7 @@ class CapturedFunction:
             _returnable(classes),
             self.runtime,
             shared,
-            passes,
+            any(map(_passes_positions, (self._graph, *walks))),
             self._sent([code_of(graph) for graph in walks]),
             tables=own_tables(classes),
             unsent=unsent_of(self._graph, walks),
@@ -417,7 +460,6 @@ def capture(
     *,
     first: FirstCall | None = None,
     options: CaptureOptions = NO_OPTIONS,
-    caller: Callable[..., Any] | None = None,
 ) -> CapturedFunction:
     """Serialise a function and its dependencies.
 
@@ -436,8 +478,6 @@ def capture(
         A function and its arguments, which the sandbox calls before it builds anything else.
     options
         The environment and initializer of the executor.
-    caller
-        A function that the unit calls instead, with `function` before its other arguments.
 
     Raises
     ------
@@ -458,8 +498,6 @@ def capture(
         function = partial(GUEST(state_guest.initialized), [(initializer, options.setup.initargs)], function)
     if options.is_pool:
         function = returning_as_pool(function)
-    if caller is not None:
-        function = partial(caller, function)
 
     def on_either_runtime(guest: GuestModules, options: CaptureOptions) -> CapturedFunction:
         if not guest.is_science:

@@ -5,8 +5,8 @@ import pytest
 from noria import LocalExecutor
 from noria.client.maps.chunks import ChunkSizer
 from noria.client.maps.input_meter import CHUNK_BYTES
-from noria.client.maps.isolation import CALL_ISOLATED
 from noria.work.guest.kinds import UnencodableValue
+from noria.work.preludes.group_guest import call_together
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour
 
@@ -24,7 +24,7 @@ def test_chunks_shrink_at_once_for_large_results_and_recover():
 
 @pytest.mark.parametrize("make", [bytes, "x".__mul__, lambda size: {"data": [bytes(size)]}])
 def test_a_unit_ends_early_if_its_results_grow(make):
-    results, has_raised = CALL_ISOLATED(make, [(1,)] * 5 + [(3 << 20,)] * 30, 10**15, False)
+    results, has_raised = call_together(make, [(1,)] * 5 + [(3 << 20,)] * 30, 10**15, False)
     assert (len(results), has_raised) == (8, False)
 
 

@@ -12,13 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.calls import PreparedFunction
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.job.attempts import parts_with_file_setup
 from noria.client.job.inputs import JobInputs
 from noria.client.job.shared_parts import edited
 from noria.client.maps.chunks import CALL_SOME, ChunkSizer
-from noria.client.maps.isolation import CALL_ISOLATED
 from noria.client.random_streams import RandomStreams
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.messages import PARTS_MAX
@@ -72,11 +71,11 @@ def calls_with(value, choice):
         # The scientific runtime gives plain data a padded buffer, except if it is a whole variable.
         if choice.name != SCIENCE or type(value) is np.ndarray:
             yield prepare(lambda number=number: pick(value, number)).call(())
-        isolated = prepare(pick, caller=CALL_ISOLATED)
+        isolated = prepare(pick)
         yield isolated.group([(value, number + each) for each in range(9)], 1)
         yield isolated.group([(Task(value, number + each),) for each in range(9)], 1)
         if type(value) is not bytearray:
-            yield prepare(pick, caller=CALL_EACH).group([(value, number + each) for each in range(9)])
+            yield prepare(pick).group([(value, number + each) for each in range(9)])
             tasks = [(b"", (pick, (value, number + each), {})) for each in range(9)]
             yield prepare(CALL_SOME).call((RUN_TASK, tasks, 1))
 

@@ -93,7 +93,7 @@ def test_the_calls_of_a_group_do_not_see_each_other(guest):
 
 
 def test_a_group_stops_at_an_exception_or_at_its_fuel(guest):
-    inverse, calls = capture(lambda x: 1 / x), [(1,), (2,), (0,), (4,)]
+    inverse, calls = capture(lambda x: 1 / x).for_science(), [(1,), (2,), (0,), (4,)]
     assert guest.outcome(inverse.group(calls, 10**12)) == ([1, 0.5], True)
     assert guest.outcome(inverse.group(calls, 0)) == ([1], False)
     for call in (inverse.group(calls), inverse.group(calls[2:], 10**12)):

@@ -121,7 +121,7 @@ class LocalBackend:
     def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``. This backend does not size chunks, so it needs a `chunksize`."""
         assert chunksize is not None
-        function = self.sandbox.prepare_map(fn, chunksize)
+        function = self.sandbox.prepare(fn)
         self._program(function.name, function.runtime)
         function.begin_map(read_items())
 

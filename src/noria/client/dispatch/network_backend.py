@@ -116,7 +116,7 @@ class NetworkBackend:
     def plan_map(self, fn: Callable[..., Any], read_items: ReadItems, chunksize: int | None) -> MapPlan:
         """Begin a ``map``."""
         items = read_items()
-        function = self.sandbox.prepare_map(fn, chunksize)
+        function = self.sandbox.prepare(fn)
         function.begin_map(items)
         if function.runtime != STANDARD.runtime:
             self.inputs.require(function.name, function.runtime, function.libraries)

@@ -4,22 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Any, Final, Self
+from typing import Any, Self
 
-from noria.client.calls import CALL_EACH, PreparedFunction
+from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.maps.isolation import CALL_ISOLATED
 from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
 from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
-from noria.work.capture.recipes import guest_function
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
-
-POOL_CALL_EACH: Final = guest_function(CALL_EACH)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,18 +56,7 @@ class SandboxCalls:
         return cls(choice, streams, executor_files, objects)
 
     def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
-        """Copy a function for single calls."""
+        """Copy a function for single calls or for a map."""
         return PreparedFunction(
             fn, self.choice, streams=self.streams, is_pool=self.is_pool, dropped=self.dropped
-        )
-
-    def prepare_map(self, fn: Callable[..., Any], chunksize: int | None) -> PreparedFunction:
-        """Copy a function for a map, with the code that runs a chunk of its calls."""
-        caller = CALL_ISOLATED if chunksize is None else CALL_EACH if chunksize > 1 else None
-        if self.is_pool and caller is CALL_EACH:
-            # `CALL_EACH` has a module of its own, with the same name as that of the pool's wrapper. With both
-            # in one input, the wrapper would count as the user's code.
-            caller = POOL_CALL_EACH
-        return PreparedFunction(
-            fn, self.choice, caller, self.streams, is_pool=self.is_pool, dropped=self.dropped
         )

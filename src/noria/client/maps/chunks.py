@@ -89,7 +89,7 @@ CALL_SOME: Final = FunctionType(
 )
 """Calls a function repeatedly in one unit, until a call raises or the given fuel is burned.
 
-Returns the results and whether the next call raised. Like `CALL_EACH`, it has its own module.
+Returns the results and whether the next call raised. Its module exists only in the sandbox.
 """
 
 
@@ -257,7 +257,7 @@ class ChunkFuture(Future[Chunk]):
     on_position
         Called before each unit starts, with the position of its first call in `calls`.
     is_fixed
-        Whether the units are those of `CALL_EACH`. An error other than size then replaces all results.
+        Whether a unit returns only a list of results. An error other than size then replaces all results.
     hand_on
         Gets the calls that a unit has left undone, and the position of the first. It may start them as
         several chunks, and returns these. Otherwise the calls continue here, in one unit at a time.

@@ -16,9 +16,10 @@ from noria.work.guest import container
 from noria.work.guest.container import Step
 
 _HERE: Final = Path(__file__).parent
+_IN_PRELUDES: Final = ("folder_link", "gap_guest", "group_guest", "object_hook", "rebuild_guest", "tie_guest")
 _IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "object", "stream")
 GUESTS: Final = {
-    **{name: _HERE / f"{name}.py" for name in ("folder_link", "gap_guest", "object_hook", "tie_guest")},
+    **{name: _HERE / f"{name}.py" for name in _IN_PRELUDES},
     **{f"{name}_guest": _HERE.parent / f"{name}_guest.py" for name in _IN_WORK},
 }
 """The sources of the preludes' guest modules. The bytecode of each lies beside it, with the suffix ``.z``."""

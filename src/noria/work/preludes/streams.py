@@ -40,15 +40,13 @@ class KeyWriter:
     def __init__(self, function: bytes) -> None:
         self._first = len(container.parse_part(function, FUNCTION_TAG)[0])
 
-    def call(self, call: Call, keys: Sequence[bytes], *, is_group: bool) -> Call:
+    def call(self, call: Call, keys: Sequence[bytes]) -> Call:
         """Return a call or a group with one key for each of its calls."""
         if call.runtime == STANDARD.runtime:
-            last = self._each(call.pieces[-1], keys) if is_group else self.part(call.pieces[-1], keys[0])
+            (last,) = self._parts(call, call.pieces[-1:], keys)
         else:
             tail = layout._parse_tail(call.pieces[-1][:-4])
-            pairs = enumerate(zip(tail.calls, keys, strict=True))
-            parts = tuple(self.part(part, key, installs=not number) for number, (part, key) in pairs)
-            last = layout.pack_tail(tail._replace(calls=parts))
+            last = layout.pack_tail(tail._replace(calls=self._parts(call, tail.calls, keys)))
         pieces = (*call.pieces[:-1], last)
         archive.check_size(sum(map(len, pieces)))
         return replace(call, pieces=pieces)
@@ -60,8 +58,15 @@ class KeyWriter:
             steps += _installation(self._first + len(steps))
         return archive.pack_arguments(self._with_call(steps, "begin", key), call)
 
+    def _parts(self, call: Call, parts: Sequence[bytes], keys: Sequence[bytes]) -> tuple[bytes, ...]:
+        """Give each later part one key, and the first part all others."""
+        count = len(keys) - len(parts) + 1
+        first = self._each(parts[0], keys[:count]) if call.has_columns else self.part(parts[0], keys[0])
+        later = zip(parts[1:], keys[count:], strict=True)
+        return first, *(self.part(part, key, installs=False) for part, key in later)
+
     def _each(self, arguments: bytes, keys: Sequence[bytes]) -> bytes:
-        """Replace the first argument, a list of calls, by an iterator that begins each call's stream."""
+        """Replace the first argument of a group's loop by an iterator that begins each call's stream."""
         steps, call = container.parse_part(arguments, ARGUMENTS_TAG, self._first)
         home = self._first + len(steps)
         steps += (*_installation(home), (container.GLOBAL, home, "arguments", call))

@@ -19,7 +19,7 @@ from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.large.refusals import name_native_tier
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
 from noria.work.guest.decoder import MalformedValue, decode
-from noria.work.guest.encoder import MAX_BYTES
+from noria.work.guest.encoder import MAX_BYTES, SCALARS
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.decoder import Budget
 from noria.work.results.gaps import NATIVE
@@ -213,18 +213,27 @@ def _warn_of_error_texts(data: bytes) -> None:
 
 
 def _group(body: bytes, class_of: ClassOf, limit: int, budget: Budget) -> Any:
-    """Decode the results of `CapturedFunction.group`."""
+    """Decode the results of a scientific group. Each entry is one encoded result, or a list of numbers."""
     match decode(body, limit=limit):
-        case (list(encoded), bool() | None as has_raised) if set(map(type, encoded)) == {bytes}:
+        case (list(encoded), bool() | None as has_raised) if encoded and all(map(_is_entry, encoded)):
             budget.containers = len(encoded) - 1
+            budget.values = sum(len(entry) for entry in encoded if type(entry) is list)
+            results: list[Any] = []
             try:
-                results = [decode_any(data, class_of, limit, budget) for data in encoded]
+                for entry in encoded:
+                    results += entry if type(entry) is list else [decode_any(entry, class_of, limit, budget)]
             except MalformedValue:
                 if len(encoded) == 1 or not budget.is_spent:
                     raise
                 raise UnencodableValue("too many values", "use a smaller chunksize", "results") from None
             return results if has_raised is None else (results, has_raised)
     raise MalformedValue("malformed result: the results of a group expected")
+
+
+def _is_entry(entry: object) -> bool:
+    if type(entry) is list:
+        return bool(entry) and SCALARS.issuperset(map(type, entry))
+    return type(entry) is bytes
 
 
 def _class_of(classes: Mapping[str, type], name: str) -> type | None:

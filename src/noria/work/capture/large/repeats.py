@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import gc
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
+from itertools import chain
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -30,7 +31,7 @@ DEPTH_MAX: Final = 4
 """This reaches the attribute of an object in a tuple. A deeper search would slow maps of nested items."""
 
 
-def repeated_values(calls: Iterable[tuple[Any, ...]], *, is_isolated: bool) -> dict[int, object]:
+def repeated_values(calls: Sequence[Sequence[Any]], *, is_isolated: bool) -> dict[int, object]:
     """Return the long values that occur more than once among some calls, by `id`.
 
     Equal bytes or texts map to the first of them. Calls share a byte array only if their unit `is_isolated`,
@@ -48,6 +49,24 @@ def repeated_values(calls: Iterable[tuple[Any, ...]], *, is_isolated: bool) -> d
     return {key: first for key, first in found.items() if counts[id(first)] > 1 and _is_sharable(first)}
 
 
+def share_objects(calls: Sequence[Sequence[Any]]) -> bool:
+    """Return whether an object that may change is among the arguments of two calls."""
+    if SCALARS.issuperset(map(type, chain.from_iterable(calls))):
+        return False
+    owners: dict[int, int] = {}
+    for position, call in enumerate(calls):
+        waiting = [value for value in call if type(value) not in SCALARS]
+        while waiting:
+            value = waiting.pop()
+            if id(value) in owners:
+                if owners[id(value)] != position:
+                    return True
+            elif not isinstance(value, type | FunctionType | ModuleType):
+                owners[id(value)] = position
+                waiting += [part for part in gc.get_referents(value) if type(part) not in SCALARS]
+    return False
+
+
 def visit_repeated(graph: FunctionCapture, value: Any) -> int:
     """Return the step of one of the `repeated_values` that is not `TRACKED`, and add it if it is new."""
     if id(value) in graph.numbers:
@@ -59,10 +78,12 @@ def visit_repeated(graph: FunctionCapture, value: Any) -> int:
     return graph.add((container.CALL, encode_with_refs((least, ([value],), {}))), value)
 
 
-def _long_values(calls: Iterable[tuple[Any, ...]]) -> Iterator[Any]:
+def _long_values(calls: Sequence[Sequence[Any]]) -> Iterator[Any]:
     """Yield the long arguments, and the long values that the others wrap."""
-    level = [value for call in calls for value in call]
+    level = list(chain.from_iterable(calls))
     for _ in range(DEPTH_MAX):
+        if (SCALARS - STRINGS).issuperset(map(type, level)):
+            return
         wrappers = []
         visits: Counter[int] = Counter()
         for value in level:
