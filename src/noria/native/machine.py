@@ -41,7 +41,7 @@ from noria.native.trial import connection_problem, try_library
 from noria.primitives.disk.file_lock import LocksUnsupported, try_lock
 from noria.primitives.system import require_linux
 from noria.work.faults import NodeFault
-from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.manifest import EMPTY_FOLDER, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.logs import OnLog
 from noria.work.units.receipts import Status
@@ -189,7 +189,7 @@ class _JailThread:
     call: Call
     run: Run | None = None
     orders: queue.SimpleQueue[_QueuedCall | None] = field(default_factory=queue.SimpleQueue)
-    files: bytes = EMPTY_FOLDER.id
+    files: Folder = EMPTY_FOLDER
     cores: list[int] = field(default_factory=list)
     relay: CallRelay | None = None
 
@@ -539,11 +539,11 @@ class Machine:
         folder = EMPTY_FOLDER if order.folder is None else order.folder.folder
         if folder.size > self.settings.storage_bytes:
             raise MachineFailure("the call's files exceed the miner's space: raise --native-storage")
-        if folder.id != lane.files:
-            lane.files = folder.id
-            worker.empty(str(jail.files))
+        if folder != lane.files:
             source = order.folder or FolderSource(folder, {})
-            self._storage.small_files[jail] = self._storage.inputs.lay_out(source, jail.files, check)
+            own_bytes = self._storage.inputs.lay_out(source, jail.files, check, lane.files)
+            self._storage.small_files[jail] = own_bytes
+            lane.files = folder
 
 
 def _memory_kills() -> int:

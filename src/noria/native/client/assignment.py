@@ -552,7 +552,8 @@ class NativeAssignment:
         if attempt.is_cancelled or attempt.is_recalled:
             self.channel.has_news.set()
         work = attempt.unit.work
-        if may_go_ahead(attempt.unit.call) and (work.input_bytes > HEAVY_BYTES or work.folder is not None):
+        has_uploaded_folder = work.folder is not None and attempt.inline_files is None
+        if may_go_ahead(attempt.unit.call) and (work.input_bytes > HEAVY_BYTES or has_uploaded_folder):
             self._on_change(None)  # The line is free for the next call's data.
 
     def on_not_taken(self, attempt: Attempt, reason: str, message: str) -> None:

@@ -299,8 +299,11 @@ class NativeBackend:
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
         sizes.is_single = bool(items) and any(map(is_large_buffer, items[0]))
         meter = InputMeter(self._calls_at_once)
+        has_folder = False
 
         def start(unit: MapUnit) -> NativeFuture[Any]:
+            nonlocal has_folder
+            has_folder = unit.files.source is not None
             label = chunk_label(name, unit.calls, unit.first)
             call = encode(unit, sizes.full_seconds())
             may_split = chunksize is None and len(unit.calls) > 1
@@ -321,17 +324,18 @@ class NativeBackend:
                 is_bounded=True,
             )
 
+        def window() -> int:
+            # Calls with a folder form no chunks, so it takes many to fill the miners' queues.
+            if has_folder and not isinstance(self._job, LocalJob):
+                return meter.window(self._widen(WINDOW))
+            return meter.window(CHUNKS_PER_WORKER * self._calls_at_once())
+
         if self.detached is not None:
             return MapPlan(start, sys.maxsize)
         if chunksize is not None or not self.native.may_group:
             return MapPlan(start, lambda: meter.window(self._widen(WINDOW)))
-        return MapPlan(
-            start,
-            lambda: meter.window(CHUNKS_PER_WORKER * self._calls_at_once()),
-            lambda: sizes.take(meter.calls_max),
-            partial(self._note, sizes.costs),
-            sizes.last_size,
-        )
+        note = partial(self._note, sizes.costs)
+        return MapPlan(start, window, lambda: sizes.take(meter.calls_max), note, sizes.last_size)
 
     def _chunk_sizes(self, kind: Hashable, count: int) -> ChunkSizer:
         return ChunkSizer(

@@ -8,10 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from noria.native.jail.worker import empty
 from noria.primitives.disk.files import write_all
 from noria.primitives.hashes import blake3
 from noria.work.blobs.store import BLOCK_BYTES
-from noria.work.files.manifest import Entry
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 
 SHARED_BYTES_MIN: Final = 1 << 20
@@ -32,8 +33,10 @@ class Inputs:
         self._writing: set[Path] = set()
         self._changed = threading.Condition()
 
-    def lay_out(self, source: FolderSource, target: Path, check: Callable[[], None]) -> int:
-        """Fill the empty folder `target`, and return the bytes that it does not share.
+    def lay_out(
+        self, source: FolderSource, target: Path, check: Callable[[], None], old: Folder = EMPTY_FOLDER
+    ) -> int:
+        """Replace the files `old` in the folder `target`, and return the bytes that it does not share.
 
         `check` is called before each `CHECKED_BYTES`, and may raise.
         """
@@ -46,12 +49,7 @@ class Inputs:
                 unchecked = 0
                 check()
 
-        for parent in {entry.path.rpartition("/")[0] for entry in source.folder.entries}:
-            folder = target
-            for name in parent.split("/"):
-                if not (folder := folder / name).exists():
-                    folder.mkdir()
-                    folder.chmod(0o755)
+        _prepare_subfolders(target, old, source.folder)
         for entry in source.folder.entries:
             # For small files, `Path` objects cost more than the system calls.
             path = f"{target}/{entry.path}"
@@ -92,6 +90,28 @@ class Inputs:
             with self._changed:
                 self._writing.remove(kept)
                 self._changed.notify_all()
+
+
+def _prepare_subfolders(target: Path, old: Folder, new: Folder) -> None:
+    """Leave only the empty subfolders of `new`. Calls cannot write here, so `old` lists all files."""
+    parents = _parents(new)
+    # The files of a map mostly share a subfolder, and to create that anew costs more than a small file.
+    if parents == _parents(old):
+        for entry in old.entries:
+            if not entry.path.endswith("/"):
+                os.unlink(f"{target}/{entry.path}")  # noqa: PTH108
+        return
+    empty(str(target))
+    for parent in parents:
+        folder = target
+        for name in parent.split("/"):
+            if not (folder := folder / name).exists():
+                folder.mkdir()
+                folder.chmod(0o755)
+
+
+def _parents(folder: Folder) -> set[str]:
+    return {entry.path.rpartition("/")[0] for entry in folder.entries}
 
 
 def _assemble(source: FolderSource, entry: Entry, target: str, on_chunk: Callable[[int], None]) -> None:

@@ -8,6 +8,7 @@ lets a unit run several calls.
 
 Steps cost fuel and are part of the unit's id, so each prelude is added only to the calls that may need it.
 `bytecode` loads their guest code, because compiling it would cost more than most short calls.
+`extension` does the same for a helper that the capture has added as source.
 
 Two preludes only observe. `gaps` reports what the sandbox lacks, and `changed_globals` names a global whose
 change the next unit will not have. Their findings precede the result as notices. `observers` adds both.

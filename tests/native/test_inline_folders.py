@@ -1,0 +1,42 @@
+"""Small folders travel in their calls' orders."""
+
+import pytest
+
+from noria.market.messages import INLINE_FILES_BYTES_MAX
+from noria.native.client.attempts import NativeUnit
+from noria.native.inline_folders import pack_inline, unpack_inline
+from noria.work.files.manifest import Entry, Folder
+from noria.work.files.source import FolderSource
+from noria.work.units.ids import blob_id
+from tests.native.fake_miners import Miner, Submitted, call_of, native_job
+from tests.native.virtual_jobs import virtual
+
+
+def source_of(path, content, names=("file",)):
+    path.write_bytes(content)
+    chunk = blob_id(content)
+    return FolderSource(Folder([Entry(name, len(content), (chunk,)) for name in names]), {chunk: (path, 0)})
+
+
+def test_only_a_small_and_unchanged_folder_is_packed(tmp_path):
+    path = tmp_path / "file"
+    source = source_of(path, b"twice", "ab")
+    assert unpack_inline(pack_inline(source), source.folder.id).read(blob_id(b"twice")) == b"twice"
+    assert pack_inline(source_of(path, bytes(INLINE_FILES_BYTES_MAX))) is not None
+    assert pack_inline(source_of(path, bytes(INLINE_FILES_BYTES_MAX + 1))) is None
+    assert pack_inline(source_of(path, b"other", map(str, range(20)))) is None
+    assert pack_inline(source) is None
+
+
+@pytest.mark.parametrize(("is_current", "uploads"), [(True, [False, False, True]), (False, [True] * 3)])
+@virtual
+async def test_a_repeated_folder_and_one_for_an_older_miner_are_uploaded(tmp_path, is_current, uploads):
+    async with native_job(Miner(1, is_current=is_current)) as world:
+        await world.run(call_of())
+        (assignment,) = world.job._assignments
+        for name, is_uploaded in zip("abb", uploads, strict=True):
+            unit = Submitted(call_of(), source_of(tmp_path / name, name.encode()))
+            assignment.start(NativeUnit(unit.unit, unit.call))
+            attempt = assignment.attempts[assignment.started]
+            assert assignment.needs_upload(attempt) is is_uploaded
+            assignment.cancel(attempt)
