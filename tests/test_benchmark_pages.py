@@ -22,7 +22,7 @@ def test_each_program_has_a_page_with_its_markers() -> None:
         *(p.stem for p in programs),
     }
     for program in programs:
-        published = set(re.findall(r'\bpublish\(\s*"([\w-]+)"', read(program)))
+        published = set(re.findall(r'\b(?:publish|run_program)\(\s*"([\w-]+)"', read(program)))
         assert {name.partition("-")[0] for name in published} == {program.stem}
         assert (
             set(
