@@ -1,4 +1,4 @@
-"""Jobs with data on slow and distant links, compared with Dask and with plain TCP.
+"""Jobs on slow and distant links, compared with Dask and with plain TCP.
 
 Run as root: python -m benchmarks.networks.links [--quick] [--record] [--only ROW ...] [--links LINK ...]
 
@@ -10,6 +10,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import os
 import shutil
 import statistics
 import subprocess
@@ -25,7 +26,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks import dask_peer, link_client
+from benchmarks import dask_peer, link_calls, link_client
 from benchmarks.compute.native import need_modules, need_program
 from benchmarks.kept_rows import KeptRows
 from benchmarks.peers import INSTALL_SECONDS, ROOT, PeerMissing
@@ -42,6 +43,8 @@ MINERS: Final = 4
 CORES: Final = 4
 FIRST: Final = "10.77.0.11"
 LAST: Final = f"10.77.0.{10 + MINERS}"
+DASK: Final = f"tcp://{FIRST}:{dask_peer.PORT}"
+PYTHON_PATH: Final = os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")]))
 BYTES_TARGET: Final = 1.2
 TIME_TARGET: Final = 1.5
 QUICK_LINE_SECONDS: Final = 2
@@ -126,6 +129,7 @@ class Site:
             (machine.home / "bin/bwrap").symlink_to(need_program("bwrap", "bubblewrap"))
             # All machines share this one's cores, so workers with a low priority would starve.
             machine.environment["NORIA_NICENESS"] = "0"
+            machine.environment["PYTHONPATH"] = PYTHON_PATH
             machine.environment |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
         self._invitation, commands = start_founding(self.miners, "--native", cores=CORES)
         for machine, address, workers in ((self.miners[0], FIRST, MINERS - 1), (self.miners[-1], LAST, 1)):
@@ -140,7 +144,7 @@ class Site:
             number = 20 + len(self.lab.machines)
             laptop = self.lab.add(f"laptop{number}", f"10.77.0.{number}")
             laptop.noria(f"network use {self._invitation}").finish()
-        laptop.environment["PYTHONPATH"] = str(ROOT)
+        laptop.environment["PYTHONPATH"] = PYTHON_PATH
         shutil.copy(link_client.__file__, laptop.home / "script.py")
         return laptop
 
@@ -194,7 +198,7 @@ def measure_rounds(site: Site, case: Case, link: Link, rounds: int) -> Iterator[
             ours = transfer(laptop, case.tier, case, link, count)
             necessary = necessary_bytes(site, case, ours.results)
             tcp = tcp_seconds(shaped, site.miners[0], FIRST, **{direction: necessary})
-            dask = transfer(laptop, f"tcp://{FIRST}:{dask_peer.PORT}", case, link, count)
+            dask = transfer(laptop, DASK, case, link, count)
             yield Round(necessary, ours.carried, ours.seconds, tcp, dask.seconds, dask.carried)
 
 
@@ -218,6 +222,7 @@ def measure_all(options: argparse.Namespace, kept: KeptRows) -> None:
         (f"{link} {row}", ROWS[row].within(options.line_seconds, LINKS[link]), LINKS[link])
         for link in options.links
         for row in options.only
+        if row in ROWS
     ]
     # The longest begin first, so that the run does not end with one of them alone.
     cells.sort(key=lambda cell: -cell[1].line_seconds(cell[2]))
@@ -249,6 +254,25 @@ def measure_all(options: argparse.Namespace, kept: KeptRows) -> None:
             threads.shutdown(wait=False, cancel_futures=True)
 
 
+def measure_short_calls(options: argparse.Namespace, kept: KeptRows) -> None:
+    def measure(name: str) -> None:
+        case = link_calls.ROWS[name]
+        run = link_calls.ShortRun(case, site.lab, site.add_laptop(), MINERS, DASK, options.rounds)
+        kept.add(name, run.rows())
+
+    with ThreadPoolExecutor(options.at_once) as threads, new_site() as site:
+        names = [name for name in options.only if name in link_calls.ROWS]
+        # Generations need all the miners' places, so each runs alone. The other rows mostly wait.
+        alone = [name for name in names if link_calls.ROWS[name].kind == "generations"]
+        for name in alone:
+            measure(name)
+        list(threads.map(measure, [name for name in names if name not in alone]))
+
+
+def verdict(missed: list[str]) -> str:
+    return f"Targets missed: {'; '.join(missed)}." if missed else "These rows meet their targets."
+
+
 def report(kept: KeptRows, record: bool) -> None:
     tables, missed = [], []
     for name, link in LINKS.items():
@@ -258,23 +282,27 @@ def report(kept: KeptRows, record: bool) -> None:
         if rows:
             tables.append(Table(title, COLUMNS, [row[:-1] for row in rows]))
         missed += [f"{row[0]} ({name})" for row in rows if not row[-1]]
-    verdict = f"Targets missed: {'; '.join(missed)}." if missed else "These rows meet their targets."
     if tables:
-        publish("links", tables, [verdict], record=record)
+        publish("links", tables, [verdict(missed)], record=record)
+    if rows := kept.of(link_calls.ROWS):
+        table = Table("Short calls against Dask", link_calls.COLUMNS, [row[:-1] for row in rows])
+        missed = [f"{row[0]} ({row[1]})" for row in rows if not row[-1]]
+        publish("links-calls", [table], [verdict(missed)], record=record)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="small sizes, on the weak link")
     parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
-    parser.add_argument("--only", nargs="*", choices=ROWS, default=list(ROWS), help="measure these rows")
+    names = [*ROWS, *link_calls.ROWS]
+    parser.add_argument("--only", nargs="*", choices=names, default=names, help="measure these rows")
     parser.add_argument("--links", nargs="+", choices=LINKS, default=list(LINKS))
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--at-once", type=int, default=4, help="rows that run together, each on its own link")
     parser.add_argument("--line-seconds", type=float, default=math.inf, help="shrink data that takes longer")
     parser.add_argument("--keep", type=Path, help="a file that collects the rows of several runs")
     if parser.parse_args().quick:
-        parser.set_defaults(links=["weak"], line_seconds=QUICK_LINE_SECONDS)
+        parser.set_defaults(links=["weak"], line_seconds=QUICK_LINE_SECONDS, only=list(ROWS))
     options = parser.parse_args()
     try:
         need_modules("distributed", package="distributed")
@@ -287,6 +315,9 @@ def main() -> None:
     kept = KeptRows(options.keep)
     if options.only:
         install()
+    if link_calls.ROWS.keys() & options.only:
+        measure_short_calls(options, kept)
+    if ROWS.keys() & options.only:
         print("row", *COLUMNS, sep=" | ", flush=True)
         measure_all(options, kept)
     report(kept, options.record)

@@ -348,7 +348,7 @@ async def test_a_nonce_used_by_another_process_is_replaced(
     await chain.mine()
     await other
     # The node reports a stale nonce.
-    chain.stale_nonces = [0, 0]
+    chain.stale_nonces = [0]
     task = start(sender.send_call(TO, b"data"))
     await chain.until_sent(2)
     await chain.mine()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import time
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -27,6 +28,7 @@ from noria.network.errors import (
 from noria.network.peers import PeerId
 from noria.network.retry import request_with_retry
 from noria.network.transport import Request, peer_id
+from noria.primitives.concurrency.background import BackgroundTasks
 from tests.network.nodes import nodes
 from tests.network.settings import ECHO, SLOW, SMALL, config, connected, eventually, seed, transport, wait
 
@@ -136,10 +138,43 @@ async def test_a_killed_process_is_not_connected_any_more() -> None:
         assert (await client.next("failed"))[1] == "PeerNotConnected"
 
 
+async def test_a_request_arrives_before_the_peer_has_sent_anything_back() -> None:
+    is_open = asyncio.Event()
+    is_open.set()
+    tasks = BackgroundTasks("proxy", expected=(OSError,))
+
+    async def carry(reader, writer, is_gated: bool) -> None:
+        with closing(writer):
+            while data := await reader.read(1 << 16):
+                if is_gated:
+                    await is_open.wait()
+                writer.write(data)
+
+    async def forward(reader, writer) -> None:
+        far = await asyncio.open_connection("127.0.0.1", server.addresses[0].split("/")[4])
+        tasks.spawn(carry(reader, far[1], False))
+        tasks.spawn(carry(far[0], writer, True))
+
+    async def open_and_echo(request: Request) -> bytes:
+        is_open.set()
+        return request.data
+
+    async with transport(1) as server, transport(2) as client:
+        server.serve(ECHO, open_and_echo)
+        with closing(await asyncio.start_server(forward, "127.0.0.1", 0)) as proxy:
+            await client.dial(f"/ip4/127.0.0.1/tcp/{proxy.sockets[0].getsockname()[1]}")
+            is_open.clear()
+            assert await client.request(server.peer_id, ECHO, b"hello") == b"hello"
+            await tasks.stop()
+
+
 async def test_an_invalid_request_raises_a_named_error() -> None:
     async with connected(config(), config()) as (server, client):
-        with pytest.raises(ProtocolUnsupported):
-            await client.request(server.peer_id, ECHO, b"")
+        # The data follows the protocol's name at once. It may exceed a window, or look like another name.
+        server.serve(SMALL, echo)
+        for data in (b"", bytes(1 << 20), b"\x0e/test/small/1\n"):
+            with pytest.raises(ProtocolUnsupported):
+                await client.request(server.peer_id, ECHO, data)
         with pytest.raises(PeerNotConnected, match="is not connected"):
             await client.request(STRANGER, ECHO, b"")
         with pytest.raises(UnknownName, match='no protocol "/nothing"'):

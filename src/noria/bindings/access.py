@@ -228,6 +228,15 @@ class TrailingAccess(Protocol):
 
 
 @runtime_checkable
+class RestingAccess(Protocol):
+    """A view that causes traffic even while nobody reads it, as that of a light client does."""
+
+    def rest(self, seconds: float) -> None:
+        """Stop following the chain until the next read, which catches up. It comes within about `seconds`."""
+        ...
+
+
+@runtime_checkable
 class UnlockingAccess(Protocol):
     """A view that can free the money in this machine's lingering jobs, which stay open for a next script."""
 

@@ -436,6 +436,8 @@ class TransactionSender:
 
     async def _send_dropped(self, deadline: float) -> None:
         """Resend, in nonce order, the transactions that are neither in the mempool nor on the chain."""
+        if not self._tracked:
+            return
         chain_nonce = await self._chain_nonce(deadline)
         for nonce in sorted(nonce for nonce in self._tracked if nonce >= chain_nonce):
             tracked = self._tracked[nonce]

@@ -640,6 +640,7 @@ class FakeChain:
     """Time after which the sender of an opening gives up."""
     wages: bool = True
     confirmation_wait_seconds: int = 0
+    access = None
 
     async def has_wages(self) -> bool:
         return self.wages

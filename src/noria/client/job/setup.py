@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
-from noria.bindings.market.views import has_wages, read_floor_price, read_program
+from noria.bindings.market.views import has_wages, read_floor_price, read_miner_count, read_program
+from noria.bindings.members import is_member
 from noria.bindings.sending import TransactionSender, balance_for
 from noria.bindings.typed_data import Domain
 from noria.client.job.programs import RUNTIME, GivenProgram, ProgramTooLarge, ProgramUnknown
@@ -54,9 +55,12 @@ from noria.work.workers import ProgramSource
 
 if TYPE_CHECKING:
     from noria.client.job.settings import JobThreadSettings
+    from noria.client.providers.light.access import LightAccess
 
 DIALS_MAX: Final = 256
 """Most concurrent dials: several addresses for each miner that `noria price` asks."""
+TERMS_SECONDS: Final = 15.0
+"""A light client reads the market's terms at one block for this long, which covers a job's preparation."""
 GAS_WEI: Final = Wei(NOR)
 """Balance needed for transaction fees, on top of the budget."""
 NO_MINERS: Final = (
@@ -93,9 +97,13 @@ class JobProgram:
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """A connection to a node, with factories for objects that depend on its chain."""
+    """A connection to a node, with factories for objects that depend on its chain.
+
+    If there is a view `terms`, it replaces `access` for the market's rules and prices.
+    """
 
     access: RequesterAccess
+    terms: ChainAccess | None = None
 
     @property
     def domain(self) -> Domain:
@@ -148,15 +156,15 @@ class Connected:
 
     async def floor_price(self) -> int:
         """Return the floor price in wei per fuel."""
-        return await read_floor_price(self.access)
+        return await read_floor_price(self.terms or self.access)
 
     async def cover(self) -> Cover | None:
         """Return the court's limits; None if the chain has no court."""
-        return await read_cover(self.access)
+        return await read_cover(self.terms or self.access)
 
     async def has_wages(self) -> bool:
         """Return whether the fork ``wages`` has begun."""
-        return await has_wages(self.access)
+        return await has_wages(self.terms or self.access)
 
     async def royalty(self, program: ProgramId, developer: Address | None = None) -> int:
         """Return the royalty in wei per fuel that a new job pays if it names this developer, or none.
@@ -166,7 +174,7 @@ class Connected:
         WrongDeveloper
             If `developer` has not published the program.
         """
-        found = await read_program(self.access, program)
+        found = await read_program(self.terms or self.access, program)
         if developer is not None and (found is None or found.pinned or found.developer != developer):
             raise WrongDeveloper(
                 f"{checksum_address(developer)} has not published program 0x{program.hex()[:16]}…: name the "
@@ -192,6 +200,24 @@ async def requester_transport(access: ChainAccess, *protocols: ProtocolSpec) -> 
 async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None) -> Connected:
     """Connect to the user's network, as `open_requester_access` does."""
     return Connected(await open_requester_access(node, warn))
+
+
+async def read_ahead(access: LightAccess, account: Address) -> Connected:
+    """Fetch at once, and at one block, the proofs that a job's opening reads one after another.
+
+    Each contract's code comes with its first proof. A failure is left to the read that needs the value.
+    """
+    terms = await access.held(TERMS_SECONDS)
+    await asyncio.gather(
+        has_wages(terms),
+        read_floor_price(terms),
+        read_cover(terms),
+        read_program(terms, pinned(RUNTIME).program_id),
+        read_miner_count(terms),
+        is_member(terms, account),
+        return_exceptions=True,
+    )
+    return Connected(access, terms)
 
 
 async def fund(connected: Connected, wallet: Wallet, budget: Wei) -> None:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 
-from noria.bindings.access import ChainAccessError
+from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.bindings.market.job_on_chain import refund_seconds
 from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.guard import guarded
@@ -40,6 +40,7 @@ from noria.client.job.setup import (
     job_config,
     job_program,
     local_execution_for,
+    read_ahead,
 )
 from noria.client.job.unit_queue import UnitQueue
 from noria.client.job.warnings import (
@@ -71,6 +72,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.resting import rest_without_job
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import PoolExecution
@@ -179,12 +181,23 @@ class JobThread:
             )
             self.url = self._connected.access.url
             self.facts = self._connected.access.facts
+            self._threads.ask(self._prepare_light_client(), CONNECT_SECONDS)
             self.has_wages = self._threads.ask(self._connected.has_wages(), CONNECT_SECONDS)
             self.program = self._find_program()
         except BaseException:
             self._end_threads()
             raise
         _OPEN.add(self)
+
+    async def _prepare_light_client(self) -> None:
+        def has_no_job() -> bool:
+            return self._running is None or self._running.done()
+
+        access = self._connected.access
+        if isinstance(access, TrailingAccess):
+            access.watch(self.wallet.address)
+            access.run_until_closed(rest_without_job(access, has_no_job))
+            self._connected = await read_ahead(access, self.wallet.address)
 
     def _new_logs(self, writer: LogWriter) -> LogPublisher:
         return LogPublisher(self.settings.logs, writer)

@@ -76,13 +76,20 @@ class JobRunner:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self.lifecycle: JobLifecycle[AssignmentState] = JobLifecycle(
-            self, chain, transport, config, journal=journal, notices=notices, clock=clock
+            self,
+            chain,
+            transport,
+            config,
+            journal=journal,
+            notices=notices,
+            clock=clock,
+            is_idle=lambda: not self.scheduler.live,
         )
         self.assignments = self.lifecycle.roster.current
         self.budget = self.lifecycle.budget
         self._config = config
         self._notices = notices
-        self.scheduler = Scheduler(
+        self.scheduler: Scheduler = Scheduler(
             config.replicas,
             config.sample,
             local_runs=local_runs,

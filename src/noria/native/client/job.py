@@ -99,7 +99,14 @@ class NativeJob:
         config.plan.require_named_miners()
         self._clock = asyncio.get_running_loop().time
         self.lifecycle: JobLifecycle[NativeAssignment] = JobLifecycle(
-            self, chain, transport, config, journal=journal, notices=notices, clock=self._clock
+            self,
+            chain,
+            transport,
+            config,
+            journal=journal,
+            notices=notices,
+            clock=self._clock,
+            is_idle=lambda: not self._units,
         )
         self._assignments = self.lifecycle.roster.current
         self._budget = self.lifecycle.budget

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import secrets
 import statistics
 import time
@@ -41,6 +42,8 @@ from noria.work.runtimes import NAMES, pinned
 
 REMOVED: Final = 4444
 """The JSON-RPC error code for pruned history."""
+AHEAD_BLOCKS: Final = 2
+"""So many blocks after the confirmed one are read ahead. Confirmation rarely advances further in one step."""
 
 
 class LightAccess:
@@ -90,6 +93,8 @@ class LightAccess:
         self._tracker = ChainTracker(network, memory, self.nodes, wall)
         self._reads = ProvenReads(self.nodes, network.verifier)
         self._transactions = Transactions(self.nodes, self._tracker, self._reads, self.chain_id)
+        self._held: Header | None = None
+        self._held_until = 0.0
         self._tasks = BackgroundTasks("light-access")
 
     @classmethod
@@ -124,6 +129,22 @@ class LightAccess:
         """Start a task that `close` cancels."""
         self._tasks.spawn(work)
 
+    def watch(self, account: Address) -> None:
+        """Fetch the account's proof for each block ahead of its confirmation, so that few reads must wait."""
+        self._tasks.spawn(self._read_ahead(account))
+
+    async def _read_ahead(self, account: Address) -> None:
+        chain = self._tracker.chain
+        while True:
+            links = (chain.at(chain.confirmed.height + ahead) for ahead in range(AHEAD_BLOCKS + 1))
+            blocks = [link.payload_hash for link in links if link is not None]
+            await asyncio.gather(*(self._reads.read_ahead(block, account) for block in blocks))
+            chain = await self._tracker.next_chain(chain)
+
+    def rest(self, seconds: float) -> None:
+        """See `RestingAccess`."""
+        self._tracker.rest(seconds)
+
     async def close(self) -> None:
         """Close the connections."""
         await self._tasks.stop()
@@ -142,7 +163,15 @@ class LightAccess:
     @property
     def slot(self) -> int:
         """The current slot by this machine's clock."""
-        return max(0, int(self._wall()) - self._rules.genesis_seconds) // self._rules.parameters.slot_seconds
+        return self._slot_at(self._wall())
+
+    def _slot_at(self, seconds: float) -> int:
+        return max(0, int(seconds) - self._rules.genesis_seconds) // self._rules.parameters.slot_seconds
+
+    @property
+    def _observed_epoch(self) -> int:
+        """The current epoch, or the one in which a rest began. A resting client knows nothing later."""
+        return self._slot_at(self._tracker.rests_since or self._wall()) // self._rules.parameters.epoch_slots
 
     @property
     def confirmation_blocks(self) -> int:
@@ -159,12 +188,12 @@ class LightAccess:
     @property
     def finality_lag_epochs(self) -> int:
         """The age of the last checkpoint that is proven final."""
-        return self.slot // self._rules.parameters.epoch_slots - self._tracker.chain.anchor.checkpoint.epoch
+        return self._observed_epoch - self._tracker.chain.anchor.checkpoint.epoch
 
     @property
     def reported_lag_epochs(self) -> int:
         """The age of the last checkpoint that most nodes call final, with or without proof."""
-        return self.slot // self._rules.parameters.epoch_slots - self._tracker.reported_epoch
+        return self._observed_epoch - self._tracker.reported_epoch
 
     async def head(self) -> Head:
         """Return the newest confirmed block."""
@@ -184,7 +213,16 @@ class LightAccess:
         header = await self._reads.header_at(await self._tracker.current(), number)
         return None if header is None else _head(header)
 
+    async def held(self, seconds: float) -> Self:
+        """Return a view that reads at the present head for so many seconds. It closes with this one."""
+        view = copy.copy(self)
+        view._held = await self._confirmed()
+        view._held_until = self._wall() + seconds
+        return view
+
     async def _confirmed(self) -> Header:
+        if self._held is not None and self._wall() < self._held_until:
+            return self._held
         return await self._reads.header((await self._tracker.current()).confirmed.payload_hash)
 
     # ------------------------------------------------------------ state
@@ -252,6 +290,7 @@ class LightAccess:
         last: int,
     ) -> list[EventLog]:
         """Return the events that any node reports. They are only hints: confirm each with `call`."""
+        await self._tracker.wake()
         query = GetLogs([*addresses], [None if each is None else [*each] for each in topics], first, last)
         answers = await self.nodes.gather(lambda node: self.nodes.request(node, query, Logs))
         if (oldest := min(answer.first_block for answer in answers)) > max(first, 1):

@@ -106,6 +106,8 @@ class Nodes:
         The nodes in use, fastest first.
     voters
         While this is set, the client dials all these peers and no others.
+    is_resting
+        While this is set, the client keeps only one node.
     liars
         The false answer of each banned node. `warn` receives one line for each.
     """
@@ -120,6 +122,7 @@ class Nodes:
         self.transport = transport
         self.topics = chain_topics(genesis_root)
         self.voters: Collection[PeerId] = ()
+        self.is_resting = False
         self.active: list[Node] = []
         self.liars: dict[PeerId, str] = {}
         self._protocol = light_protocol(genesis_root).name
@@ -166,7 +169,7 @@ class Nodes:
     @property
     def wanted(self) -> int:
         """The number of nodes to use."""
-        return NODES + len(self.voters)
+        return 1 if self.is_resting else NODES + len(self.voters)
 
     @property
     def has_tried_all(self) -> bool:
@@ -310,6 +313,18 @@ class Nodes:
             return value
 
         return await self._repeat(lambda: first_success(list(self.active), attempt, Unanswered))
+
+    async def hint(self, query: Query, kind: type[Answer]) -> Answer | None:
+        """Return the fastest node's unchecked answer; None if it gives none, or this client is busy.
+
+        A failure does not count against the node, because the query may name a block that a miner has forged.
+        """
+        if self._slots.locked() or not self.active or not self._rate.take():
+            return None
+        with suppress(TransportError, InvalidMessage, TimeoutError):
+            async with self._slots, asyncio.timeout(REQUEST_SECONDS):
+                return await self.request(self.active[0], query, kind)
+        return None
 
     async def gather(self, ask: Callable[[Node], Awaitable[_T]]) -> list[_T]:
         """Ask all nodes and return at least one answer, or raise `NodeUnreachable`."""

@@ -23,7 +23,9 @@ from noria._core import (
     verify_state_proof,
 )
 from noria.bindings.access import CallReverted, EventLog, TransactionRefused, TransactionResult
-from noria.client.providers.light.nodes import Nodes
+from noria.client.providers.light.nodes import QUERIES_OPEN, Nodes
+from noria.client.providers.light.preimages import Preimages
+from noria.consensus.payloads import HEADER_BYTES_MAX
 from noria.execution.estimates import base_fee_override
 from noria.execution.mempool.rules import TRANSACTION_BYTES_MAX
 from noria.execution.reverts import revert_reason
@@ -42,6 +44,10 @@ CACHED: Final = 256
 BODIES_CACHED: Final = 2
 CODE_BYTES_MAX: Final = 1 << 17
 """Longest code to cache."""
+TRIE_NODES_CACHED: Final = 1_024
+"""Each call hashes all of them, which takes about a millisecond. A job's opening needs a few hundred."""
+TRIE_NODE_BYTES_MAX: Final = 532
+"""The size of a full branch."""
 
 _T = TypeVar("_T")
 
@@ -49,28 +55,48 @@ _T = TypeVar("_T")
 class ProvenReads:
     """Reads the chain through untrusted nodes. Each method returns a verified value or raises an error.
 
-    The errors are subclasses of `ChainAccessError`.
+    The errors are subclasses of `ChainAccessError`. A block changes few trie nodes, so each read first tries
+    those of earlier proofs, and asks only if one is missing.
     """
 
     def __init__(self, nodes: Nodes, verifier: CallVerifier) -> None:
         self._nodes = nodes
         self._verifier = verifier
-        self._headers: dict[bytes, Header] = {}
+        self._headers = Preimages(CACHED, HEADER_BYTES_MAX)
+        self._trie = Preimages(TRIE_NODES_CACHED, TRIE_NODE_BYTES_MAX)
         self._accounts: dict[bytes, Account] = {}
         self._bodies: dict[bytes, Body] = {}
-        self._codes: dict[bytes, bytes] = {}
+        self._codes = Preimages(messages.CODES_KNOWN_MAX, CODE_BYTES_MAX)
+        self._calling = asyncio.Semaphore(QUERIES_OPEN)
+
+    async def read_ahead(self, block: bytes, account: bytes) -> None:
+        """Try to cache a block's header and an account's proof, which includes the top of the trie.
+
+        Nothing is decoded or believed here, so the block need not be confirmed.
+        """
+        if block in self._headers.by_hash:
+            return
+        payload, witness = await asyncio.gather(
+            self._nodes.hint(messages.GetPayload(block), Payload),
+            self._nodes.hint(messages.GetAccount(block, account, []), Witness),
+        )
+        if payload is not None:
+            self._headers.add([payload.header])
+        if witness is not None:
+            self._trie.add(witness.nodes)
 
     async def header(self, block: bytes) -> Header:
         """Return the payload header with a hash."""
 
-        def check(answer: Payload) -> Header:
+        def check(answer: Payload) -> bytes:
             if keccak256(answer.header) != block:
                 raise FalseProof(f"it sent another header for block 0x{block.hex()}")
-            return decode_header(answer.header)
+            return answer.header
 
-        if (found := self._headers.get(block)) is None:
+        if (found := self._headers.by_hash.get(block)) is None:
             found = await self._nodes.prove(messages.GetPayload(block), Payload, check)
-        return _keep(self._headers, block, found, CACHED)
+            self._headers.add([found])
+        return decode_header(found)
 
     async def header_at(self, chain: HeaderChain, number: int) -> Header | None:
         """Return a confirmed block's header; None if the block is too new, or too old to prove."""
@@ -91,21 +117,28 @@ class ProvenReads:
         return _keep(self._accounts, key, found, CACHED)
 
     async def _state(self, header: Header, address: bytes, slots: list[bytes]) -> tuple[Account, list[bytes]]:
-        def check(answer: Witness) -> tuple[Account, list[bytes]]:
+        def check(answer: Witness) -> tuple[tuple[Account, list[bytes]], Witness]:
             try:
-                return verify_state_proof(header.state_root, address, slots, answer.nodes)
+                return verify_state_proof(header.state_root, address, slots, answer.nodes), answer
             except InvalidProof:
                 raise FalseProof(
                     f"its proof of 0x{address.hex()} does not fit block {header.number}"
                 ) from None
 
-        return await self._nodes.prove(messages.GetAccount(header.hash, address, slots), Witness, check)
+        with suppress(InvalidProof):
+            return verify_state_proof(header.state_root, address, slots, self._trie.all())
+        query = messages.GetAccount(header.hash, address, slots)
+        state, witness = await self._nodes.prove(query, Witness, check)
+        self._trie.add(witness.nodes)
+        return state
 
     # ------------------------------------------------------------ calls
 
     async def call(self, header: Header, sender: bytes, to: bytes, data: bytes, value: int) -> bytes:
         """Run a call on this machine and return its output, or raise `CallReverted`."""
-        result, _ = await self._execute(header, sender, to, data, value)
+        # Calls wait here and not for a node, so that they can use the proofs of those before them.
+        async with self._calling:
+            result, _ = await self._execute(header, sender, to, data, value)
         return result.output
 
     async def estimate_gas(self, header: Header, sender: bytes, to: bytes, data: bytes, value: int) -> int:
@@ -133,7 +166,7 @@ class ProvenReads:
             )
         if value and value > (await self.account(header, sender)).balance:
             raise TransactionRefused("the account has less than the transaction's value")
-        codes = dict(self._codes)
+        codes = dict(self._codes.by_hash)
         query = messages.GetCall(header.hash, sender, to, data, value.to_bytes(32), list(codes))
 
         def run(witness: Witness, gas: int, base_fee: int = 0) -> CallResult:
@@ -155,10 +188,15 @@ class ProvenReads:
             except InvalidTransaction as error:
                 raise TransactionRefused(f"the call is invalid: {error.args[-1]}") from None
 
-        result, witness = await self._nodes.prove(query, Witness, check)
-        for code in witness.codes[: messages.CODES_KNOWN_MAX]:
-            if len(code) <= CODE_BYTES_MAX:
-                _keep(self._codes, keccak256(code), code, messages.CODES_KNOWN_MAX)
+        proven = None
+        with suppress(FalseProof):
+            proven = await asyncio.to_thread(check, Witness(self._trie.all(), []))
+        if proven is None:
+            result, witness = await self._nodes.prove(query, Witness, check)
+            self._trie.add(witness.nodes)
+            self._codes.add(witness.codes)
+        else:
+            result, witness = proven
         if result.status != "success":
             raise CallReverted(revert_reason(result.output) or result.error or "execution reverted")
         return result, partial(run, witness)

@@ -54,7 +54,7 @@ class ChainTracker:
     """Follows the chain through several nodes, and holds in `chain` the best branch that any has proven.
 
     `wall` returns Unix seconds. `reported_epoch` is the newest epoch that most nodes call final. It is
-    unproven, and only for messages.
+    unproven, and only for messages. `rests_since` is the Unix time of `rest`, until `chain` is current again.
     """
 
     def __init__(
@@ -69,8 +69,12 @@ class ChainTracker:
         self._known = memory.anchor(network.rules)
         self.chain = HeaderChain(network.rules, self._known or network.genesis)
         self.reported_epoch = 0
-        self._tasks = BackgroundTasks("light-tracker")
-        self._anchored = asyncio.Event()
+        self.rests_since: float | None = None
+        self._tasks = BackgroundTasks("light-tracker", expected=(ChainAccessError,))
+        self._anchoring = asyncio.Lock()
+        self._following = asyncio.Event()
+        self._waking: asyncio.Task[None] | None = None
+        self._is_anchored = False
         self._changed = asyncio.Event()
         self._caught_up = asyncio.Event()
         self._serving: set[Node] = set()
@@ -78,33 +82,63 @@ class ChainTracker:
 
     async def start(self) -> None:
         """Reach the current head, or raise `ChainAccessError`."""
+        self._nodes.add(self._memory.peers())
+        self._nodes.start(self._follow)
+        await self._catch_up()
+        self._tasks.spawn(self._keep_anchored())
+        await self.current()
+
+    def rest(self, seconds: float) -> None:
+        """Stop following until the next read, unless the checkpoint could expire in about so many seconds."""
+        stays_trusted = is_recent(
+            self._network.rules, self.chain.anchor.keys_epoch, self._wall() + 2 * seconds
+        )
+        if stays_trusted and self.rests_since is None and self._problem is None:
+            self.rests_since = self._wall()
+            self._nodes.is_resting = True
+            self._following.clear()
+
+    async def wake(self) -> None:
+        """Catch up after a rest. All readers share one attempt, and none of them can cancel it."""
+        if self.rests_since is None or isinstance(self._problem, ConflictingFinality):
+            return
+        if self._waking is None or self._waking.done():
+            self._waking = self._tasks.spawn(self._catch_up())
+        await asyncio.shield(self._waking)
+
+    async def _catch_up(self) -> None:
         nodes = self._nodes
-        nodes.add(self._memory.peers())
-        nodes.start(self._follow)
+        nodes.is_resting = False
         try:
             # This has time limits of its own. An outer one would discard the steps that it has verified.
-            await self._anchor()
-            self._tasks.spawn(self._keep_anchored())
+            async with self._anchoring:
+                await self._anchor()
+            self._caught_up.clear()
+            for node in nodes.active:
+                node.tip = None
+            self._following.set()
             async with asyncio.timeout(START_SECONDS):
                 await _until(lambda: self._caught_up.is_set() or self._is_alone(), None)
                 if not self._caught_up.is_set():
                     raise nodes.failure()
                 # The first node may have withheld the latest blocks.
                 await _until(lambda: all(node.tip is not None for node in nodes.active), GRACE_SECONDS)
-                await self.current()
         except TimeoutError:
             raise self._failure(f"no node proved the current head within {START_SECONDS:g} s") from None
         except LightError as error:
+            self._problem = error
             raise ChainAccessError(str(error)) from error
+        self.rests_since = None
 
     async def close(self) -> None:
         """Stop following, and save what the next start needs."""
         await self._tasks.stop()
-        if self._anchored.is_set():
+        if self._is_anchored:
             self._memory.save(self._network.rules, self.chain.anchor, self._nodes.worth_saving())
 
     async def current(self) -> HeaderChain:
         """Return the best branch, or raise `ChainAccessError` if it is stale or cannot be trusted."""
+        await self.wake()
         await _until(self._is_current, STALE_SECONDS)
         if self._is_current():
             return self.chain
@@ -119,8 +153,15 @@ class ChainTracker:
         """Wait until a higher block is confirmed, or for the timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_seconds):
+                await self.wake()
                 while self.chain.confirmed.height <= height:
                     await self._changed.wait()
+
+    async def next_chain(self, seen: HeaderChain) -> HeaderChain:
+        """Return the best branch once it is not `seen`. This ends no rest, and the branch may be stale."""
+        while self.chain is seen:
+            await self._changed.wait()
+        return self.chain
 
     def _failure(self, summary: str) -> ChainAccessError:
         """Return the error for a missing recent block. After ``LEAK``, only a newer checkpoint may help."""
@@ -181,7 +222,7 @@ class ChainTracker:
         self.reported_epoch = followed.reported_epoch
         # Headers that expired keys have confirmed prove nothing.
         self._adopt(self.chain.rebase(anchor) if was_trusted else HeaderChain(network.rules, anchor))
-        self._anchored.set()
+        self._is_anchored = True
         self._memory.save(self._network.rules, anchor, nodes.worth_saving())
 
     def _refresh_seconds(self) -> float:
@@ -196,9 +237,13 @@ class ChainTracker:
         while not isinstance(self._problem, ConflictingFinality):
             # The event loop's clock stops while a laptop sleeps.
             await asyncio.sleep(RETRY_SECONDS)
-            if self._wall() >= due:
+            if self.rests_since is not None:
+                # Waking fetches a checkpoint itself.
+                due = self._wall() + self._refresh_seconds()
+            elif self._wall() >= due:
                 try:
-                    await self._anchor()
+                    async with self._anchoring:
+                        await self._anchor()
                     self._problem = None
                     due = self._wall() + self._refresh_seconds()
                 except NodeUnreachable:
@@ -218,15 +263,16 @@ class ChainTracker:
             return
         self._serving.add(node)
         try:
-            await self._anchored.wait()
-            if node is not nodes.active[0]:
-                # One node sends the bulk of the headers.
-                await _until(self._caught_up.is_set, 2 * GRACE_SECONDS)
-            seen = None
             while True:
-                with suppress(Unanswered), nodes.judging(node):
-                    seen = await self._poll(node, seen)
-                await asyncio.sleep(PAUSE_SECONDS)
+                await self._following.wait()
+                if node is not nodes.active[0]:
+                    # One node sends the bulk of the headers.
+                    await _until(self._caught_up.is_set, 2 * GRACE_SECONDS)
+                seen = None
+                while self._following.is_set():
+                    with suppress(Unanswered), nodes.judging(node):
+                        seen = await self._poll(node, seen)
+                    await asyncio.sleep(PAUSE_SECONDS)
         finally:
             self._serving.discard(node)
 

@@ -109,6 +109,8 @@ class MinerChannel:
         See `AssignmentView`.
     is_ready
         Whether the state is ready. It is stored, because schedulers read it many times for each unit.
+    is_job_resting
+        Whether the whole job is idle, so that it needs no quick sign of life from the miner.
     down_since, answered_at
         Since when the channel has not been ready, or None; and the time of the miner's last answer.
     to_acknowledge
@@ -146,6 +148,7 @@ class MinerChannel:
         self._on_ban = on_ban
         self.state = ChannelState.FINDING
         self.is_ready = False
+        self.is_job_resting = False
         self.reason = ""
         self.workers = 0
         self.window = 0
@@ -325,12 +328,20 @@ class MinerChannel:
 
     # ------------------------------------------------------------ polls and receipts
 
+    @property
+    def may_hang_up(self) -> bool:
+        """Whether the job rests, and the miner has all its approvals and needs no other message."""
+        has_messages = self.has_news.is_set() or bool(self.to_acknowledge)
+        return self.is_job_resting and not has_messages and self.receipts.is_complete
+
     def poll(
         self, kind: type[Poll], wait_milliseconds: int, *, seen: Iterable[int] | None = None, **fields: Any
     ) -> Poll:
         """Return a poll with the pending acknowledgements and approvals, and the assignment's `fields`."""
         if seen is not None and self.has_transfers:
             fields["seen"] = list(seen)[:UNIT_NUMBERS_MAX]
+        if self.is_job_resting:
+            wait_milliseconds = IDLE_WAIT_MILLISECONDS
         approvals = [] if self.budget.is_banned else self.receipts.approvals()
         return kind(
             self.terms.job,

@@ -6,6 +6,7 @@ import asyncio
 import re
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from math import inf
 from typing import Final, Protocol, TypeVar
 
@@ -168,6 +169,7 @@ class Connection:
         self._clock = clock
         self._peer: PeerId | None = None
         self._contact = MinerContact("", ())
+        self._has_hung_up = False
         self._redialling = asyncio.Lock()
         self.is_relayed = False
         self.latency_seconds = inf
@@ -178,6 +180,13 @@ class Connection:
         """Connect to the miner's peer, or raise `NotReachable`."""
         self._peer = await dial_miner(self._transport, contact)
         self._contact = contact
+        self._has_hung_up = False
+
+    def hang_up(self) -> None:
+        """Close the connection to save its pings. The miner keeps the session, and the next request dials."""
+        self._has_hung_up = True
+        with suppress(TransportError):
+            self._transport.disconnect(PeerId(self._contact.peer))
 
     def disconnected(self) -> None:
         """Mark the connection as lost."""
@@ -227,7 +236,7 @@ class Connection:
         Relays cut circuits routinely. The miner keeps the session, so streams and transfers just continue.
         """
         peer = PeerId(self._contact.peer)
-        redials = REDIALS_MAX if self._contact.relays else 0
+        redials = REDIALS_MAX
         while True:
             try:
                 return await request_with_retry(
@@ -235,7 +244,8 @@ class Connection:
                 )
             except PeerNotConnected:
                 async with self._redialling:
-                    if not redials or self._peer is None:
+                    is_expected = self._contact.relays or self._has_hung_up
+                    if not is_expected or not redials or self._peer is None:
                         raise
                     redials -= 1
                     await dial_miner(self._transport, self._contact)

@@ -81,6 +81,9 @@ class ResultPoller:
         polls: set[asyncio.Task[None]] = set()
         try:
             while True:
+                if not polls and self._assignment.channel.may_hang_up:
+                    self._connection.hang_up()
+                    await self._woken.wait()
                 if not polls or (self._woken.is_set() and len(polls) < POLLS_MAX):
                     await self._pause_after_repetition()
                     if delay := self._assignment.poll_delay():

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, Generic
 
-from noria.bindings.access import ChainAccessError, InsufficientFunds
+from noria.bindings.access import ChainAccessError, InsufficientFunds, TrailingAccess
 from noria.bindings.market.calls import MINERS_MAX
 from noria.bindings.market.values import Job, JobState
 from noria.market.requester.assignment.channel import MinerChannel
@@ -34,6 +34,7 @@ from noria.market.requester.lifecycle.client_draw import ClientDraw
 from noria.market.requester.lifecycle.draw import ContractDraw
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.parking import ParkedJob
+from noria.market.requester.lifecycle.resting import JobRest
 from noria.market.requester.lifecycle.roster import AssignmentRoster
 from noria.market.requester.lifecycle.tracker import NODE_RETRY_SECONDS, JobTracker
 from noria.market.requester.lifecycle.workload import A, JobWorkload
@@ -80,6 +81,8 @@ class JobLifecycle(Generic[A]):
         Receives the warnings.
     clock
         Returns monotonic time in seconds.
+    is_idle
+        Returns whether the workload has no unit, so that the job may rest. By default, it never rests.
 
     Attributes
     ----------
@@ -103,6 +106,7 @@ class JobLifecycle(Generic[A]):
         journal: JobJournal | None,
         notices: JobNotices,
         clock: Callable[[], float],
+        is_idle: Callable[[], bool] = bool,
     ) -> None:
         self.chain = chain
         self.config = config
@@ -132,6 +136,7 @@ class JobLifecycle(Generic[A]):
         if config.draw is not None:
             self._client_draw = ClientDraw(chain.access, transport, config, notices.miners, clock)
         self._tracker = JobTracker(chain, config, self.roster)
+        self._rest = JobRest(self.roster.current, lambda: is_idle() and self.is_at_rest)
         self._opening_may_come = False
         self._reverted_since: int | None = None
         self._balance: int | None = None
@@ -294,6 +299,9 @@ class JobLifecycle(Generic[A]):
                 return
 
     async def _open_on_chain(self) -> None:
+        is_light = isinstance(self.chain.access, TrailingAccess)
+        if is_light:
+            self.roster.look_up(self.config.plan.hired)
         head = await self.chain.head()
         self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
         # However the wait ends, a later block may include the transaction and lock the budget.
@@ -309,6 +317,9 @@ class JobLifecycle(Generic[A]):
         self.state = "running" if self.config.plan.hired else "assigning"
         self.writer.write(self._workload.view, force=True)
         if not self.ended.is_set():
+            if is_light:
+                # This fetches their proof while `_on_head` waits for that of the job.
+                self.tasks.spawn(self.chain.assignments(self.number))
             with suppress(ChainAccessError):  # `_follow_chain` tries again.
                 await self._on_head(self._tracker.opened.block)
 
@@ -370,6 +381,7 @@ class JobLifecycle(Generic[A]):
             try:
                 head = await self.chain.wait_head(self.head, HEAD_SECONDS)
                 await self._on_head(head.number)
+                await self._rest.rest_if_idle(self.chain.access)
             except ChainAccessError as error:
                 self.problem = f"cannot query the node: {error}"
                 await asyncio.sleep(NODE_RETRY_SECONDS)

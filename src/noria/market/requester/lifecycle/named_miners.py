@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Container
 from dataclasses import dataclass
 
@@ -25,8 +26,7 @@ async def hiring_terms(
     """Return the terms of a miner that can be hired, or else the reason."""
     if miner in banned:
         return "banned for invalid results"
-    price = await read_eligible_price(access, miner)
-    terms = await read_miner_terms(access, miner)
+    price, terms = await asyncio.gather(read_eligible_price(access, miner), read_miner_terms(access, miner))
     if price is None or terms is None:
         return "without a bond or in jail"
     if max_price is not None and price > max_price:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Generic
 
+from noria.bindings.access import MinerContact
 from noria.bindings.market.values import ChainAssignment, Job
 from noria.market.requester.assignment.channel import ChannelState, MinerChannel
 from noria.market.requester.assignment.connection import Connection, WorkTransport
@@ -68,6 +69,7 @@ class AssignmentRoster(Generic[A]):
         self._tasks = tasks
         self._clock = clock
         self._sessions: dict[MinerChannel, asyncio.Task[None]] = {}
+        self._look_ups: dict[Address, asyncio.Task[MinerContact | None]] = {}
         self._parked: dict[tuple[Claimant, int], ParkedChannel] = {}
 
     def adopt(self, channels: Sequence[ParkedChannel]) -> None:
@@ -116,8 +118,17 @@ class AssignmentRoster(Generic[A]):
             channel.exclude(exclusion)
             return
         connection = Connection(self._transport, self._config.protocol, self._clock)
-        session = MinerSession(assignment, connection, partial(self._chain.contact, channel.claimant.miner))
+        session = MinerSession(assignment, connection, partial(self._find_miner, channel.claimant.miner))
         self._sessions[channel] = self._tasks.spawn(self._workload.serve(assignment, session))
+
+    def look_up(self, miners: Sequence[Address]) -> None:
+        """Start to find these miners' addresses for their first sessions, while the job opens."""
+        self._look_ups = {miner: self._tasks.spawn(self._chain.contact(miner)) for miner in miners}
+
+    async def _find_miner(self, miner: Address) -> MinerContact | None:
+        if miner in self._look_ups:
+            return await self._look_ups.pop(miner)
+        return await self._chain.contact(miner)
 
     def _identity_of(self, job: Job, row: ChainAssignment) -> tuple[Claimant, int]:
         claimant = Claimant(self._config.domain.genesis_root, job.number, row.k, row.miner)
