@@ -42,8 +42,7 @@ def _calls(turns: Any, is_ragged: bool, columns: Any) -> Any:
     rows = list(columns[0] if is_ragged else zip(*columns, strict=True))
     columns.clear()
     rows.reverse()
-    for _ in turns:
-        yield rows.pop()
+    return (rows.pop() for _ in turns)
 
 
 def call_together(function: Any, calls: Any, fuel: int, is_shared: bool) -> tuple[list[Any], bool]:

@@ -42,8 +42,9 @@ def call_apart(function: Any, calls: Any, count: int, harness: Any, group: Any) 
     # The client has checked that no argument names a type of integers, which `intent` would search them for.
     harness["arguments"] = b""
     is_unchanged = _watch(function, harness["program"], harness["steps"])
+    numbers: list[Any] = []
     if is_unchanged:
-        # The collections below then visit only what the calls have left.
+        # The collections below then visit only what the calls have left, and not all rows and results.
         gc.freeze()
     for number, call in enumerate(calls, 1):
         value = function(*call)
@@ -62,10 +63,11 @@ def call_apart(function: Any, calls: Any, count: int, harness: Any, group: Any) 
             break
         if data:
             results.append(data)
-        elif results and type(results[-1]) is list:
-            results[-1].append(value)
+            numbers = []
         else:
-            results.append([value])
+            if not numbers:
+                results.append(numbers)
+            numbers.append(value)
         value = None
         if not number % calls_per_collection:
             gc.collect()
