@@ -460,6 +460,7 @@ def capture(
     *,
     first: FirstCall | None = None,
     options: CaptureOptions = NO_OPTIONS,
+    caller: Callable[..., Any] | None = None,
 ) -> CapturedFunction:
     """Serialise a function and its dependencies.
 
@@ -478,6 +479,8 @@ def capture(
         A function and its arguments, which the sandbox calls before it builds anything else.
     options
         The environment and initializer of the executor.
+    caller
+        A function that the unit calls instead, with `function` before its other arguments.
 
     Raises
     ------
@@ -498,6 +501,8 @@ def capture(
         function = partial(GUEST(state_guest.initialized), [(initializer, options.setup.initargs)], function)
     if options.is_pool:
         function = returning_as_pool(function)
+    if caller is not None:
+        function = partial(caller, function)
 
     def on_either_runtime(guest: GuestModules, options: CaptureOptions) -> CapturedFunction:
         if not guest.is_science:
