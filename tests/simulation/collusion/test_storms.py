@@ -16,7 +16,8 @@ def test_fixed_seeds():
     # Seed 17 has false demands. In 398, a straggler that was dropped to save money is needed again.
     # In 1293, a duplicate takes the last miner that could replace a silent one.
     # In 3221, only colluders that fail a unit could decide it. In 752, the last miner only reports work.
-    assert_holds(SCENARIO, [1, 17, 398, 752, 1293, 3221])
+    # In 401, an honest miner is late with a short unit that waits behind long ones.
+    assert_holds(SCENARIO, [1, 17, 398, 401, 752, 1293, 3221])
 
 
 @pytest.mark.soak

@@ -69,8 +69,9 @@ class LateReplicaWatch:
 
         A duplicate of another seat may have taken the last miner, so that this seat can get none.
         """
-        # Excuses do not count, because a miner can provoke them with its other units.
-        if replica.has_answered or self._clock() - replica.ordered_at <= self._patience:
+        # Excuses add at most the patience, because a miner can provoke them with its other units.
+        since = min(self._due_since(replica), replica.ordered_at + self._patience)
+        if replica.has_answered or self._clock() - since <= self._patience:
             return False
         state = replica.state
         return (
@@ -138,6 +139,9 @@ class LateReplicaWatch:
             due_at = self._due_since(replica) + REVEAL_SECONDS
             return replica.reveal_requested and assignment.has_answered_since(due_at)
         if replica.is_dropped or replica.has_answered or not replica.is_late:
+            return False
+        # Without a drawn seat, a miner owes no pace. It may have lost time on units that duplicates have won.
+        if not replica.is_drawn:
             return False
         # A miner may be merely slower than this machine, or busy with an earlier unit.
         if self._was_long(replica, run_seconds) or now < self._blameless_until.get(replica.index, 0.0):
