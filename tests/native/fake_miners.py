@@ -314,5 +314,6 @@ async def native_job(
     assert sum(row.cap for row in chain.rows) + chain.job_now.free == int(job.view().budget)
     for miner, row in zip(miners, chain.rows, strict=True):
         for side in miner.assignments.values():
-            advance = 3 * CORE_SECOND * miner.machine.cores if miner.is_current else 0
+            most = 3 * CORE_SECOND * miner.machine.cores + miner.behaviour.demands
+            advance = most if miner.is_current else 0
             assert side.earned <= side.allowed <= min(side.earned + advance, row.cap)

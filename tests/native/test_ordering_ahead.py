@@ -2,13 +2,16 @@
 
 import asyncio
 from concurrent.futures import CancelledError
+from dataclasses import replace
 from random import Random
 
 import pytest
 
 from noria.market.requester.errors import BudgetSpent
-from noria.market.requester.status import shortfalls
+from noria.market.requester.status import closing_lines, shortfalls
 from noria.native.client import assignment
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import short_amount
 from tests.native.fake_miners import CORE_SECOND, Miner, Submitted, call_of, ended, native_job, now
 from tests.native.virtual_jobs import calls, miner_of, restart, virtual
 
@@ -112,6 +115,37 @@ async def test_no_call_is_ordered_ahead_that_the_budget_cannot_cover_in_full():
         units = await world.run(*calls(4, 2, limit=2))
     assert [type(unit.error) for unit in units[2:]] == [BudgetSpent] * 2
     check_ran_and_paid_once(world)
+
+
+@pytest.mark.parametrize("seconds", [SHORT, 1])
+@virtual
+async def test_a_miner_that_cashes_its_advance_gets_it_only_once_and_is_named(seconds):
+    cheat = current(1)
+    async with native_job(cheat) as world:
+        await world.run(call_of(seconds))
+        cheat.failure = "it keeps the money"
+        for _ in range(5):
+            await world.run(call_of(seconds))
+            world.chain.rows[0] = replace(world.chain.rows[0], committed=cheat.side.allowed)
+            await asyncio.sleep(2 * world.chain.block_seconds)
+    taken = cheat.side.allowed - cheat.side.earned
+    assert taken / CORE_SECOND == pytest.approx(2 * seconds + 0.5)
+    view = world.job.view()
+    assert int(view.spent) == cheat.side.allowed
+    named = f"{checksum_address(cheat.address)} has charged {short_amount(taken)} more"
+    assert closing_lines(view)[-1].startswith(named)
+
+
+@virtual
+async def test_a_false_demand_does_not_pass_for_an_unused_advance():
+    cheat = current(1)
+    async with native_job(cheat) as world:
+        await warm_up(world)
+        cheat.behaviour.demands = 3_000 * CORE_SECOND
+        await world.run(call_of(2))
+    (line,) = shortfalls(world.job.view())
+    assert line.startswith(f"{checksum_address(cheat.address)} has demanded more than its receipts")
+    assert "another 30 NOR" in line
 
 
 @virtual

@@ -89,7 +89,7 @@ class AssignmentView(msgspec.Struct, frozen=True):
     lacks_room
         Whether files wait until the miner has room.
     has_delivered
-        Whether a native miner owes no result, so that the rest of its voucher is an unused advance.
+        Whether a native miner has had an advance, and owes no result.
     files_problem
         Why the miner gets no files, or no large ones; empty if it gets all.
     sits_out
@@ -366,11 +366,8 @@ def shortfalls(view: JobView) -> list[str]:
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "
             f"{view.replicas} miners ran them"
         )
-    # Vouchers run ahead of verified and of short calls, and only a dishonest miner collects that advance.
-    charging = [each for each in view.assignments if view.is_native or each.state == "banned"]
-    unanswered = sum(
-        max(0, int(each.allowed) - int(each.earned)) for each in charging if not each.has_delivered
-    )
+    charging = [each for each in view.assignments if _may_owe_results(view, each)]
+    unanswered = sum(max(0, int(each.allowed) - int(each.earned)) for each in charging)
     if view.state == "closing" and unanswered:
         amount = _money(str(unanswered))
         lines.append(
@@ -383,6 +380,11 @@ def shortfalls(view: JobView) -> list[str]:
     return [*lines, *charge_lines(view)]
 
 
+def _may_owe_results(view: JobView, assignment: AssignmentView) -> bool:
+    # Vouchers run ahead of verified and of short calls, and only a dishonest miner collects that advance.
+    return assignment.state == "banned" or (view.is_native and not assignment.has_delivered)
+
+
 def charge_lines(view: JobView) -> list[str]:
     """Name the miners of a finished job whose charges or demands differ from their receipts."""
     # The receipts of a detached job's remaining calls are still at the miners.
@@ -392,8 +394,12 @@ def charge_lines(view: JobView) -> list[str]:
     for each in view.assignments:
         if each.received not in (None, each.earned):
             lines.append(describe_charge(each))
-        # `shortfalls` counts the vouchers of banned miners.
-        if int(each.demanded) > int(each.earned) and view.state != "closed" and each.state != "banned":
+        # `shortfalls` counts the vouchers of miners that may owe results.
+        if (
+            int(each.demanded) > int(each.earned)
+            and view.state != "closed"
+            and not _may_owe_results(view, each)
+        ):
             rest = short_amount(int(each.allowed) - int(each.earned))
             lines.append(
                 f"{each.miner} has demanded more than its receipts, and can charge another {rest} until the "

@@ -581,6 +581,7 @@ class NativeAssignment:
             return None
         if self.budget.allowed < self._needed <= self._payable():
             self.budget.allow(self._needed)
+            self.budget.demanded = self.budget.allowed
         if self.takes_recalls and (fuel := advance_fuel(self.pending)):
             self._pay_in_advance(fuel)
         return self.channel.next_voucher()
