@@ -13,6 +13,7 @@ from noria.market.messages import DISK_FULL, Ordered, Refused
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import closing_lines, explain, shortfalls
+from noria.market.requester.transfer.flow import REQUESTS_MAX
 from noria.native.client import assignment, session
 from noria.native.outputs import split_output, spooled
 from noria.primitives.hashes import blake3
@@ -495,7 +496,7 @@ async def test_a_transfer_resumes_and_does_not_delay_another_miner(tmp_path, dir
         await asyncio.sleep(1)
         miner.is_up = True
         assert content_of((await unit).files) == miner.content
-    assert 60 <= len(getattr(miner, direction)) <= 68
+    assert 60 <= len(getattr(miner, direction)) <= 60 + REQUESTS_MAX
     assert len(miner.begun) == 1
 
 
