@@ -15,7 +15,7 @@ from noria.light.messages import GetAccount, GetCall, GetHeaders, GetPayload, Pa
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.lifecycle import resting
-from noria.network.errors import Refusal
+from noria.network.errors import PeerNotConnected, Refusal
 from tests.client.providers.light.world import PLAN, SESSION, USER, in_world, jobs
 from tests.market.requester.fakes import DOMAIN, PROTOCOL, RULES, FakeNetwork, TrackedUnit
 
@@ -82,6 +82,34 @@ async def test_after_a_rest_a_read_is_current_or_fails(world):
         server.lies.clear()
     assert await laptop.balance(USER.address) == await world.honest.balance(USER.address)
     assert world.warnings == []
+
+
+def cut(laptop) -> None:
+    """Break the present connections, so that only a request shows it."""
+    transport = laptop.nodes.transport
+    broken = {node.peer for node in laptop.nodes.active}
+    request = transport.request
+
+    async def request_unless_broken(peer, *arguments, **options):
+        if peer in broken:
+            raise PeerNotConnected(peer)
+        return await request(peer, *arguments, **options)
+
+    transport.request = request_unless_broken
+    transport.disconnect = broken.discard
+
+
+@pytest.mark.parametrize("count", [1, NODES])
+@in_world(window_epochs=64)
+async def test_a_connection_that_broke_during_a_rest_fails_no_read(world, count):
+    laptop = await world.laptop(*world.servers[:count])
+    cut(laptop)  # An earlier outage must not count against the nodes.
+    await asyncio.sleep(10)
+    laptop.rest(60)
+    await asyncio.sleep(10)
+    cut(laptop)
+    assert await laptop.balance(USER.address) == await world.honest.balance(USER.address)
+    assert len(laptop.nodes.active) == count
 
 
 @in_world(window_epochs=64)

@@ -75,6 +75,8 @@ class Node:
     socket: SocketAddress | None
     task: asyncio.Task[None] | None = None
     failures: int = 0
+    has_failed: bool = False
+    """Whether it has failed since the client started or last woke."""
     refusals: int = 0
     rests_until: float = 0.0
     problem: str = ""
@@ -139,6 +141,16 @@ class Nodes:
         """Start connecting. `follow` runs for each node for as long as that node is in use."""
         self._tasks.spawn(self._keep_connected(follow))
 
+    def wake(self) -> None:
+        """End a rest with new connections, because an unused one may have broken without a sign."""
+        self.is_resting = False
+        for node in self._known.values():
+            node.has_failed = False
+        for node in list(self.active):
+            self._release(node)
+            # The transport closes in the background, and an immediate dial would find the old connection.
+            node.rests_until = self._now() + STAGGER_SECONDS
+
     async def close(self) -> None:
         """Stop all requests."""
         await self._tasks.stop()
@@ -174,7 +186,7 @@ class Nodes:
     @property
     def has_tried_all(self) -> bool:
         """Whether every known node is in use or has failed."""
-        return all(node.failures for node in self._unused())
+        return all(node.has_failed for node in self._unused())
 
     def _unused(self) -> list[Node]:
         taken = {node.peer for node in self.active} | self.liars.keys()
@@ -239,6 +251,7 @@ class Nodes:
 
     def _fail(self, node: Node, problem: str) -> None:
         node.failures = node.failures + 1
+        node.has_failed = True
         node.problem = problem
         node.rests_until = self._now() + min(node.failures, REST_SECONDS_MAX)
         self._release(node)

@@ -103,12 +103,13 @@ class ChainTracker:
         if self.rests_since is None or isinstance(self._problem, ConflictingFinality):
             return
         if self._waking is None or self._waking.done():
+            self._nodes.wake()
+            self._serving.clear()
             self._waking = self._tasks.spawn(self._catch_up())
         await asyncio.shield(self._waking)
 
     async def _catch_up(self) -> None:
         nodes = self._nodes
-        nodes.is_resting = False
         try:
             # This has time limits of its own. An outer one would discard the steps that it has verified.
             async with self._anchoring:
