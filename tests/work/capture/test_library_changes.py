@@ -2,6 +2,7 @@
 
 import importlib
 import sys
+from types import ModuleType
 
 import pytest
 
@@ -161,3 +162,14 @@ def test_a_reload_is_read_again(load, tmp_path):
     module = load("found = ask()")
     (tmp_path / "some_user.py").write_text(START + "lib.set_option(1)\nfound = ask()")
     assert importlib.reload(module).found == ["some_library.set_option"]
+
+
+@pytest.mark.parametrize(("name", "count"), [("numpy.some_part", 0), ("some_project.some_part", 1)])
+def test_numpy_outside_site_packages_is_not_the_users_code(tmp_path, monkeypatch, name, count):
+    file = tmp_path / "some_part.py"
+    file.write_text("import sys\nsys.setrecursionlimit(5000)")
+    module = ModuleType(name)
+    module.__file__ = str(file)
+    monkeypatch.setitem(sys.modules, name, module)
+    monkeypatch.setattr("noria.work.capture.analysis.changes._INDEX._imports", None)
+    assert sum(change.home is module for change in written_changes({"sys"})) == count

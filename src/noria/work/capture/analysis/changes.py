@@ -32,6 +32,7 @@ from noria.work.capture.analysis.statements import (
     read_statements,
 )
 from noria.work.capture.origins import GuestModules, Origin, attribute_of, origin_of
+from noria.work.science_guest.libraries import LIBRARIES
 
 HOLDS_SETTINGS: Final = re.compile("config|settings|options|params|flags", re.IGNORECASE)
 """The names of objects such as ``jax.config``, which are not containers but have a container's methods."""
@@ -200,7 +201,8 @@ def _is_own(name: str, module: object) -> bool:
 
 @lru_cache(maxsize=1 << 14)
 def _is_own_file(name: str, file: str) -> bool:
-    return file.endswith(".py") and origin_of(name, GuestModules()) is Origin.PROJECT
+    # After `pip install --target`, NumPy lies outside site-packages and would pass for the user's code.
+    return file.endswith(".py") and origin_of(name, GuestModules(LIBRARIES)) is Origin.PROJECT
 
 
 def _changes_of(home: ModuleType, callers: dict[str, list[ModuleType]]) -> Iterator[LibraryChange]:
