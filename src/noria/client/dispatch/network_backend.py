@@ -24,7 +24,7 @@ from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
-from noria.client.maps.chunks import FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
+from noria.client.maps.chunks import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.scheduling.lot import SeatLot
@@ -131,7 +131,8 @@ class NetworkBackend:
             lambda: meter.window(sizer.window(widen)),
             lambda: sizer.take(meter.calls_max),
             partial(self._note, function.name, sizer),
-            sizer.last_size,
+            # The number of a chunk's parts would depend on the miners' timing, so the lot allows only one.
+            lambda: CHUNK_MAX if self._job.thread.is_lot else sizer.last_size(),
         )
 
     def _sizer(self, function: PreparedFunction, items: Items) -> ChunkSizer:
