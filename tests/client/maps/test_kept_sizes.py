@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from noria.client.dispatch.backend import MapPlan
 from noria.client.dispatch.dispatcher import MapUnits
+from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.chunks import CALL_SOME, CHUNK_MAX, WINDOW, ChunkSizer
 from tests.client import tasks
 from tests.client.network_world import executor, world
@@ -138,3 +139,13 @@ def units_of(made, turns):
     before = made.stats().units
     assert list(made.map(tasks.spin, turns)) == list(map(tasks.spin, turns))
     return made.stats().units - before
+
+
+@pytest.mark.parametrize(
+    ("earlier", "call_seconds", "first_size"), [(32, 0.004, 16), (4, 0.004, 8), (32, 0.02, 3)]
+)
+def test_only_a_short_repeated_list_is_split_evenly(earlier, call_seconds, first_size):
+    costs = CallCosts()
+    costs.note(earlier, earlier * call_seconds, 0)
+    sizer = ChunkSizer(costs=costs, count=32, workers=lambda: 2, chunks_per_worker=1, splits_evenly=True)
+    assert sizer.take() == first_size

@@ -148,6 +148,7 @@ class NetworkBackend:
             replicas=replicas,
             # A miner gets only two units for each worker at first, so further chunks would cost round trips.
             chunks_per_worker=1,
+            splits_evenly=not thread.is_lot,
         )
         sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.

@@ -113,6 +113,8 @@ class ChunkSizer:
         The fewest chunks for each worker, if the list is longer than all earlier ones together.
     seconds, seconds_max
         The time of a full chunk with few workers, and with very many.
+    splits_evenly
+        Whether a repeated list keeps its last chunks whole, if one chunk of `seconds` holds a worker's share.
 
     Attributes
     ----------
@@ -134,13 +136,16 @@ class ChunkSizer:
         chunks_per_worker: int = CHUNKS_PER_WORKER,
         seconds: float = TARGET_SECONDS,
         seconds_max: float = GROWN_SECONDS_MAX,
+        splits_evenly: bool = False,
     ) -> None:
         self.costs = costs or CallCosts()
         self.fuel_limit = self._unit_fuel_max = unit_fuel_max
         self.is_single = False
         self._count = self._left = count
         # After as many calls as the list has, their times are a fair sample, and a worker may get one chunk.
-        self._chunks_per_worker = 1 if self.costs.calls >= count else chunks_per_worker
+        is_repeated = self.costs.calls >= count
+        self._chunks_per_worker = 1 if is_repeated else chunks_per_worker
+        self._splits_evenly = splits_evenly and is_repeated
         self._workers = workers
         self._replicas = replicas
         self._seconds = seconds
@@ -181,6 +186,9 @@ class ChunkSizer:
             wanted = self._count // (UNITS_PER_WORKER * at_once)
             size = max(size, min(wanted, calls_in(STRETCHED_SECONDS)))
             longest = math.ceil(self._count / (self._chunks_per_worker * at_once))
+            if self._splits_evenly and longest <= calls_in(self._seconds):
+                # The starts of further units would take longer than the wait for the slowest worker.
+                return min(longest, CHUNK_MAX)
             # With half of a worker's share of the rest, the others can catch up if the chunk is slow.
             share = self._left // (2 * at_once)
             size = min(size, longest, max(share, self.last_size()))
