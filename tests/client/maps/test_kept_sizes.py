@@ -5,6 +5,7 @@ from concurrent.futures import Future
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +14,7 @@ from noria.client.dispatch.backend import MapPlan
 from noria.client.dispatch.dispatcher import MapUnits
 from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.chunks import CALL_SOME, CHUNK_MAX, WINDOW, ChunkSizer
+from noria.client.maps.input_meter import are_small
 from tests.client import tasks
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour
@@ -149,3 +151,12 @@ def test_only_a_short_repeated_list_is_split_evenly(earlier, call_seconds, first
     costs.note(earlier, earlier * call_seconds, 0)
     sizer = ChunkSizer(costs=costs, count=32, workers=lambda: 2, chunks_per_worker=1, splits_evenly=True)
     assert sizer.take() == first_size
+
+
+def test_only_numbers_and_a_few_small_arrays_need_no_measuring_unit():
+    points = [(np.ones(4),)] * 32
+    assert are_small([(1, 2.0)])
+    assert are_small(points)
+    assert not are_small(points * 100)
+    for other in (np.ones(1000), np.array([None]), "text"):
+        assert not are_small([*points, (other,)])

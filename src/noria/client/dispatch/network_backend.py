@@ -25,7 +25,7 @@ from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.chunks import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
-from noria.client.maps.input_meter import InputMeter
+from noria.client.maps.input_meter import InputMeter, are_small
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments
@@ -152,7 +152,7 @@ class NetworkBackend:
         )
         sizer.fuel_limit = self.fuel_limit or sizer.fuel_limit
         # Earlier maps tell the time of a call, but only a first unit tells the size of these items.
-        sizer.is_single = bool(items) and not {int, float}.issuperset(map(type, items[0]))
+        sizer.is_single = bool(items) and not are_small(items)
         return sizer
 
     def start_archive(

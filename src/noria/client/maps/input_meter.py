@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import weakref
 from collections.abc import Callable, Sequence, Sized
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from noria.market.requester.units import Part
@@ -16,6 +16,20 @@ WINDOW_BYTES: Final = 256 << 20
 """The input of a map's queued and running units, unless the workers need more to stay busy."""
 UNITS_PER_WORKER: Final = 2
 """One unit runs while the next one is uploaded."""
+FEW_ITEMS: Final = 1024
+"""A longer list is not worth checking to save one unit."""
+
+
+def are_small(items: Sequence[tuple[Any, ...]]) -> bool:
+    """Return whether items need no measuring: numbers, or a few small arrays like an optimiser's points."""
+    if {int, float}.issuperset(map(type, items[0])):
+        return True
+    return len(items) <= FEW_ITEMS and all(len(item) == 1 and _is_small_array(item[0]) for item in items)
+
+
+def _is_small_array(value: Any) -> bool:
+    is_array = type(value) is getattr(sys.modules.get("numpy"), "ndarray", None)
+    return is_array and not value.dtype.hasobject and value.nbytes <= CHUNK_BYTES // FEW_ITEMS
 
 
 class InputMeter:
