@@ -54,3 +54,21 @@ def test_under_the_lot_no_claimed_time_changes_the_number_of_units(monkeypatch, 
     with world(monkeypatch, tmp_path, [Behaviour() for _ in range(4)]), executor(choose=choose) as made:
         assert list(made.map(tasks.multiply, [1, 2], [2, 2])) == [2, 4]
     assert times == {believed}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("choose", "is_divided"), [("lot", False), ("best", True)])
+def test_under_the_lot_no_free_place_divides_a_group(monkeypatch, tmp_path, choose, is_divided):
+    chunks = set()
+    ended = ChunkFuture._ended
+
+    def note_chunk(chunk, calls, unit):
+        chunks.add(chunk)
+        ended(chunk, calls, unit)
+
+    monkeypatch.setattr(ChunkSizer, "unit_fuel", 0)
+    monkeypatch.setattr(ChunkSizer, "size", lambda _: GROUP)
+    monkeypatch.setattr(ChunkFuture, "_ended", note_chunk)
+    with world(monkeypatch, tmp_path, [Behaviour() for _ in range(4)]), executor(choose=choose) as made:
+        assert list(made.map(tasks.multiply, [1, 2, 3], [2, 2, 2])) == [2, 4, 6]
+    assert (len(chunks) > 1) == is_divided
