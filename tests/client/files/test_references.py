@@ -54,7 +54,7 @@ def write_view(kind, source, reference):
         ("virtual", "data/empty/part.h5", "{project}/data/empty/part.h5"),
     ],
 )
-def test_a_call_is_warned_of_exactly_if_hdf5_would_miss_a_source(project, kind, source, reference):
+def test_a_call_is_warned_of_exactly_if_hdf5_could_miss_a_source(project, kind, source, reference):
     require_jail()
     write_view(kind, source, reference.format(project=project))
     assert total(VIEW) == 6
@@ -67,13 +67,17 @@ def test_a_call_is_warned_of_exactly_if_hdf5_would_miss_a_source(project, kind, 
         (project / VIEW, part),
     ]
     totals = []
+    outcomes = [(6, []), (0, [FileNotSent])]
+    if reference == "{project}/data/empty/part.h5":
+        # Only the link to the current folder reaches this source, and an older miner makes none.
+        outcomes = [(6, [FileNotSent]), (0, [FileNotSent])]
     with NativeExecutor.local(1) as executor:
         for number, call in enumerate(calls):
             # Each function is warned of only once.
             function = FunctionType(total.__code__.replace(co_name=f"total_{number}"), globals())
             with warnings.catch_warnings(record=True, action="always") as caught:
                 totals.append(executor.submit(function, *call).result())
-            assert (totals[-1], [each.category for each in caught]) in ((6, []), (0, [FileNotSent]))
+            assert (totals[-1], [each.category for each in caught]) in outcomes
     assert 0 in totals
 
 

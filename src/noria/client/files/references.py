@@ -62,7 +62,7 @@ class FileReferenceChecker:
                 found = next((folder[place].real for place in places if place in folder), None)
                 if found != os.path.realpath(needed):
                     return (
-                        f"{file.real!r} needs {needed!r}, which the call will not find, so a library may "
+                        f"{file.real!r} needs {needed!r}, which the call may not find, so a library may "
                         "silently read zeros or leave data out: send the folder that holds both, in which "
                         "the first must refer to the second by a relative name"
                     )
@@ -79,7 +79,8 @@ class FileReferenceChecker:
                 yield posixpath.join(here, sidecar), [posixpath.join(folder, sidecar)]
         for reference in self._hdf5_references(file):
             # HDF5 tries an absolute name, and then its last part like a relative name: beside the file that
-            # refers to it, and in the current folder.
+            # refers to it, and in the current folder. The absolute name does not count here, because not
+            # every miner links the current folder, and a missing link would silently give zeros.
             for source, relative in _sources(reference, here):
                 yield source, [posixpath.normpath(posixpath.join(top, relative)) for top in (folder, "")]
 
