@@ -163,6 +163,9 @@ async def test_a_full_node_hands_out_addresses_although_its_peers_hold_many_conn
                 for _ in range(4):
                     await peer.dial(route.partition("/p2p/")[0])
             await eventually(lambda: len(node.transport.peers()) == 12)
+            # Until then the node drops each newcomer, which may or may not have got its addresses first.
+            peers = node.transport.peers
+            await eventually(lambda: all(info.connected_seconds >= GRACE_SECONDS for info in peers()))
             for number in range(3):
                 assert await crowd.newcomer(f"127.3.{number}.1") is not None
             await eventually(lambda: len(node.transport.peers()) == 12)
