@@ -229,7 +229,7 @@ class TrailingAccess(Protocol):
 
 @runtime_checkable
 class RestingAccess(Protocol):
-    """A view that causes traffic even while nobody reads it, as that of a light client does."""
+    """A view that uses the network even between reads. A light client has such a view."""
 
     def rest(self, seconds: float) -> None:
         """Stop following the chain until the next read, which catches up. It comes within about `seconds`."""

@@ -231,7 +231,7 @@ def test_a_halted_group_makes_final_blocks_again(computer: Computers) -> None:  
     assert f"warning: {address(gone)} does not answer" in run_alone(
         returning, "upgrade", "--at", str(seconds)
     )
-    # A lone survivor cannot tell that it is no restored backup.
+    # A lone survivor cannot tell whether it was restored from a backup.
     wait_for("held votes", lambda: "resume-signing" in str(call(returning, "noria_status")), WAIT_SECONDS)
     word = noria("miner", "resume-signing", "--yes", environment=returning.environment)
     assert word.returncode == 0, word

@@ -217,7 +217,7 @@ class Scheduler:
     def credible_work_seconds(self) -> float:
         """How long mere reports of work keep the job from stalling.
 
-        Where no local run can overtake a miner, it could report work for ever. The fuel limits bound that
+        Without a local run, a miner could delay a unit by only reporting work. The fuel limits bound that
         wait once other miners have answered or sit out. Until then, all miners may simply be busy.
         """
         active = self._table.active
