@@ -3,12 +3,13 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import CancelledError
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from noria.market.requester.errors import JobError
+from noria.market.requester.errors import BudgetSpent, JobError
 from noria.market.requester.scheduling.placement import SHORT_SECONDS
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.scheduling.timeouts import STUCK_SECONDS
@@ -242,3 +243,22 @@ async def test_a_miner_cannot_confirm_its_own_result_after_a_reorganisation() ->
     assert (harness.scheduler.counts.done, harness.scheduler.live) == (0, 1)
     honest_again.come_back()
     assert len(honest_again.replicas) == 1
+
+
+async def test_fuel_that_miners_have_only_demanded_is_reserved_but_not_trusted() -> None:
+    demand = 10**11
+    budget = SimpleNamespace(available=0, total=0, spent_message=lambda *_: "the budget is used up")
+    harness = Harness(2, 2, None, budget=budget)
+    harness.add(kind="demanded", long_limit=10 * demand)
+    for assignment in harness.assignments:
+        (replica,) = assignment.replicas.values()
+        replica.asked = demand
+        # The cap is overdrawn until the unit is cancelled.
+        assignment.slack = lambda held=assignment.replicas: -1 if held else 10**18
+    harness.scheduler.tick()
+    assert isinstance(harness.wanted[0].future.exception(), BudgetSpent)
+
+    harness.add(kind="demanded", long_limit=10 * demand)
+    (replica,) = harness.assignments[0].replicas.values()
+    assert replica.state.need == demand
+    assert replica.state.trusted_fuel == harness.wanted[1].unit.base_limit
