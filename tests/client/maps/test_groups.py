@@ -16,6 +16,7 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.bytecode import packed
 from noria.work.preludes.call_setup import NO_SETUP, call_setup
+from noria.work.preludes.extension import with_compiled_extension
 from noria.work.preludes.groups import SCIENCE_CALLS_MIN
 from noria.work.preludes.objects import SIGNS
 from noria.work.preludes.streams import may_draw
@@ -146,7 +147,7 @@ def prepare(function, runtime, setup=NO_SETUP):
 
 def run(program, call):
     """Return a unit's result, or the text of its exception and traceback."""
-    done = program.run(call.archive, FUEL_LIMIT)
+    done = program.run(with_compiled_extension(call).archive, FUEL_LIMIT)
     try:
         return conclusion("call", call)(Outcome(done.status, done.output, done.log, done.fuel, 0))
     except (ArithmeticError, IndexError, UnencodableValue) as error:
@@ -214,6 +215,12 @@ def test_numbers_whose_bytes_spell_a_type_leave_positions_wide(programs):
 def test_the_loop_does_not_look_like_code_that_needs_a_prelude(guest):
     assert not may_draw(packed(guest))
     assert not any(sign in packed(guest) for sign in SIGNS)
+
+
+def test_a_function_that_uses_numpy_is_not_built_for_each_call(programs):
+    call = prepare(lambda point: np.sum(point * point), SCIENCE).group([*zip(np.ones((100, 4)))])
+    # A build costs about 3 million fuel.
+    assert programs(SCIENCE).run(with_compiled_extension(call).archive, FUEL_LIMIT).fuel < 100 * 2_000_000
 
 
 def test_scientific_results_end_at_the_limit_of_an_output(programs):

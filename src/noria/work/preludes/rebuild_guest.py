@@ -164,7 +164,8 @@ def _mutable_parts(function: Any, program: Any, steps: Any) -> Any:
 
 def _is_lasting(program: Any, call: bytes) -> bool:
     """Return False for a step that may set a library's state, which each call must find as it was sent."""
-    if b"VPACKED\n" in call:
+    # These texts mark the compiled forms of the patches and of `extend`.
+    if b"VPACKED\n" in call or b"cnoria_calls\nextend\n" in call:
         return True
     callee = program.value(call)[0]
     is_helper = type(callee) is FunctionType and callee.__module__ == "noria_calls"
