@@ -92,9 +92,11 @@ class Exchange:
         """After a wait for the jail, leave out of the call's time what only a suspension explains."""
         now = time.monotonic()
         waited = now - max(self._checked, self._since)
+        if waited <= worker.SUSPENSION_SECONDS:
+            return
         # A node that is only busy is late too, but it uses the processor, and its calls go on meanwhile.
         worked = time.process_time() - self._processor_seconds
-        if waited > worker.SUSPENSION_SECONDS and worked < waited / 2:
+        if worked < waited / 2:
             self._since += waited - TICK_SECONDS
             self._checked = now
 

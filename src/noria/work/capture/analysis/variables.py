@@ -60,7 +60,7 @@ def variable_warnings(
     is_made
         Tells whether a statement runs in the call too.
     """
-    if not used:
+    if not _may_read_variables(used):
         return
     writers = [one for one in written_changes(WRITING_MODULES) if one.name in VARIABLE_WRITERS]
     found = [(one, _set_by(one, used, position)) for one in writers]
@@ -93,12 +93,20 @@ def _set_by(change: LibraryChange, used: Collection[str], position: ScriptPositi
 def _may_matter(name: str, used: Collection[str]) -> bool:
     if not name.isprintable() or WORKERS_OWN.fullmatch(name) or WITHOUT_EFFECT.fullmatch(name):
         return False
-    installed = set(used) - sys.stdlib_module_names - {"noria", "cloudpickle"}
-    if installed or not FOREIGN_CODE.isdisjoint(used):
+    if _runs_foreign_code(used):
         return True
     return any(
         names.fullmatch(name) and not readers.isdisjoint(used) for names, readers in STANDARD_READERS.items()
     )
+
+
+def _may_read_variables(used: Collection[str]) -> bool:
+    return _runs_foreign_code(used) or any(not one.isdisjoint(used) for one in STANDARD_READERS.values())
+
+
+def _runs_foreign_code(used: Collection[str]) -> bool:
+    installed = set(used) - sys.stdlib_module_names - {"noria", "cloudpickle"}
+    return bool(installed) or not FOREIGN_CODE.isdisjoint(used)
 
 
 def _is_changed(name: str) -> bool:
