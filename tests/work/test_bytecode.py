@@ -51,6 +51,18 @@ def test_a_call_with_a_file_and_random_numbers_compiles_only_its_own_function(tm
     assert [Path(file).name for file in files] == [Path(__file__).name]
 
 
+@pytest.mark.long
+def test_a_call_with_a_file_raises_without_compiling_the_encoder(tmp_path, monkeypatch):
+    python_runtime()
+    monkeypatch.chdir(tmp_path)
+    Path("small").write_text("text")
+    with LocalExecutor(1) as executor:
+        future = executor.submit(lambda path: int(path.read_text()), Path("small"))
+        assert type(future.exception()) is ValueError
+    # Compiling `results_guest` alone takes 104 million.
+    assert future.fuel < 50_000_000
+
+
 def test_the_compiled_extension_fits_wherever_its_source_did():
     for call in capture(lambda: os.sep).call(), capture(lambda path: path).call([Path("name")]):
         sent = with_compiled_extension(call).archive

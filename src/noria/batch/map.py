@@ -361,9 +361,15 @@ class LineMap:
         return self.runner.folder.lacks(self.results.files_of(line))
 
     def _former(self, line: int, call: bytes) -> str | None:
-        """Return the id of a line's record if release 0.2.0 wrote it for this call."""
+        """Return the id of a line's record if an earlier release wrote it for this call.
+
+        Releases up to 0.5.0 sent the helpers as source, and 0.2.0 sent no key of a random stream.
+        """
         if not isinstance(self.results, FileResults) or (found := self.results.unit_of(line)) is None:
             return None
+        source = line_archive(self.called, call, self.runner.streams, line, as_source=True)
+        if found == self.runner.unit_id(source).hex():
+            return found
         fuel = self.runner.fuel
         limits = (fuel, FORMER_FUEL) if fuel == FUEL_MAX else (fuel,)
         if self.runner.streams.is_seeded and self.called.keys:

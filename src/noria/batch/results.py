@@ -106,7 +106,7 @@ class FileResults:
         unit
             Hexadecimal id of the line's unit, or an empty string if the line cannot run.
         former
-            The id that release 0.2.0 gave the same call. A record with it is accepted too.
+            The id that an earlier release gave the same call. A record with it is accepted too.
 
         Returns
         -------

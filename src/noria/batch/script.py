@@ -60,9 +60,16 @@ def script_unit(path: Path, function: str, folder: UnitFolder, limits: UnitLimit
     return unit_of(runtime, archive, limits.fuel, folder)
 
 
-def line_archive(called: ScriptFunction, call: bytes, streams: RandomStreams, line: int) -> bytes:
-    """Give a call the random stream of its line, which is the same in every run, unless that is secret."""
-    return called.keyed(call, streams.key(call, line)) if called.keys and not streams.is_secret else call
+def line_archive(
+    called: ScriptFunction, call: bytes, streams: RandomStreams, line: int, *, as_source: bool = False
+) -> bytes:
+    """Give a call the random stream of its line, which is the same in every run, unless that is secret.
+
+    The helpers become bytecode. With `as_source`, they stay as releases up to 0.5.0 sent them.
+    """
+    if called.keys and not streams.is_secret:
+        call = called.keyed(call, streams.key(call, line), as_source=as_source)
+    return call if as_source else called.compiled(call)
 
 
 def python_runtime(name: str) -> ProgramSource:

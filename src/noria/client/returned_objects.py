@@ -48,7 +48,7 @@ class ReturnedObjects:
     ) -> tuple[Call, Conclusion]:
         """Return the call as it is sent, and the decoder of its outcome. `kind` identifies its function."""
         function = kind or name
-        call = with_compiled_extension(call)
+        call = with_compiled_extension(call, has_folder=has_folder)
         # A call with a folder may well return a path.
         if has_folder or function in self.known or may_return_objects(call, is_wide=self.is_confidential):
             with suppress(ArchiveTooLarge):

@@ -170,7 +170,8 @@ def _prepare(
     # The folder's id is secret, so a researcher cannot compute a script's random numbers and subtract its
     # noise.
     key = RandomStreams(int.from_bytes(source.folder.id)).key(main.part + drawing, 0)
-    return main.runtime, main.keyed(call, key), list(dict.fromkeys(str(each.message) for each in caught))
+    archive = main.compiled(main.keyed(call, key))
+    return main.runtime, archive, list(dict.fromkeys(str(each.message) for each in caught))
 
 
 def _run_in_enclaves(

@@ -1,4 +1,4 @@
-"""Run a script inside the Python runtime. Unit ids depend on the text and line number of `call`."""
+"""Run a script in the Python runtime. Random streams depend on the text and line number of `call`."""
 
 from typing import Any
 
@@ -87,10 +87,14 @@ def call(
         raise NameError(f"{module.__file__} defines no {function} when it runs")
     result = module.__dict__[function](*positional, **named)
     try:
-        return json.dumps(result, default=plain, allow_nan=False)
+        return json.dumps(result, default=plain, allow_nan=ALLOWS_NAN)
     except ValueError as error:
         if "JSON compliant" not in str(error):
             raise
         raise ValueError(
             "JSON has no form for NaN and infinity: return None or text in their place"
         ) from None
+
+
+ALLOWS_NAN = False
+"""A unit may set this. It stands here so that `call` keeps its line number."""

@@ -1,4 +1,4 @@
-"""Give a call its own random numbers inside the Python runtime."""
+"""Give a call its own random numbers in the Python runtime. Results files depend on the text of `install`."""
 
 from typing import Any
 

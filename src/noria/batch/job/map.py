@@ -17,6 +17,7 @@ from noria.client.network_futures import NetworkFuture
 from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 from noria.primitives.addresses import checksum_address
 from noria.work.capture.scripts import ScriptFunction
+from noria.work.guest.container import split
 from noria.work.units.ids import UnitId, unit_id
 
 IN_FLIGHT_MAX: Final = 512
@@ -71,8 +72,9 @@ class ExecutorRunner(MapRunner):
         sent = archive
         if self.streams.is_secret:
             # A line's record omits this key, so that the next run recognises the record.
-            sent = called.keyed(archive, self.streams.next_key(b"line"))
-        future = self._executor.submit_archive(called.name, sent, decode_outcome, called.part, label=label)
+            sent = called.compiled(called.keyed(archive, self.streams.next_key(b"line")))
+        shared, _ = split(sent)
+        future = self._executor.submit_archive(called.name, sent, decode_outcome, shared, label=label)
         self._unit_ids[future] = self.unit_id(archive)
         return future
 

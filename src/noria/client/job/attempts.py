@@ -109,7 +109,7 @@ class UnitAttempts:
             link = future.unit_files.link
             parts = parts_with_file_setup(parts, link)
             # These would be most of each order, because every call with files is a unit of its own.
-            for code in file_helpers(link), packed("object_guest"), results_text():
+            for code in file_helpers(link), packed("object_guest"), packed("results_guest"), results_text():
                 parts = with_shared(parts, code)
         corrector = None if self._origin is None else Corrector(self._job.corrections, self._origin, future)
         on_error: Callable[[Exception], None] = future.fail

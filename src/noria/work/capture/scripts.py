@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import importlib.util
 import inspect
+import pickle
 import re
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -27,6 +28,8 @@ from noria.work.capture.analysis.warnings import SEEDERS, Risk, has_hash, risks_
 from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest import container
+from noria.work.preludes import extension
+from noria.work.preludes.bytecode import assigning, executing, module_steps, storing, stub
 from noria.work.preludes.patch_code import patch_steps
 from noria.work.preludes.results_text import results_text
 from noria.work.preludes.streams import KeyWriter, may_draw
@@ -43,7 +46,7 @@ USES_SYSTEM: Final = re.compile(
 )
 """Finds the names through which a script may raise an `OSError`, whose number the unit must translate."""
 
-_RUNNER: Final = inspect.getsource(script_guest.call).encode()
+_RUNNER: Final = inspect.getsource(script_guest.call).replace("ALLOWS_NAN", "False")
 _HOME: Final = "noria_script"
 _RESULTS: Final = "noria_script_results"
 
@@ -102,27 +105,35 @@ class Script:
         traits = {trait for _, text in self.sources.values() for trait in edits.traits(text)}
         edit = partial(edits.edited, shared=edits.shared_values(traits))
         sources = {key: (home + file, edit(text)) for key, (file, text) in self.sources.items()}
-        module = self.module
-        if self.runtime == SCIENCE_RUNTIME:
-            text = f"{inspect.getsource(script_results_guest)}main = entry({module!r}, {name!r})\n"
+        part = self._part(sources, name, allows_nan, is_compiled=False)
+        compiled = self._part(sources, name, allows_nan, is_compiled=True)
+        draws = any(may_draw(text.encode(errors="replace")) for _, text in self.sources.values())
+        keys = KeyWriter(part) if draws else None
+        return ScriptFunction(name, part, self.runtime, keys, self.seeding, compiled)
+
+    def _part(
+        self, sources: dict[str, tuple[str, str]], name: str, allows_nan: bool, *, is_compiled: bool
+    ) -> bytes:
+        """Return a function part. Both forms have equally many steps, so the same arguments suit them."""
+        is_science = self.runtime == SCIENCE_RUNTIME
+        target = (sources, self.module, name)
+        if is_science:
+            text = stub("script_results_guest") if is_compiled else inspect.getsource(script_results_guest)
+            text += f"main = entry({self.module!r}, {name!r})\n"
             target = (sources | {_RESULTS: ("<noria results>", text)}, _RESULTS, "main")
-        else:
-            target = (sources, module, name)
-        steps: tuple[container.Step, ...] = (
-            (container.IMPORT, "functools", "partial"),
-            (container.MODULE, _HOME, "<noria>"),
-            _runner_step(1, allows_nan),
-            (container.CALL, encode_with_refs((StepRef(0), (StepRef(2), *target), {}), "arguments")),
+        steps = (
+            _compiled_runner(target, allows_nan, is_science) if is_compiled else _runner(target, allows_nan)
         )
         if any(USES_SYSTEM.search(text) for _, text in self.sources.values()):
-            steps += _call_steps(len(steps), extend_guest.extend, "<noria errors>", results_text())
+            if is_compiled:
+                steps += module_steps(len(steps), extension.HOME, extension.extending(may_grow=True))
+            else:
+                steps += _call_steps(len(steps), extend_guest.extend, "<noria errors>", results_text())
         for install, argument in edits.checks_of("".join(text for _, text in sources.values())):
             steps += _call_steps(len(steps), install, "<noria checks>", argument)
-        if self.runtime == SCIENCE_RUNTIME:
+        if is_science:
             steps += patch_steps(len(steps))
-        part = archive.pack_function(steps, encode_with_refs(StepRef(3)))
-        draws = any(may_draw(text.encode(errors="replace")) for _, text in self.sources.values())
-        return ScriptFunction(name, part, self.runtime, KeyWriter(part) if draws else None, self.seeding)
+        return archive.pack_function(steps, encode_with_refs(StepRef(3)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,11 +142,13 @@ class ScriptFunction:
 
     name: str
     part: bytes
-    """The function part of every archive."""
+    """The function part with Noria's helpers as source. The keys of random streams cover it."""
     runtime: str
     keys: KeyWriter | None = field(default=None, compare=False)
     """Adds the key of a random stream to a call; None if the script draws no random numbers."""
     seeding: str = ""
+    compiled_part: bytes = b""
+    """The function part with the helpers as bytecode."""
 
     def call(self, positional: Sequence[object], named: Mapping[str, object]) -> bytes:
         """Return the unit input for one call. `decode_result` decodes the unit's output to JSON text.
@@ -148,15 +161,22 @@ class ScriptFunction:
             If the script and its arguments exceed the archive's size limit.
         """
         call = encode_with_refs(((list(positional), dict(named)), {}), "arguments")
-        if has_hash(call) and re.search(rb"\b(eval|exec)\(", self.part.replace(_RUNNER, b"")):
+        if has_hash(call) and re.search(rb"\b(eval|exec)\(", self.part.replace(_RUNNER.encode(), b"")):
             Risk.HASH.warn(self.name)
         return archive.join(self.part, archive.pack_arguments((), call))
 
-    def keyed(self, call: bytes, key: bytes) -> bytes:
+    def keyed(self, call: bytes, key: bytes, *, as_source: bool = False) -> bytes:
         """Return the result of `call` with the key of a random stream, if the script may draw from one."""
         if self.keys is None:
             return call
-        return archive.join(self.part, self.keys.part(container.split(call)[1], key))
+        return archive.join(self.part, self.keys.part(container.split(call)[1], key, as_source=as_source))
+
+    def compiled(self, call: bytes) -> bytes:
+        """Return the result of `call` or `keyed` with the helpers as bytecode, if it has room for them."""
+        try:
+            return archive.join(self.compiled_part or self.part, container.split(call)[1])
+        except archive.ArchiveTooLarge:
+            return call
 
 
 def read_script(path: Path) -> Script:
@@ -336,8 +356,28 @@ def _call_steps(
     )
 
 
-def _runner_step(home: int, allows_nan: bool) -> container.Step:
-    """Return the step that defines `script_guest.call` from its source."""
-    lines, line = inspect.getsourcelines(script_guest.call)
-    text = "".join(lines).replace("allow_nan=False", f"allow_nan={allows_nan}")
-    return (container.FUNCTION, home, "call", "call", "call", "<noria>", line, text, (), ())
+def _runner(target: tuple[object, ...], allows_nan: bool) -> tuple[container.Step, ...]:
+    """Return the four steps that give ``partial(script_guest.call, *target)``, from its source."""
+    line = script_guest.call.__code__.co_firstlineno
+    text = _RUNNER.replace("allow_nan=False", f"allow_nan={allows_nan}")
+    return (
+        (container.IMPORT, "functools", "partial"),
+        (container.MODULE, _HOME, "<noria>"),
+        (container.FUNCTION, 1, "call", "call", "call", "<noria>", line, text, (), ()),
+        (container.CALL, encode_with_refs((StepRef(0), (StepRef(2), *target), {}), "arguments")),
+    )
+
+
+def _compiled_runner(
+    target: tuple[object, ...], allows_nan: bool, is_science: bool
+) -> tuple[container.Step, ...]:
+    """Return four steps that give the same as `_runner`, from bytecode."""
+    program = executing(_HOME, "script_guest")
+    if allows_nan:
+        program += assigning(_HOME, "ALLOWS_NAN", pickle.NEWTRUE)
+    if is_science:
+        program += storing("script_results_guest")
+    # The pickle's value is `partial(partial, call)`, which saves the step that would import `partial`.
+    program += b"cfunctools\npartial\n(cfunctools\npartial\nc%b\ncall\ntR" % _HOME.encode()
+    binding = encode_with_refs((StepRef(2), target, {}), "arguments")
+    return *module_steps(0, _HOME, program), (container.CALL, binding)

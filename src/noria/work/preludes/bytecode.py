@@ -17,10 +17,11 @@ from noria.work.guest.container import Step
 
 _HERE: Final = Path(__file__).parent
 _IN_PRELUDES: Final = ("folder_link", "gap_guest", "group_guest", "object_hook", "rebuild_guest", "tie_guest")
-_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "object", "stream")
+_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "object", "results", "stream")
+_FOR_SCRIPTS: Final = ("script", "script_results")
 GUESTS: Final = {
     **{name: _HERE / f"{name}.py" for name in _IN_PRELUDES},
-    **{f"{name}_guest": _HERE.parent / f"{name}_guest.py" for name in _IN_WORK},
+    **{f"{name}_guest": _HERE.parent / f"{name}_guest.py" for name in _IN_WORK + _FOR_SCRIPTS},
 }
 """The sources of the preludes' guest modules. The bytecode of each lies beside it, with the suffix ``.z``."""
 
@@ -46,6 +47,25 @@ def installing(home: str, guest: str, *arguments: bytes) -> bytes:
     """Return the instructions of `executing`, and those for ``home.install(*arguments)``."""
     given = b"".join(map(pickled, arguments))
     return executing(home, guest) + b"c%b\ninstall\n(%btR" % (home.encode(), given)
+
+
+def assigning(home: str, name: str, value: bytes) -> bytes:
+    """Return the instructions that set a module's global to what the instructions `value` push."""
+    return b"c%b\n__dict__\nV%b\n%bs" % (home.encode(), name.encode(), value)
+
+
+def storing(guest: str) -> bytes:
+    """Return the instructions that keep a guest module's bytecode for its `stub`."""
+    return assigning("noria_guest.harness", guest, pickled(packed(guest)))
+
+
+def stub(guest: str) -> str:
+    """Return a short source that runs the stored bytecode, for guest code that accepts only source."""
+    return (
+        "import marshal, zlib\n"
+        "from noria_guest import harness\n"
+        f"exec(marshal.loads(zlib.decompress(harness.{guest})))\n"
+    )
 
 
 def module_steps(first: int, home: str, instructions: bytes) -> tuple[Step, ...]:

@@ -2,20 +2,24 @@
 
 A capture must keep that source, because the keys of random streams and of resume folders cover it. Here two
 steps replace two others, so all steps keep their numbers.
+
+The bytecode of `results_guest` is over twice as long as its source, and few calls run it. It replaces the
+source only for scripts and for calls with a folder, which are never in groups that must fit a size.
 """
 
 from __future__ import annotations
 
 import pickle
+import zlib
 from dataclasses import replace
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Final
 
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG
-from noria.work.preludes.bytecode import executing, pickled
+from noria.work.preludes.bytecode import executing, packed, pickled, storing, stub
 from noria.work.preludes.results_text import results_text
 from noria.work.science_guest import layout
 
@@ -24,20 +28,31 @@ PIECE_BYTES_MAX: Final = 1 << 20
 """Copying a larger piece would take the client about as long as compiling takes the miner."""
 
 
-def with_compiled_extension(call: Call) -> Call:
-    """Return a call or a group that extends the encoder of results without compiling. It does not grow."""
+def with_compiled_extension(call: Call, *, has_folder: bool = False) -> Call:
+    """Return a call or a group with the compiled extension. Only a call with a folder may grow."""
+    size = sum(map(len, call.pieces)) + len(packed("results_guest"))
+    program = extending(may_grow=has_folder and size <= container.MAX_ARCHIVE_BYTES)
     head, *buffers, last = call.pieces
     if _has_extension(head):
-        return replace(call, pieces=(_head(head), *buffers, last))
+        return replace(call, pieces=(_head(head, program), *buffers, last))
     if not _has_extension(last):
         return call
     if call.runtime == STANDARD.runtime:
-        last = _part(last, ARGUMENTS_TAG, call.code.steps)
+        last = _part(last, ARGUMENTS_TAG, call.code.steps, program)
     else:
         tail = layout._parse_tail(last[:-4])
-        parts = tuple(_part(part, ARGUMENTS_TAG, call.code.steps) for part in tail.calls)
+        parts = tuple(_part(part, ARGUMENTS_TAG, call.code.steps, program) for part in tail.calls)
         last = layout.pack_tail(tail._replace(calls=parts))
     return replace(call, pieces=(head, *buffers, last))
+
+
+@cache
+def extending(*, may_grow: bool) -> bytes:
+    """Return the instructions that call `extend`. With `may_grow`, `results_guest` is compiled too."""
+    # Without compression, every version of zlib gives the same bytes.
+    source = zlib.compress(stub("results_guest").encode(), 0) if may_grow else results_text()
+    calling = executing(HOME, "extend_guest") + b"c%b\nextend\n(%btR" % (HOME.encode(), pickled(source))
+    return storing("results_guest") + calling if may_grow else calling
 
 
 def _has_extension(piece: bytes) -> bool:
@@ -45,20 +60,18 @@ def _has_extension(piece: bytes) -> bool:
 
 
 @lru_cache(maxsize=4)
-def _head(head: bytes) -> bytes:
-    function = _part(head[12 : 12 + int.from_bytes(head[8:12])], FUNCTION_TAG, 0)
+def _head(head: bytes, program: bytes) -> bytes:
+    function = _part(head[12 : 12 + int.from_bytes(head[8:12])], FUNCTION_TAG, 0, program)
     return layout.pack_head(function) if head.startswith(layout.MAGIC) else container.join(function, b"")
 
 
-def _part(part: bytes, tag: str, first: int) -> bytes:
+def _part(part: bytes, tag: str, first: int, program: bytes) -> bytes:
     steps, last = container.parse_part(part, tag, first)
     for at, step in enumerate(steps[:-1]):
         is_named = step[0] == container.FUNCTION and step[2] == "extend"
         if is_named and steps[at + 1] == _call(first + at, results_text()):
-            calling = b"c%b\nextend\n(%btR" % (HOME.encode(), pickled(results_text()))
-            program = executing(HOME, "extend_guest") + calling + pickle.STOP
             # Returned pickles name code by its step, so this one must give an object that no result holds.
-            loading = (container.IMPORT, "pickle", "loads.__call__"), _call(first + at, program)
+            loading = (container.IMPORT, "pickle", "loads.__call__"), _call(first + at, program + pickle.STOP)
             return container.pack_part(tag, (*steps[:at], *loading, *steps[at + 2 :]), last)
     return part
 

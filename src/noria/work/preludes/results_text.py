@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 SOURCE: Final = Path(__file__).parents[1] / "results_guest.py"
-PACKED: Final = Path(__file__).parents[1] / "results_guest.z"
+PACKED: Final = Path(__file__).with_suffix(".z")
 
 
 @cache

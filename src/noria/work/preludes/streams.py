@@ -7,11 +7,13 @@ call's group and fuel limit, which depend on timing. A call that may draw theref
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
+from noria.work import stream_guest
 from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.functions import STANDARD, Call
@@ -51,11 +53,15 @@ class KeyWriter:
         archive.check_size(sum(map(len, pieces)))
         return replace(call, pieces=pieces)
 
-    def part(self, arguments: bytes, key: bytes, *, installs: bool = True) -> bytes:
-        """Return the arguments part of one call with its key. Only a unit's first call `installs`."""
+    def part(self, arguments: bytes, key: bytes, *, installs: bool = True, as_source: bool = False) -> bytes:
+        """Return the arguments part of one call with its key. Only a unit's first call `installs`.
+
+        `as_source` gives the bytes of releases up to 0.5.0, which the ids in their results files cover.
+        """
         steps, call = container.parse_part(arguments, ARGUMENTS_TAG, self._first)
         if installs:
-            steps += _installation(self._first + len(steps))
+            installation = _source_installation if as_source else _installation
+            steps += installation(self._first + len(steps))
         return archive.pack_arguments(self._with_call(steps, "begin", key), call)
 
     def _parts(self, call: Call, parts: Sequence[bytes], keys: Sequence[bytes]) -> tuple[bytes, ...]:
@@ -81,3 +87,13 @@ class KeyWriter:
 def _installation(home: int) -> tuple[Step, ...]:
     """Return the steps that run `stream_guest.install`, the first of which has the number `home`."""
     return module_steps(home, HOME, installing(HOME, "stream_guest"))
+
+
+@lru_cache(maxsize=16)
+def _source_installation(home: int) -> tuple[Step, ...]:
+    text = inspect.getsource(stream_guest.install)
+    return (
+        (container.MODULE, HOME, "<noria>"),
+        (container.FUNCTION, home, "install", "install", "install", "<noria streams>", 1, text, (), ()),
+        (container.CALL, encode_with_refs((StepRef(home + 1), (), {}))),
+    )
