@@ -130,6 +130,13 @@ def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define):
         assert not told(lambda: pretend(ExecutorFiles(["parts"]), work, 1)), case  # noqa: B023
 
 
+def test_a_lambda_is_not_taken_for_its_neighbour_on_the_line(define):
+    write_part()
+    misses, finds = define("", "work = lambda n: os.path.exists('none'), lambda n: os.path.exists('parts/part-%d.txt' % n)")
+    assert not told(lambda: pretend(ExecutorFiles(), misses, 1))
+    assert len(told(lambda: pretend(ExecutorFiles(), finds, 1))) == 1
+
+
 @pytest.mark.long
 def test_a_native_call_reports_what_it_has_missed(define):
     require_jail()

@@ -21,6 +21,7 @@ from typing import Any, Final, TypeAlias
 from noria.client.files.path_values import ANY, FORMERS, PathScope, Values, item_of, last_name
 from noria.client.files.survey import STANDARD_LOOKUPS, closure, is_own, uses
 from noria.primitives.syntax import parse_quietly
+from noria.work.capture.source import is_lambda_of
 
 Definition: TypeAlias = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
@@ -135,6 +136,8 @@ class FileAccesses:
         outer = ChainMap({"__file__": self._file_of(target)}, closure(target), target.__globals__)
         text = "".join(linecache.getlines(code.co_filename, target.__globals__))
         definitions = _definitions(text).get((code.co_name, code.co_firstlineno), [])
+        # Several lambdas may begin on one line. If positions do not tell them apart, all are read.
+        definitions = [one for one in definitions if is_lambda_of(code, one)] or definitions
         self.is_unsure |= not (definitions or LOOKUPS.isdisjoint(code.co_names))
         results: Values = []
         for definition in definitions:

@@ -277,17 +277,20 @@ def _find(code: CodeType, file: _ParsedFile) -> Def | ast.Lambda:
     lambdas = file.lambdas.get(code.co_firstlineno, [])
     if not lambdas:
         raise changed
-    places = set(code.co_positions())
-    matching = [
-        node
-        for node in lambdas
-        if (node.body.lineno, node.body.end_lineno, node.body.col_offset, node.body.end_col_offset) in places
-    ]
+    matching = [node for node in lambdas if is_lambda_of(code, node)]
     if len(lambdas) == 1:
         return lambdas[0]
     if len(matching) != 1:
         raise SourceMissing("several lambdas begin on its line", "give each lambda its own line, or use def")
     return matching[0]
+
+
+def is_lambda_of(code: CodeType, node: ast.AST) -> bool:
+    """Return whether a node is a lambda whose body has the position of one of the code's instructions."""
+    if not isinstance(node, ast.Lambda):
+        return False
+    body = node.body
+    return (body.lineno, body.end_lineno, body.col_offset, body.end_col_offset) in code.co_positions()
 
 
 def _without_defaults(node: Def | ast.Lambda, file: _ParsedFile, start: int, end: int) -> str:
