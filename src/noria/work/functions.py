@@ -52,7 +52,7 @@ from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
-from noria.work.preludes.groups import SCIENCE_CALLS_MIN, Calls, loop_arguments, suit_columns, with_loop
+from noria.work.preludes.groups import Calls, column_of_parts, loop_arguments, suit_packing, with_loop
 from noria.work.preludes.patch_code import patch_steps
 from noria.work.results.decode import MalformedResult, RemoteError, RemoteTraceback, decode_result
 from noria.work.results.misses import NOTHING_UNSENT, UnsentState
@@ -60,6 +60,7 @@ from noria.work.results.notices import SandboxWarning
 from noria.work.results.tables import own_tables
 from noria.work.science_guest import layout
 from noria.work.science_guest.libraries import is_library_class
+from noria.work.science_patches.intent import marks
 
 __all__ = [
     "SCIENCE",
@@ -122,7 +123,7 @@ class Call:
     needs_own_unit: bool = False
     """Whether a further call in this unit would repeat the initializer's change to a library."""
     widens_positions: bool | None = None
-    """For a stored result: what `noria.work.results.positions` found in the input that gave it."""
+    """The answer of `noria.work.results.positions`, if it is already known, as for a stored result."""
     files: Mapping[str, StoredValue] = field(default_factory=dict)
     """The values that the archive has no room for, by their names in the unit's folder."""
     changeable: frozenset[str] = frozenset()
@@ -258,7 +259,7 @@ class CapturedFunction:
         if not self._guest.is_science:
             with _suppress_refusal():
                 return self._plain_unit(*self._arguments(arguments, options, Buffers(), repeated=repeated))
-        return self.for_science()._science_call([arguments], options, is_group=False, fuel=None)
+        return self.for_science()._science_call(arguments, options)
 
     def _plain_unit(self, part: bytes, graph: FunctionCapture) -> Call:
         archive.check_size(len(self._head) + len(part))
@@ -295,13 +296,7 @@ class CapturedFunction:
         if not self._guest.is_science:
             with _suppress_refusal():
                 return self._plain_columns(calls, fuel, options)
-        science = self.for_science()
-        if len(calls) >= SCIENCE_CALLS_MIN and suit_columns(calls):
-            # The codec's limits hold for each part, so separate parts may still fit.
-            with suppress(UnencodableValue):
-                if call := science._science_columns(calls, fuel, options):
-                    return call
-        return science._science_call([(each, {}) for each in calls], options, is_group=True, fuel=fuel)
+        return self.for_science()._science_group(calls, fuel, options)
 
     def _plain_columns(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call:
         is_isolated = fuel is not None
@@ -311,21 +306,46 @@ class CapturedFunction:
         part = with_loop(part, graph.first, is_science=False)
         return replace(self._plain_unit(part, graph), has_columns=True)
 
-    def _science_columns(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call | None:
+    def _science_group(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call:
+        if len(calls) > 1 and suit_packing(calls):
+            # The codec's limits hold for each value, so calls that are encoded separately may still fit.
+            with suppress(UnencodableValue):
+                if call := self._packed_group(calls, fuel, options):
+                    return call
+        buffers = self._graph.buffers.fork(GROUP_BUFFER_MIN if len(calls) > 1 else BUFFER_MIN)
+        parts: list[bytes] = []
+        classes: dict[str, type] = {}
+        walks = []
+        for positional in calls:
+            part, graph = self._arguments((positional, {}), options, buffers, classes)
+            parts.append(part)
+            walks.append(graph)
+            classes |= graph.classes
+        if len(calls) == 1 or any(walk.steps for walk in walks):
+            return self._science_unit(buffers, archive.pack_tail(buffers, parts, True, fuel), walks)
+        call = self._science_loop(buffers, column_of_parts(parts[:-1]), parts[-1], fuel, walks)
+        may_name_int32 = any(marks(b"\n".join(parts), ())[:2])
+        return replace(call, widens_positions=False) if may_name_int32 else call
+
+    def _packed_group(self, calls: Calls, fuel: int | None, options: CaptureOptions) -> Call | None:
         """Return None if the arguments need steps, for example because two calls get the same list."""
         # The columns get no buffers, in which `may_draw` would overlook a name.
         buffers = self._graph.buffers.fork(sys.maxsize)
         columns, graph = self._arguments((loop_arguments(calls[:-1]), {}), options, buffers)
-        # The runtime lets its last part write to the function's buffers, so that part holds only one call.
         last, last_graph = self._arguments((calls[-1], {}), options, buffers)
         if graph.steps or last_graph.steps:
             return None
         for call in calls if "time" in graph.used_names else ():
             warn_of_moments(graph, (call, {}))
-        tail = archive.pack_tail(
-            buffers, [with_loop(columns, graph.first, is_science=True), last], True, fuel
-        )
-        return replace(self._science_unit(buffers, tail, [graph, last_graph]), has_columns=True)
+        return self._science_loop(buffers, columns, last, fuel, [graph, last_graph])
+
+    def _science_loop(
+        self, buffers: Buffers, columns: bytes, last: bytes, fuel: int | None, walks: list[FunctionCapture]
+    ) -> Call:
+        # The runtime lets its last part write to the buffers, so that part holds only one call.
+        parts = [with_loop(columns, walks[0].first, is_science=True), last]
+        tail = archive.pack_tail(buffers, parts, True, fuel)
+        return replace(self._science_unit(buffers, tail, walks), has_columns=True)
 
     def state_digest(self, code: list[object]) -> bytes:
         """Hash the state that these functions and classes read, beyond this function's. See `call`."""
@@ -367,19 +387,10 @@ class CapturedFunction:
                 self._science = CapturedFunction(self.name, part, graph, guest, self._capture)
         return self._science
 
-    def _science_call(
-        self, calls: list[Arguments], options: CaptureOptions, *, is_group: bool, fuel: int | None
-    ) -> Call:
-        buffers = self._graph.buffers.fork(GROUP_BUFFER_MIN if len(calls) > 1 else BUFFER_MIN)
-        parts: list[bytes] = []
-        classes: dict[str, type] = {}
-        walks = []
-        for arguments in calls:
-            part, graph = self._arguments(arguments, options, buffers, classes)
-            parts.append(part)
-            walks.append(graph)
-            classes |= graph.classes
-        return self._science_unit(buffers, archive.pack_tail(buffers, parts, is_group, fuel), walks)
+    def _science_call(self, arguments: Arguments, options: CaptureOptions) -> Call:
+        buffers = self._graph.buffers.fork(BUFFER_MIN)
+        part, graph = self._arguments(arguments, options, buffers)
+        return self._science_unit(buffers, archive.pack_tail(buffers, [part], False, None), [graph])
 
     def _science_unit(self, buffers: Buffers, tail: bytes, walks: list[FunctionCapture]) -> Call:
         # Each walk begins with the classes of the earlier ones.

@@ -17,7 +17,6 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.bytecode import packed
 from noria.work.preludes.call_setup import NO_SETUP, call_setup
 from noria.work.preludes.extension import with_compiled_extension
-from noria.work.preludes.groups import SCIENCE_CALLS_MIN
 from noria.work.preludes.objects import SIGNS
 from noria.work.preludes.streams import may_draw
 from noria.work.runtimes import SCIENCE, ensure_installed
@@ -126,6 +125,7 @@ PLAIN_VALUES = (
 SCIENCE_VALUES = (
     *PLAIN_VALUES,
     lambda n: (np.float32(n), np.int64(n), np.bool_(n % 2), np.full(2, n / 2)),
+    lambda n: (np.full(100, n / 2), LARGE, TABLE),
 )
 BOTH = (echo, draw, fail, count, grow, overwrite)
 ONLY_SCIENCE = (draw_arrays, make_changer(), change_opaque, partial(change_bound, []), overflow)
@@ -186,7 +186,7 @@ def observe(way, *arguments):
 def test_grouped_calls_equal_single_calls(programs, request, runtime, function, setup, seed):
     chance = random.Random(request.node.name)
     makers = chance.sample(SCIENCE_VALUES if runtime == SCIENCE else PLAIN_VALUES, 2)
-    calls = [(chance.randrange(8), *makers[0](n), *makers[1](n)) for n in range(SCIENCE_CALLS_MIN + 2)]
+    calls = [(chance.randrange(8), *makers[0](n), *makers[1](n)) for n in range(chance.randint(2, 8))]
     fuel = chance.choice([FUEL_LIMIT, chance.randrange(60_000_000)])
     expected = observe(singly, programs(runtime), prepare(function, runtime, setup), calls)
     assert observe(grouped, programs(runtime), prepare(function, runtime, setup), calls, fuel) == expected
@@ -195,15 +195,39 @@ def test_grouped_calls_equal_single_calls(programs, request, runtime, function, 
 @pytest.mark.filterwarnings("ignore:a call changed the global")
 @pytest.mark.parametrize("action", range(1, 8))
 def test_each_kind_of_change_is_undone_for_the_next_scientific_call(programs, action):
-    call = prepare(make_changer(), SCIENCE).group([(0,), (action,), *[(0,)] * SCIENCE_CALLS_MIN])
+    call = prepare(make_changer(), SCIENCE).group([(0,), (action,), (0,), (0,)])
     assert call.has_columns
-    assert run(programs(SCIENCE), call) == [make_changer()(0)] * (SCIENCE_CALLS_MIN + 2)
+    assert run(programs(SCIENCE), call) == [make_changer()(0)] * 4
+
+
+@pytest.mark.parametrize("length", [3, 100, 20_000])
+def test_each_call_of_the_loop_gets_its_own_copy_of_a_vector(programs, length):
+    def shift(vector, step):
+        vector += step
+        return vector[0]
+
+    vector = np.zeros(length)
+    call = prepare(shift, SCIENCE).group([(vector, step) for step in (1, 2, 3)])
+    assert call.has_columns
+    assert run(programs(SCIENCE), call) == [1, 2, 3]
+
+
+def test_the_loop_refuses_a_change_to_a_mapped_argument(programs, tmp_path):
+    mapped = np.memmap(tmp_path / "numbers", float, "w+", shape=4)
+    prepared = prepare(lambda array, number: array.fill(number), SCIENCE)
+    call = prepared.group([(mapped, number) for number in (0, 1, 0, 0)], FUEL_LIMIT)
+    assert run(programs(SCIENCE), call) == ([None], True)
 
 
 def test_an_argument_that_names_a_type_affects_only_its_own_call(programs):
     prepared = prepare(lambda kind: (np.full(1, 70_000, kind) ** 2).tolist(), SCIENCE)
-    arguments = programs(SCIENCE), prepared, [("i4",), ("i8",)] * 3
+    arguments = programs(SCIENCE), prepared, [("intp",), ("i4",), ("i8",)] * 2
     assert observe(grouped, *arguments) == observe(singly, *arguments)
+
+
+def test_arguments_of_32_bits_return_with_32_bits(programs):
+    call = prepare(abs, SCIENCE).group([(np.int32(1),), (np.int32(2),)])
+    assert set(map(type, run(programs(SCIENCE), call))) == {np.int32}
 
 
 def test_numbers_whose_bytes_spell_a_type_leave_positions_wide(programs):

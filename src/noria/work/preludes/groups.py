@@ -4,8 +4,12 @@ A group has the same function part as a single call. Its arguments part holds on
 because the codec packs a column of numbers at once, and a step that makes `group_guest` loop over the rows.
 
 The calls of the plain runtime share the function's data. In the scientific runtime, `rebuild_guest` builds
-the function anew unless it is certain that no call has changed it. A scientific call whose arguments do not
-`suit_columns` has an arguments part of its own, for which the runtime builds the function.
+the function anew unless it is certain that no call has changed it. Scientific arguments that do not
+`suit_packing` are encoded call by call, and the loop decodes each call's own copy in its turn.
+
+Scientific arguments with steps, such as a class that the function lacks, cannot join the loop. Steps bind
+globals in the function's modules, and a returned pickle names their objects by the position of their part.
+Each call of such a group has its own arguments part, for which the runtime builds the function.
 """
 
 from __future__ import annotations
@@ -20,14 +24,13 @@ from typing import Any, Final
 from noria.work import science_forms
 from noria.work.capture import archive
 from noria.work.capture.buffers import GROUP_BUFFER_MIN, WRAPPER_VALUES_MAX
+from noria.work.guest.container import ARGUMENTS_TAG, parse_part
 from noria.work.guest.encoder import SCALARS, encode
 from noria.work.preludes.bytecode import call_steps, packed, pickled
 from noria.work.science_patches.intent import marks
 
 Calls = Sequence[Sequence[Any]]
 
-SCIENCE_CALLS_MIN: Final = 6
-"""Fewer scientific calls save less fuel than loading the loop costs."""
 VALUES_PER_CALL_MAX: Final = 128
 """This ends the search in arguments that contain themselves."""
 DTYPES: Final = ("bool", "uint8", "int64", "float32", "float64", "complex128")
@@ -41,13 +44,20 @@ def loop_arguments(calls: Calls, fuel: int | None = None, *, is_shared: bool = F
     return range(len(calls)), is_ragged, columns, fuel, is_shared
 
 
+def column_of_parts(parts: Sequence[bytes]) -> bytes:
+    """Join arguments parts without steps into one for the loop, whose only column holds encoded calls."""
+    column = [parse_part(part, ARGUMENTS_TAG)[1] for part in parts]
+    arguments = range(len(column)), True, [column], None, False
+    return archive.pack_arguments((), encode((arguments, {}), limit=sys.maxsize))
+
+
 def with_loop(arguments: bytes, first: int, *, is_science: bool) -> bytes:
     """Add the loop to an arguments part whose steps are numbered from `first`."""
     guests = ("rebuild_guest", "group_guest") if is_science else ("group_guest",)
     return archive.append_steps(arguments, first, partial(_loop_steps, guests))
 
 
-def suit_columns(calls: Calls) -> bool:
+def suit_packing(calls: Calls) -> bool:
     """Return whether scientific calls lose nothing if their arguments are encoded together.
 
     Code must be built for each call, and a large value needs a buffer that units can share. An argument

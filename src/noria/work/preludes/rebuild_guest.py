@@ -39,7 +39,7 @@ def call_apart(function: Any, calls: Any, count: int, harness: Any, group: Any) 
     end = None if tail.fuel is None else group["start"] + tail.fuel
     # The group's last part has the steps that each build needs, without those that install the preludes.
     preludes = science.container.parse_part(tail.calls[-1], science.ARGUMENTS_TAG, len(harness["steps"]))[0]
-    # The client has checked that no argument names a type of integers, which `intent` would search them for.
+    # No packed argument names a type of integers, which `intent` would search the columns for.
     harness["arguments"] = b""
     is_unchanged = _watch(function, harness["program"], harness["steps"])
     numbers: list[Any] = []
@@ -47,7 +47,7 @@ def call_apart(function: Any, calls: Any, count: int, harness: Any, group: Any) 
         # The collections below then visit only what the calls have left, and not all rows and results.
         gc.freeze()
     for number, call in enumerate(calls, 1):
-        value = function(*call)
+        value = function(*(_decode(call, harness) if type(call) is bytes else call))
         if number == count or (end and time.perf_counter_ns() > end):
             break
         is_reusable = is_unchanged and is_unchanged()
@@ -77,6 +77,15 @@ def call_apart(function: Any, calls: Any, count: int, harness: Any, group: Any) 
             function = _build(harness, preludes)
     group["size"] = size
     return value
+
+
+def _decode(call: bytes, harness: Any) -> Any:
+    """Return a new copy of a call's arguments, and let `intent` search only these."""
+    program = harness["program"]
+    harness["arguments"] = call
+    # `intent` keeps its findings for as long as this list is the same object.
+    program.objects = program.objects.copy()
+    return program.value(call)[0]
 
 
 def _build(harness: Any, preludes: Any) -> Any:

@@ -55,7 +55,7 @@ def widens_positions(call: Call) -> bool:
     """Return whether all 32-bit integers in a call's result count as positions."""
     if call.widens_positions is not None:
         return call.widens_positions
-    # Columns name no type, and their packed numbers could match a pattern by chance.
+    # Columns were searched when they were made. Their packed numbers could match a pattern by chance.
     arguments = b"" if call.has_columns else call.pieces[-1]
     return call.runtime == SCIENCE.runtime and not (
         any(_marks_of_function(call.pieces[0])[:2]) or any(marks(arguments, call.pieces[1:-1])[:2])
