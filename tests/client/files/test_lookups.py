@@ -132,7 +132,9 @@ def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define):
 
 def test_a_lambda_is_not_taken_for_its_neighbour_on_the_line(define):
     write_part()
-    misses, finds = define("", "work = lambda n: os.path.exists('none'), lambda n: os.path.exists('parts/part-%d.txt' % n)")
+    misses, finds = define(
+        "", "work = lambda n: os.path.exists('none'), lambda n: os.path.exists('parts/part-%d.txt' % n)"
+    )
     assert not told(lambda: pretend(ExecutorFiles(), misses, 1))
     assert len(told(lambda: pretend(ExecutorFiles(), finds, 1))) == 1
 

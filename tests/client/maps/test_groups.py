@@ -8,6 +8,7 @@ from functools import cache, partial
 
 import numpy as np
 import pytest
+from scipy._lib._util import _FunctionWrapper
 
 from noria.client.calls import PreparedFunction, conclusion
 from noria.client.dispatch.dropped_globals import DroppedGlobals
@@ -198,6 +199,29 @@ def test_each_kind_of_change_is_undone_for_the_next_scientific_call(programs, ac
     call = prepare(make_changer(), SCIENCE).group([(0,), (action,), (0,), (0,)])
     assert call.has_columns
     assert run(programs(SCIENCE), call) == [make_changer()(0)] * 4
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda wrapper: wrapper.args.append(1),
+        lambda wrapper: setattr(wrapper, "f", 1),
+        lambda wrapper: setattr(wrapper, "other", vars(wrapper).pop("args")),
+        lambda wrapper: setattr(wrapper, "__dict__", {}),
+    ],
+)
+def test_a_change_to_an_object_of_a_library_is_undone(programs, change):
+    def look(wrapper, changes):
+        return change(wrapper) if changes else dict(vars(wrapper))
+
+    call = prepare(partial(look, _FunctionWrapper(0, [])), SCIENCE).group([(0,), (1,), (0,), (0,)])
+    sent = {"f": 0, "args": []}
+    assert run(programs(SCIENCE), call) == [sent, None, sent, sent]
+
+
+def test_the_wrapper_of_an_optimiser_is_not_built_for_each_vector(programs):
+    call = prepare(_FunctionWrapper(lambda x: x[0], ()), SCIENCE).group([*zip(np.eye(200))], FUEL_LIMIT)
+    assert programs(SCIENCE).run(with_compiled_extension(call).archive, FUEL_LIMIT).fuel < 200 * 3_000_000
 
 
 @pytest.mark.parametrize("length", [3, 100, 20_000])

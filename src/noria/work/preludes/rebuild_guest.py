@@ -17,6 +17,7 @@ science: Any = sys.modules.get("noria_work.science_guest.harness")
 
 NUMBERS = {int, float, bool, type(None)}
 IMMUTABLE = {*NUMBERS, complex, str, bytes, range, CodeType}
+STATE_HOOKS = {"__slots__", "__new__", "__del__", "__setstate__", "__reduce__", "__reduce_ex__"}
 NUMBER_BYTES_MAX = 32
 """The size that each result in a list of numbers counts as. A larger integer is encoded alone."""
 HEADER_BYTES = 9
@@ -164,11 +165,21 @@ def _mutable_parts(function: Any, program: Any, steps: Any) -> Any:
             holders.append(one)
             # A `partial` refers to its class.
             parts += [part for part in gc.get_referents(one)[:PARTS_MAX] if part is not kind]
+        elif id(kind) in seen and _is_plain_class(kind):
+            # Optimisers wrap the user's function in an instance of such an imported class.
+            holders.append(one)
+            parts += vars(one), *vars(one).values()
         else:
             return None
         if len(parts) >= PARTS_MAX:
             return None
     return (holders, arrays) if sum(one.nbytes for one in arrays) <= ARRAY_BYTES_MAX else None
+
+
+def _is_plain_class(kind: type) -> bool:
+    """Return whether a class is written in Python, and its instances are nothing but their ``__dict__``."""
+    names = vars(kind)
+    return kind.__bases__ == (object,) and "__firstlineno__" in names and STATE_HOOKS.isdisjoint(names)
 
 
 def _is_lasting(program: Any, call: bytes) -> bool:
@@ -178,4 +189,5 @@ def _is_lasting(program: Any, call: bytes) -> bool:
         return True
     callee = program.value(call)[0]
     is_helper = type(callee) is FunctionType and callee.__module__ == "noria_calls"
-    return callee is partial or (is_helper and callee.__name__ == "extend")
+    unpickle = sys.modules["noria_work.science_guest.loader"].unpickle
+    return callee is partial or callee is unpickle or (is_helper and callee.__name__ == "extend")
