@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from noria.bindings.execution_access import TIP_MIN
 from noria.chain.recovery import CLOSED_MAX
 from noria.consensus.weight import bond_weight_limit
+from noria.execution.dev.contracts import CREATE2_DEPLOYER, MULTICALL3
 from noria.execution.spec.chain_spec import ChainSpec, GenesisAccount, SpecError
 from noria.market.miner.payment.batching import COMMIT_GAS, covers
 from noria.node.devnet.founding import MINER_FUNDS, founding_spec
@@ -211,7 +212,7 @@ def test_the_smallest_job_covers_its_gas_from_the_first_block() -> None:
 def test_only_the_founders_have_money_but_an_old_groups_fund_is_accepted() -> None:
     founders = [founder(number) for number in range(3)]
     spec = group_spec("uni", GROUP, 1, founders)
-    assert {address: each.balance for address, each in spec.alloc.items()} == {
+    assert {address: each.balance for address, each in spec.alloc.items() if not each.code} == {
         each.work.miner: MINER_FUNDS + FUND // 3 for each in founders
     }
     shared = {"name": "uni", "chain_id": GROUP.chain_id, "timestamp": 1, "extra_data": b"noria-group"}
@@ -248,7 +249,7 @@ def test_each_founder_can_buy_the_jury_and_the_weight_and_an_invitation_buys_bon
     assert price > 3 * bonds
     # In the largest group, the others have this many times the weight, and a founder that much less money.
     growth = messages.FOUNDERS_MAX // len(BLS)
-    assert growth * price < min(account.balance for account in spec.alloc.values()) // growth
+    assert growth * price < min(spec.alloc[miner.address].balance for miner in spec.miners) // growth
     bought = [wei // spec.parameters.bond_min_wei for wei in (ALLOWANCE, issued.NATIVE_ALLOWANCE)]
     assert bought == [2, 250]
 
@@ -265,3 +266,15 @@ def test_twelve_idle_founders_outweigh_four_busy_ones() -> None:
 def test_the_inactivity_window_outlasts_a_night_and_fits_the_cache() -> None:
     assert PARAMETERS.leak_epochs * PARAMETERS.epoch_slots * PARAMETERS.slot_seconds >= 86_400
     assert PARAMETERS.leak_epochs < CLOSED_MAX * 3 // 4
+
+
+def test_a_group_has_the_true_contracts_of_the_tools_or_none():
+    spec = group_spec("uni", GROUP, 1, [founder(0)])
+    assert {address for address, each in spec.alloc.items() if each.code} == {CREATE2_DEPLOYER, MULTICALL3}
+    older = replace(spec, alloc={address: each for address, each in spec.alloc.items() if not each.code})
+    assert received_spec("uni", older.to_json()) == older
+    assert MULTICALL3.hex().encode() not in older.engine_json()
+    for change in ({"code": b"\0"}, {"balance": 1}):
+        false = replace(spec, alloc={**spec.alloc, MULTICALL3: replace(spec.alloc[MULTICALL3], **change)})
+        with pytest.raises(SpecError, match="its accounts"):
+            received_spec("uni", false.to_json())

@@ -47,7 +47,7 @@ async def test_four_founders_compute_one_public_genesis(room: Room) -> None:
     [spec] = await room.found()
     assert await joining == [spec] * 3
     assert (spec.is_public, spec.parameters, spec.hub, pins_science(spec)) == (True, PUBLIC, MAIN_HUB, True)
-    assert [account.balance for account in spec.alloc.values()] == [40_000_000 * NOR] * 4
+    assert [each.balance for each in spec.alloc.values() if each.balance] == [40_000_000 * NOR] * 4
     assert {(miner.bond, miner.grant) for miner in spec.miners} == {(10_000_000 * NOR, 2 * 10**17)}
     assert ChainSpec.from_json(spec.to_json()) == spec
     assert not missing_forks(spec)

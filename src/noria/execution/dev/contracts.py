@@ -1,10 +1,11 @@
-"""Contracts that Ethereum's tools expect at fixed addresses, and that a new development chain has."""
+"""Contracts that Ethereum's tools expect at fixed addresses, and that every new chain has."""
 
 from __future__ import annotations
 
 from importlib import resources
 from typing import Final
 
+from noria.execution.spec.chain_spec import GenesisAccount
 from noria.primitives.types import Address
 
 CREATE2_DEPLOYER: Final = Address(bytes.fromhex("4e59b44847b379578588920ca78fbf26c0b4956c"))
@@ -23,3 +24,8 @@ def well_known_contracts() -> dict[Address, bytes]:
     """Return the runtime code of each contract by its address."""
     multicall = resources.files("noria.execution").joinpath("artifacts", "Multicall3.hex").read_text()
     return {CREATE2_DEPLOYER: _CREATE2_DEPLOYER_CODE, MULTICALL3: bytes.fromhex(multicall)}
+
+
+def well_known_accounts() -> dict[Address, GenesisAccount]:
+    """Return the contracts for a new specification's ``alloc``. An older one thus keeps its genesis."""
+    return {address: GenesisAccount(nonce=1, code=code) for address, code in well_known_contracts().items()}

@@ -18,7 +18,7 @@ import structlog
 from noria._core import DevEngine, Engine
 from noria.execution.accounts import DEV_ACCOUNTS, DEV_MNEMONIC, MAX_DEV_ACCOUNTS, DevAccount, dev_accounts
 from noria.execution.dev.chain import DevChain
-from noria.execution.dev.contracts import well_known_contracts
+from noria.execution.dev.contracts import well_known_accounts, well_known_contracts
 from noria.execution.dev.rules import DevRules
 from noria.execution.mempool.pool import MempoolLimits
 from noria.execution.spec.chain_spec import DEV_BALANCE, MIN_GAS_LIMIT, ChainSpec, GenesisAccount, dev_spec
@@ -437,7 +437,7 @@ class DevNode:
             spec = dataclasses.replace(spec, timestamp=fork.block.timestamp)
             chain_id = chain_id or fork.block.chain_id
             gas_limit = gas_limit or max(fork.block.gas_limit, MIN_GAS_LIMIT)
-        contracts = {at: GenesisAccount(nonce=1, code=code) for at, code in well_known_contracts().items()}
+        contracts = well_known_accounts()
         fits_proofs = gas_limit is None or gas_limit >= PARENT_GAS_LIMIT_MIN
         return dataclasses.replace(
             spec,

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from noria.chain.genesis_work import GenesisBatch, run_genesis_work
+from noria.execution.dev.contracts import well_known_accounts
 from noria.execution.spec.chain_spec import DEV_GAS_LIMIT, ChainSpec, GenesisAccount
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.genesis import GenesisMiner, GenesisWork, possession_message
@@ -79,6 +80,7 @@ def founding_spec(
     grant = covered * GRANT_PER_COVERED[0] // GRANT_PER_COVERED[1]
     parameters = replace(parameters, bond_per_weight_wei=max(1, parameters.bond_min_wei // covered))
     balances = {founder.work.miner: MINER_FUNDS for founder in founders} | dict(funds)
+    accounts = {address: GenesisAccount(balance=wei) for address, wei in balances.items()}
     return ChainSpec(
         name=name,
         chain_id=chain_id,
@@ -87,7 +89,7 @@ def founding_spec(
         gas_limit=DEV_GAS_LIMIT,
         base_fee_per_gas=QUIET_BASE_FEE,
         extra_data=extra_data,
-        alloc={address: GenesisAccount(balance=wei) for address, wei in balances.items()},
+        alloc=accounts | well_known_accounts(),
         parameters=parameters,
         programs=(Hash32(module().id), *runtime_programs(science=science)),
         miners=tuple(_genesis_miner(founder, parameters, grant) for founder in founders),

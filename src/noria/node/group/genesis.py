@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from noria.execution.dev.contracts import well_known_accounts
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.execution.spec.hub_parameters import GROUP_HUB
 from noria.execution.spec.oracle_parameters import GROUP_ORACLE
@@ -101,7 +102,12 @@ def received_spec(name: str, data: bytes) -> ChainSpec:
     if spec.is_public:
         raise SpecError("it is a public network's, which no invitation joins")
     founders = {miner.address for miner in spec.miners}
-    others = [account.balance for address, account in spec.alloc.items() if address not in founders]
+    contracts = well_known_accounts()
+    others = [
+        account.balance
+        for address, account in spec.alloc.items()
+        if address not in founders and account != contracts.get(address)
+    ]
     # Release 0.2 kept the fund in an account of its own.
     has_old_fund = others == [FUND] and sum(each.balance for each in spec.alloc.values()) < 2 * FUND
     if not founders <= set(spec.alloc) or (others and not has_old_fund):
