@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from typing import Final
 
-from noria._core import child_specification
+from noria._core import Transaction, child_specification
+from noria.execution.contract import ChildPortal, Contract, Gateway
 from noria.execution.dev.contracts import well_known_contracts
 from noria.execution.system_contracts import (
     BURNED,
@@ -39,6 +40,8 @@ MAIN_CONTRACTS: Final = frozenset(Address(BURNED[:-1] + bytes([n])) for n in ran
 _IDS_PER_PARENT: Final = 2**24
 _PARENT_IDS: Final = 2**28 - 2
 """Larger ids of parents wrap around, because wallets refuse chain ids near 2^52."""
+_LIKELY_NUMBERS: Final = range(1_000)
+"""Such a target means a child even if it equals the main chain's id, as 1 does on a fork of Ethereum."""
 
 
 def child_chain_id(parent_chain_id: int, child: int) -> int:
@@ -82,3 +85,33 @@ def wrong_chain_problem(to: bytes | None, value: int, genesis: bytes = FIRST_GEN
         f"{format_data(to)} is a contract of the main chain, and nobody can spend money there on a child: "
         "send the transaction on the main chain"
     )
+
+
+def wrong_target_problem(transaction: Transaction) -> str | None:
+    """Return why a child's direct call of ``send`` would go astray. The frozen contracts accept chain ids."""
+    if transaction.to == GATEWAY:
+        target = _send_target(Gateway, transaction)
+        # The hub pays an unknown target on the main chain, so that chain's id has the intended effect.
+        is_wrong = target >= _IDS_PER_PARENT and not _is_parent_id(target, transaction)
+    elif transaction.to == PORTAL:
+        target = _send_target(ChildPortal, transaction)
+        is_wrong = target not in _LIKELY_NUMBERS and _is_parent_id(target, transaction)
+    else:
+        return None
+    if not is_wrong:
+        return None
+    return (
+        f"the target {target} is a chain id: use 0 for the main chain, or a child's number, which "
+        "`noria child list` shows"
+    )
+
+
+def _send_target(contract: Contract, transaction: Transaction) -> int:
+    """Return the first argument of a call of ``send``, or 0 for another call."""
+    data = bytes.fromhex(json.loads(transaction.to_json())["input"].removeprefix("0x"))
+    arguments = contract.decode_call("send", data)
+    return 0 if arguments is None else int(arguments[0])
+
+
+def _is_parent_id(target: int, transaction: Transaction) -> bool:
+    return child_chain_id(target, 1) // _IDS_PER_PARENT == (transaction.chain_id or 0) // _IDS_PER_PARENT

@@ -15,6 +15,7 @@ from noria.childchain.client.errors import (
     UnknownChild,
     UnsafeRecipient,
 )
+from noria.childchain.client.forcing import enqueue
 from noria.childchain.client.leaving import leave
 from noria.childchain.client.session import open_replica
 from noria.childchain.client.status import read_status
@@ -96,6 +97,7 @@ async def test_unsafe_withdrawals_send_nothing(shop, alice):
         (NOR, bytes(20), None, "nobody can spend"),
         (NOR, FRIEND, shop.child, "already on shop"),
         (NOR, FRIEND, replace(shop.child, number=2), "no child 2"),
+        (NOR, FRIEND, replace(shop.child, number=alice.access.chain_id), "the main chain's id"),
     ]:
         with pytest.raises(ChildError, match=words):
             await withdraw(alice, amount, to, target)
@@ -105,7 +107,8 @@ async def test_unsafe_withdrawals_send_nothing(shop, alice):
 @pytest.mark.long
 async def test_money_moves_to_another_child(shop, alice):
     await shop.parent.transact(shop.parent.keys[5], create_call(), BOND)
-    await await_withdrawal(alice, await withdraw(alice, NOR, FRIEND, replace(shop.child, number=2)))
+    paid = await await_withdrawal(alice, await withdraw(alice, NOR, FRIEND, replace(shop.child, number=2)))
+    assert "in the inbox of child 2" in str(paid)
     till = await read_child(alice.access, 2)
     assert (till.locked, till.entries) == (NOR, 1)
 
@@ -186,3 +189,14 @@ async def test_two_commands_run_on_one_machine(shop, alice):
     arguments = (alice.access, shop.child, alice.report)
     async with open_replica(*arguments) as first, open_replica(*arguments) as second:
         assert first.safe.hash == second.safe.hash == alice.replica.safe.hash
+
+
+async def test_a_chain_id_is_not_forced_and_a_claim_says_where_stray_money_went(shop, alice):
+    targets = (alice.replica.engine.chain_id + 1, 2)
+    stray = [alice.sign(n, GATEWAY, NOR, send_call(target, FRIEND)) for n, target in enumerate(targets)]
+    with pytest.raises(ChildError, match="is a chain id"):
+        await enqueue(alice, stray[0])
+    await shop.serve(*stray)
+    await shop.parent.advance(30)
+    assert ["arrived on the main chain" in str(each) for each in await claim(alice)] == [True, True]
+    assert await alice.access.balance(FRIEND) == 2 * NOR

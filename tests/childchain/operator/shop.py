@@ -32,7 +32,7 @@ class Shop:
         self.chain_id = child_chain_id(parent.access.chain_id, 1)
 
     @asynccontextmanager
-    async def node(self, machine="first", *, key=OWNER, policy=POLICY, upstream=None):
+    async def node(self, machine="first", *, key=OWNER, policy=POLICY, upstream=None, archive=False):
         """Run a node. Leaving the block commits nothing, like a crash."""
         config = ChildConfig(
             child=1,
@@ -40,6 +40,7 @@ class Shop:
             key=key,
             policy=policy,
             upstream=upstream,
+            archive=archive,
             clock=lambda: self.parent.now() + self.skew,
         )
         async with open_child(self.parent.access, config) as node:

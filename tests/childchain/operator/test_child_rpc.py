@@ -6,6 +6,8 @@ import msgspec
 import pytest
 from eth_account import Account
 
+from noria.childchain.client.errors import ChildError
+from noria.childchain.client.payments import sign_payment
 from noria.childchain.hub import calls
 from noria.childchain.messages import Message
 from noria.childchain.operator.signed_blocks import FalseAnnouncement, FollowerHead, sign_page
@@ -155,13 +157,22 @@ async def test_a_follower_forwards_and_shows_signed_blocks_until_they_expire(sho
         serving(follower) as rpc,
     ):
         for nonce in range(2):
-            await rpc("eth_sendRawTransaction", hexed(shop.sign(ALICE, nonce, value=1)))
+            raw = hexed(shop.sign(ALICE, nonce, value=1))
+            sent = await rpc("eth_sendRawTransaction", raw)
+            assert await rpc("eth_getRawTransactionByHash", sent) == raw
+            assert (await rpc("eth_getTransactionByHash", sent))["blockNumber"] is None
             assert await rpc("eth_getTransactionCount", hexed(ALICE.address), "pending") == hex(nonce + 1)
             assert await follower.upstream.fetch()
             await follower.step()
         assert not await follower.upstream.fetch()
         assert (await tags(rpc), balance(follower, BOB)) == ([3, 1, 0], 2)
         assert await rpc("eth_gasPrice") == await operator("eth_gasPrice")
+        assert (await rpc("eth_getTransactionByHash", sent))["blockNumber"] == "0x3"
+        replaced = await rpc("eth_sendRawTransaction", hexed(shop.sign(ALICE, 5)))
+        await operator("eth_sendRawTransaction", hexed(shop.sign(ALICE, 5, tip=2 * TIP, fee=4 * TIP)))
+        assert await rpc("eth_getTransactionByHash", replaced) is None
+        with pytest.raises(ChildError, match=r"needs up to .* for gas; `noria child deposit`"):
+            await sign_payment(upstream, BOB, ALICE.address, 0, b"", gas=21_000)
         await shop.parent.advance(HUB.force_seconds)
         await follower.step()
         assert not await follower.upstream.fetch()

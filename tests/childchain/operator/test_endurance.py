@@ -87,6 +87,10 @@ async def test_pruning_keeps_proofs_messages_and_receipts(shop, monkeypatch):
         assert engine.first_state == node.replica.final.number == 5
         assert node.finalized() == node.replica.final.hash
         assert engine.count_nodes()[0] < nodes
+    async with shop.node("archive", key=None, policy=None, archive=True) as archive:
+        kept = archive.chain.engine
+        assert archive.replica.final.number >= 5
+        assert kept.account(kept.canonical_hash(1), ALICE.address).balance == 100 * NOR
     async with shop.node() as node:
         await shop.pay(node, ALICE, 4, **withdrawal)
         assert view.message_proof(node, 4)["value"] == hex(NOR)

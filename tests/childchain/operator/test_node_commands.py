@@ -33,7 +33,8 @@ def test_a_newcomer_starts_a_child_and_recovers_its_only_bond(machine, tmp_path)
     refused(machine, 2, "choose 2000000 to 20000000", "start", "shop", "--rate", "5")
     refused(machine, 2, "0 to 9999, or final", "start", "shop", "--confirmations", "soon")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
-    with running(machine, "start", "shop", "--confirmations", "final") as (_, shop):
+    options = ("--confirmations", "final", "--data-dir", tmp_path / "blocks")
+    with running(machine, "start", "shop", *options) as (_, shop):
         assert rpc(shop["url"], "eth_getBlockByNumber", "0x0", False)["hash"] == "0x" + PORTAL_GENESIS.hex()
         assert rpc(shop["url"], "eth_chainId") == hex(shop["chain_id"])
         assert "2,000,000 gas per second" in noria("child", "status", "shop", environment=machine).stdout
@@ -62,7 +63,7 @@ def test_a_retired_operator_is_advised_to_leave_only_with_more_than_the_fee():
 
 
 @pytest.mark.soak
-def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine):
+def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine, tmp_path):
     refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
     refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-seconds", "nan")
     refused(machine, 1, "cannot listen", "start", "shop", "--port", machine["NORIA_NODE"].rpartition(":")[2])
@@ -74,10 +75,15 @@ def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine):
         assert first["child"] == second["child"] == 1
         process.terminate()
         assert process.wait() == 0
-    retired = json.loads(noria("child", "retire", "shop", "--json", environment=machine).stdout)
+    lost = ("retire", "shop", "--data-dir", tmp_path / "empty")
+    refused(machine, 1, "could undo confirmed payments", *lost)
+    retired = json.loads(noria("child", *lost, "--discard-uncommitted", "--json", environment=machine).stdout)
     assert (retired["child"], retired["account"]) == (1, first["operator"])
     assert int(retired["balance_wei"]) // 10**16 == 109_999
     refused(machine, 1, "noria child take shop", "start", "shop")
-    with running(machine, "take", "shop"), running(machine, "follow", "1", "--challenge") as (_, follower):
+    with (
+        running(machine, "take", "shop"),
+        running(machine, "follow", "1", "--challenge", "--archive") as (_, follower),
+    ):
         assert follower["operator"] == first["operator"]
         assert rpc(follower["url"], "noria_child")["role"] == "follower"

@@ -11,6 +11,7 @@ from noria.bindings.sending import TransactionReverted
 from noria.childchain.client.entries import entry_price, pay_entry, try_free
 from noria.childchain.client.errors import ClaimRefused, OperatorFailed
 from noria.childchain.client.forcing import await_entry
+from noria.childchain.client.names import NUMBERS
 from noria.childchain.client.payments import reach_operator
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
@@ -18,6 +19,7 @@ from noria.childchain.follower.service import LEAVER_DUTIES, Duty, Follower
 from noria.childchain.follower.waits import Wait, message_wait
 from noria.childchain.hub.calls import claim_call
 from noria.childchain.hub.periods import window_end
+from noria.childchain.hub.views import read_child
 from noria.childchain.messages import Message
 from noria.execution.system_contracts import PORTAL
 from noria.primitives.addresses import checksum_address
@@ -33,15 +35,36 @@ COMMIT_SECONDS: Final = 3600
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A withdrawal that the hub has paid out in the main chain's `transaction`."""
+    """A withdrawal that the hub has paid out in the main chain's `transaction`.
+
+    If it `is_redirected`, no child had the number that the message names, so the hub paid on the main chain.
+    """
 
     message: Message
     transaction: Hash32
+    is_redirected: bool = False
 
     def __str__(self) -> str:
         message = self.message
-        place = f"in the inbox of child {message.chain}" if message.chain else "on the main chain"
-        return f"{exact_amount(message.value)} arrived {place} for {checksum_address(message.to)}"
+        is_on_child = _names_child(message) and not self.is_redirected
+        place = f"in the inbox of child {message.chain}" if is_on_child else "on the main chain"
+        cause = f", because no child had the number {message.chain}" if self.is_redirected else ""
+        return f"{exact_amount(message.value)} arrived {place} for {checksum_address(message.to)}{cause}"
+
+
+async def read_claim(session: Session, message: Message, transaction: Hash32) -> Claim:
+    """Find out where the main chain's `transaction` has paid a message."""
+    if not _names_child(message):
+        return Claim(message, transaction)
+    if message.chain not in NUMBERS or (target := await read_child(session.access, message.chain)) is None:
+        return Claim(message, transaction, is_redirected=True)
+    paid = await session.access.result(transaction)
+    return Claim(message, transaction, is_redirected=paid is not None and paid.block_number < target.created)
+
+
+def _names_child(message: Message) -> bool:
+    """`Portal` puts a letter's hash in place of the chain."""
+    return message.chain != 0 and message.sender != PORTAL
 
 
 async def claim(session: Session, index: int | None = None, *, wait: bool = False) -> list[Claim]:
@@ -82,7 +105,7 @@ async def advance_claim(session: Session, follower: Follower, index: int) -> Cla
             raise ClaimRefused(f"withdrawal {index} has a false outbox root: claim it after the next batch")
         raise _missing(session, f"no withdrawal {index}")
     if (paid := session.history.claimed_in(index)) is not None:
-        return Claim(proof.message, paid)
+        return await read_claim(session, proof.message, paid)
     if not proof.is_final:
         due = window_end(replica.terms, proof.batch).time + OPERATOR_FIRST_SECONDS
         if session.history.operator is None or session.now() >= due:
@@ -99,7 +122,7 @@ async def advance_claim(session: Session, follower: Follower, index: int) -> Cla
             f"withdrawal {index} cannot be paid to {checksum_address(proof.message.to)}: {error}; claim it "
             "again when the recipient accepts payments"
         ) from error
-    return Claim(proof.message, result.transaction)
+    return await read_claim(session, proof.message, result.transaction)
 
 
 async def _send_claim(session: Session, message: Message, call: bytes) -> TransactionResult:

@@ -14,7 +14,7 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait, entry_wait
-from noria.childchain.genesis import wrong_chain_problem
+from noria.childchain.genesis import wrong_chain_problem, wrong_target_problem
 from noria.childchain.hub.calls import deposit_call, force_call, halt_call
 from noria.childchain.hub.periods import force_end
 from noria.childchain.hub.prices import GAS_MONEY_WEI
@@ -208,6 +208,8 @@ def _check(session: Session, transaction: Transaction) -> None:
             "split the call"
         )
     if problem := wrong_chain_problem(transaction.to, transaction.value, session.replica.engine.genesis_hash):
+        raise ChildError(problem)
+    if problem := wrong_target_problem(transaction):
         raise ChildError(problem)
     _check_gas(transaction.gas_limit)
     check_child_transaction(transaction)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from noria.childchain.client.claims import Claim, advance_claim
+from noria.childchain.client.claims import Claim, advance_claim, read_claim
 from noria.childchain.client.entries import entry_price
 from noria.childchain.client.errors import ClaimRefused, LeftOut
 from noria.childchain.client.forcing import USUAL_ROOM, await_entry, enqueue, sign_forced
@@ -143,11 +143,11 @@ class _LeaveProcedure:
     async def _finish(self, follower: Follower) -> Departure | Wait:
         session = self._session
         await follower.settle()  # Collects what the hub owes for escapes and challenges.
-        claims = tuple(
-            Claim(message, paid)
+        claims = [
+            await read_claim(session, message, paid)
             for index in sorted(self._seen)
             if (message := session.replica.message(index)) and (paid := session.history.claimed_in(index))
-        )
+        ]
         problems = list(self._refused.values())
         is_unclaimed = any(each.index not in self._refused for each in self._holdings.unclaimed())
         if is_unclaimed or await self._has_money():
@@ -157,4 +157,4 @@ class _LeaveProcedure:
                 f"the inbox is long, so forcing costs {format_amount(await entry_price(session, USUAL_ROOM))}"
                 f", which is more than the balance: run {session.command('leave')} again when it is shorter"
             )
-        return self._own_challenge() or Departure(claims, self._holdings.spendable(), tuple(problems))
+        return self._own_challenge() or Departure(tuple(claims), self._holdings.spendable(), tuple(problems))

@@ -67,7 +67,10 @@ def lookup_child(parent: bytes, reference: str | int) -> KnownChild | None:
     text = str(reference)
     if _NUMBER.fullmatch(text):
         if int(text) not in NUMBERS:
-            raise InvalidChildName(f"{text} is not a child's number: use one from 1 to {NUMBERS[-1]}")
+            raise InvalidChildName(
+                f"{text} is not a child's number: use one from 1 to {NUMBERS[-1]}, as `noria child list` "
+                "shows it, and not a chain id"
+            )
         return _read(parent, int(text))
     check_name(text)
     return next((child for child in known_children(parent) if child.name == text), None)

@@ -100,6 +100,11 @@ async def sign_payment(
             f"{exact_amount(max_fee)} "
             "(--max-fee)"
         )
+    if not value and fee > balance:
+        raise ChildError(
+            f"according to the operator, {checksum_address(key.address)} has {exact_amount(balance)} on the "
+            f"child, but needs up to {exact_amount(fee)} for gas; `noria child deposit` adds money"
+        )
     if value + fee > balance:
         raise ChildError(
             f"according to the operator, {checksum_address(key.address)} has {exact_amount(balance)} on the "

@@ -40,6 +40,11 @@ _T = TypeVar("_T")
 async def final_child(access: ParentAccess, child: KnownChild) -> ChildState:
     """Return a child's state in the hub. Raise `UnknownChild` unless its creation is final."""
     state = await read_child(access, child.number)
+    if state is None and child.number == access.chain_id:
+        raise UnknownChild(
+            f"{child.number} is the main chain's id, and no child's number: name no child to use the main "
+            "chain, or one that `noria child list` shows"
+        )
     if state is None:
         raise UnknownChild(f"this network has no child {child.number}: `noria child list` shows its children")
     if state.created > await access.finalised_number():

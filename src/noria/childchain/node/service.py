@@ -54,6 +54,8 @@ class ChildConfig:
         Makes the node the operator. It needs `key`.
     upstream
         For a follower: the operator's RPC, which supplies uncommitted blocks and receives transactions.
+    archive
+        Whether the node keeps every state.
     clock
         Returns the Unix time.
     """
@@ -63,6 +65,7 @@ class ChildConfig:
     key: PrivateKey | None = None
     policy: Policy | None = None
     upstream: OperatorRpc | None = None
+    archive: bool = False
     clock: Callable[[], float] = time.time
 
 
@@ -197,6 +200,11 @@ async def open_child(
     async with AsyncExitStack() as stack:
         replica = await _open_replica(access, config.child, config.folder, operates=config.policy is not None)
         await stack.enter_async_context(replica)
+        replica.is_archive = config.archive
+        if config.archive and (first := replica.engine.first_state):
+            _log.warning(
+                "archive_incomplete", first_state=first, remedy="name an empty folder with --data-dir"
+            )
         replica.capacity.alarm = lambda reason: _log.error("child_at_risk", reason=reason)
         await _despite_reorganisations(lambda: replica.sync(progress))
         # From now on the head moves only together with the mempool.

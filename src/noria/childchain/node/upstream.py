@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final, Protocol
 
 import structlog
 
+from noria._core import InvalidTransaction, Transaction, decode_transaction
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.operator.signed_blocks import FalseAnnouncement, FollowerHead, SignedBlock
 from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
 from noria.primitives.hashes import keccak256
-from noria.primitives.hexes import format_data
+from noria.primitives.hexes import format_data, parse_data
 
 POLL_SECONDS: Final = 1.0
 PAUSE_SECONDS: Final = 0.02
+FORWARDED_MAX: Final = 8_192
+"""Hashes that a follower remembers. It needs each only until the block arrives, usually within a second."""
 
 _log = structlog.get_logger(__name__)
 
@@ -47,6 +51,7 @@ class Upstream:
         self._chain = chain
         self._head = head
         self._stepping = stepping
+        self._forwarded: deque[bytes] = deque(maxlen=FORWARDED_MAX)
 
     async def run(self) -> None:
         """Fetch blocks until cancelled."""
@@ -79,7 +84,29 @@ class Upstream:
         for raw in raws:
             try:
                 await self.rpc.send(raw)
-                outcomes.append(keccak256(raw))
+                transaction_hash = keccak256(raw)
+                self._forwarded.append(transaction_hash)
+                outcomes.append(transaction_hash)
             except ChainAccessError as error:
                 outcomes.append(RejectedTransaction("forwarding", str(error)))
         return outcomes
+
+    async def forwarded(self, transaction_hash: bytes) -> Transaction | None:
+        """Return a transaction that this node has forwarded, or raise `ChainAccessError`.
+
+        Only the operator knows whether it has been replaced since, so the follower keeps no copy.
+        """
+        if transaction_hash not in self._forwarded:
+            return None
+        raw = await self.rpc.ask(
+            "eth_getRawTransactionByHash", format_data(transaction_hash), kind=str | None
+        )
+        if raw is None:
+            return None
+        try:
+            transaction = decode_transaction(parse_data(raw))
+        except (ValueError, InvalidTransaction) as error:
+            raise ChainAccessError("it sent a malformed transaction") from error
+        if transaction.hash != transaction_hash:
+            raise ChainAccessError("it sent another transaction")
+        return transaction

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from noria._core import Engine, InvalidTransaction, Transaction, check_child_transaction
-from noria.childchain.genesis import FIRST_GENESIS, wrong_chain_problem
+from noria.childchain.genesis import FIRST_GENESIS, wrong_chain_problem, wrong_target_problem
 from noria.childchain.operator.building import Branch
 from noria.childchain.operator.trial_budget import TrialBudget
 from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
@@ -33,6 +33,8 @@ class ChildMempool(Mempool):
         except InvalidTransaction as error:
             raise RejectedTransaction(*error.args) from None
         if problem := wrong_chain_problem(transaction.to, transaction.value, self.genesis):
+            raise RejectedTransaction("wrong-chain", problem)
+        if problem := wrong_target_problem(transaction):
             raise RejectedTransaction("wrong-chain", problem)
         # The tip cap alone proves nothing: a low fee cap would reduce what the operator receives.
         tip = transaction.effective_tip(base_fee)

@@ -15,6 +15,7 @@ from noria.childchain.operator.anchors import ANCHOR_DEPTH_MAX, Anchor, ParentCl
 from noria.childchain.operator.backlog import Announced, canonical_after, fork_point, replay
 from noria.childchain.operator.building import Branch
 from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.operator.outcomes import changed_outcomes
 from noria.childchain.operator.policy import Policy
 from noria.childchain.replica.chain import Replica
 from noria.execution.chain import TRANSFER_GAS
@@ -22,6 +23,7 @@ from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
 from noria.primitives.types import Address
 
+LOGGED_HASHES: Final = 10
 ANSWER_SECONDS: Final = 5.0
 """Longest wait of `Sequencer.submit` for a block."""
 
@@ -277,12 +279,19 @@ class Sequencer:
         stay canonical meanwhile, so a crash loses nothing.
         """
         engine = self._chain.engine
-        count = 0
-        for block_hash in canonical_after(engine, fork_point(engine, base).number):
+        abandoned = list(canonical_after(engine, fork_point(engine, base).number))
+        for block_hash in abandoned:
             branch.add_transactions(engine.transactions(block_hash) or [])
-            count += 1
-        if count:
-            _log.warning("blocks_replaced", count=count, reason=reason, left_out=len(branch.rejected))
+        if abandoned:
+            changed = changed_outcomes(engine, abandoned, (block.header.hash for block in branch.blocks))
+            _log.warning(
+                "blocks_replaced",
+                count=len(abandoned),
+                reason=reason,
+                left_out=len(branch.rejected),
+                changed=len(changed),
+                first_changed=changed[:LOGGED_HASHES],
+            )
 
     def _branch(self, parent: Header, anchor: Anchor) -> Branch:
         return Branch(self._chain.engine, parent, anchor, self._clock.now(), self._operator)

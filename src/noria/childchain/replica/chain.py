@@ -103,6 +103,8 @@ class Replica:
         What the hub lets the child commit.
     capacity
         Warns if this machine cannot keep up with the child.
+    is_archive
+        Set it before `sync` to keep every state.
     adopt
         Is awaited with `safe` in the first `sync`, and whenever `safe` moves. By default it sets the engine's
         head. An owner that adds uncommitted blocks replaces it.
@@ -120,6 +122,7 @@ class Replica:
         self.safe = self.final = self._header(None)
         self.fault: Fault | None = None
         self.unprovable: Fault | None = None
+        self.is_archive = False
         self.adopt: Callable[[Header], Awaitable[None]] = self._set_head
         self._trusts_store = trusts_store
         self._adopted: bytes | None = None
@@ -406,7 +409,7 @@ class Replica:
         if safe.hash != self._adopted:
             await self.adopt(safe)
             self._adopted = safe.hash
-        if (goal := prune_goal(self.engine, self.final)) is not None:
+        if not self.is_archive and (goal := prune_goal(self.engine, self.final)) is not None:
             await self.in_thread(prune_states, self.engine, goal)
         self.capacity.update(None if self.fault else self.history.batch(self.safe_count + 1))
 

@@ -35,5 +35,6 @@ def transfer_fields(transfer: Transfer) -> dict[str, object]:
 
 
 def claim_fields(claim: Claim) -> dict[str, object]:
-    """Describe a claim."""
-    return message_fields(claim.message) | {"transaction": claim.transaction}
+    """Describe a claim. `chain` is where the money has arrived."""
+    chain = 0 if claim.is_redirected else claim.message.chain
+    return message_fields(claim.message) | {"chain": chain, "transaction": claim.transaction}

@@ -89,6 +89,9 @@ def follow(
             metavar="URL",
         ),
     ] = None,
+    archive: Annotated[
+        bool, typer.Option("--archive", help="Keep every state, for old calls and traces.")
+    ] = False,
     serving: Serving,
     data_dir: DataDirOption = None,
     keys: KeyOptions,
@@ -110,7 +113,8 @@ def follow(
         async with connected(parent, pays=challenge, child=child) as access, AsyncExitStack() as stack:
             if upstream is not None:
                 stack.push_async_callback(upstream.close)
-            await child_roles.follow(access, child, key, upstream, announcing_server(serving, data_dir))
+            server = announcing_server(serving, data_dir)
+            await child_roles.follow(access, child, key, upstream, server, archive=archive)
 
     child_server.run(watch(), log_level)
 
@@ -151,6 +155,13 @@ def retire(
     child: ChildArgument,
     parent: ParentOption = None,
     data_dir: DataDirOption = None,
+    discards: Annotated[
+        bool,
+        typer.Option(
+            "--discard-uncommitted",
+            help="Retire without the operator's folder, and undo its uncommitted payments.",
+        ),
+    ] = False,
     keys: KeyOptions,
     log_level: LogLevelOption = "info",
 ) -> CliOutput:
@@ -168,7 +179,7 @@ def retire(
     async def resign() -> CliOutput:
         async with connected(parent, pays=True, child=child) as access:
             known = find_child(access.genesis_root, child)
-            retired = await child_roles.retire(access, known, key, data_dir, print_step)
+            retired = await child_roles.retire(access, known, key, data_dir, print_step, discards=discards)
             return await describe_retirement(access, known, key.address, retired)
 
     return child_server.run(resign(), log_level)

@@ -14,7 +14,11 @@ from noria.cli.shared.server_options import AllowedHostOption, CorsOption, HostO
 from noria.operate.servers.child_settings import FIRST_PORT, HOST, OperatorTerms, RpcListenAddress
 
 DataDirOption = Annotated[
-    Path | None, typer.Option(help="Folder for the child's chain.", show_default="in your data folder")
+    Path | None,
+    typer.Option(
+        help="Folder for the child's chain.",
+        show_default="an operator's previous one, else in your data folder",
+    ),
 ]
 RateOption = Annotated[
     int | None,

@@ -40,8 +40,14 @@ from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.execution.chain import TRANSACTION_GAS_CAP
+from noria.operate.servers.child_folders import (
+    check_has_last_blocks,
+    check_nothing_uncommitted,
+    folder_of,
+    other_operator_folder,
+)
 from noria.operate.servers.child_relayer import dismiss
-from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, folder_of, lines_to, state_of
+from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, lines_to, state_of
 from noria.operate.servers.child_settings import OperatorTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, parse_amount
@@ -133,6 +139,10 @@ async def start(
         )
     policy = await _policy(access, terms, limits)
     config = _operator_config(child, server.data_dir, key, policy)
+    if last := other_operator_folder(child, config.folder):
+        server.report(
+            Step(f"warning: the operator last ran in {last}; blocks that only that folder has are lost")
+        )
     await server.serve(access, child, config, terms.relayer_money)
 
 
@@ -160,39 +170,58 @@ async def take(
 
 
 async def follow(
-    access: RpcAccess, reference: str, key: PrivateKey | None, upstream: RpcAccess | None, server: ChildServer
+    access: RpcAccess,
+    reference: str,
+    key: PrivateKey | None,
+    upstream: RpcAccess | None,
+    server: ChildServer,
+    *,
+    archive: bool = False,
 ) -> None:
     """Follow a child. With a key, challenge false blocks and prove true ones.
 
-    `upstream` is the operator's RPC, which supplies uncommitted blocks and takes transactions.
+    `upstream` is the operator's RPC, which supplies uncommitted blocks and takes transactions. An `archive`
+    keeps every state.
     """
     child = find_child(access.genesis_root, reference)
     await state_of(access, child)
+    folder = folder_of(child, server.data_dir, "follower")
+    await check_nothing_uncommitted(access, child, folder)
     if key is not None:
         deposit = challenge_deposit((await access.head()).base_fee)
         await _provide(access, key, deposit, "a challenge", server.report)
-    folder = folder_of(child, server.data_dir, "follower")
-    config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream)
+    config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream, archive=archive)
     await server.serve(access, child, config)
 
 
 async def retire(
-    access: RpcAccess, child: KnownChild, key: PrivateKey, data_dir: Path | None, report: Report
+    access: RpcAccess,
+    child: KnownChild,
+    key: PrivateKey,
+    data_dir: Path | None,
+    report: Report,
+    *,
+    discards: bool = False,
 ) -> RetiredOperatorFunds | None:
     """Commit the last blocks, resign, and collect the bond and the message relayer's money.
 
     Return None if the account had no bond left, so that only the message relayer's money has returned.
+    Unless it `discards` uncommitted blocks, raise `OperationError` if the folder may lack some.
     """
     account = checksum_address(key.address)
     state = await state_of(access, child)
+    folder = folder_of(child, data_dir, "operator")
+    if not discards:
+        check = check_has_last_blocks if state.operator == key.address else check_nothing_uncommitted
+        await check(access, child, folder)
     if state.bond_owner != key.address and not await read_owed(access, key.address):
-        if await dismiss(access, child, key, folder_of(child, data_dir, "operator"), report):
+        if await dismiss(access, child, key, folder, report):
             return None
         raise OperationError(
             f"{account} has no bond on {child.label}: it was returned or slashed, or another key has it"
         )
     policy = await _policy(access, OperatorTerms(), await read_limits(access, child.number))
-    config = _operator_config(child, data_dir, key, policy)
+    config = _operator_config(child, folder, key, policy)
     async with open_child(access, config, lines_to(report)) as node:
         assert node.sender is not None
         assert node.operator is not None

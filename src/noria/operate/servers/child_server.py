@@ -18,7 +18,7 @@ import uvloop
 
 from noria._core import StoreLocked
 from noria.bindings.access import Head
-from noria.childchain.client.names import KnownChild, child_folder, remember_child
+from noria.childchain.client.names import KnownChild, remember_child
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
 from noria.childchain.follower.waits import Wait
@@ -26,6 +26,7 @@ from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.node.service import ChildConfig, ChildNode, open_child
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.logs import configure_logging
+from noria.operate.servers.child_folders import remember_folder
 from noria.operate.servers.child_relayer import hire
 from noria.operate.servers.child_settings import FIRST_PORT, RpcListenAddress
 from noria.operate.version import client_version
@@ -91,11 +92,6 @@ def run(role: Coroutine[Any, Any, _T], log_level: str, owner: int | None = None)
         ) from error
 
 
-def folder_of(child: KnownChild, data_dir: Path | None, role: str) -> Path:
-    """Return the node's folder."""
-    return child_folder(child.parent, child.number) / role if data_dir is None else data_dir.expanduser()
-
-
 async def state_of(access: RpcAccess, child: KnownChild) -> ChildState:
     """Return the hub's record of a child, or raise `OperationError`."""
     if (state := await read_child(access, child.number)) is None:
@@ -141,6 +137,7 @@ class ChildServer:
             relayer = await hire(node, relayer_money, self.report)
             server = await _listen(node, child, self.listening)
             try:
+                remember_folder(child, config.folder, "follower" if node.operator is None else "operator")
                 if node.operator is not None:
                     remember_child(replace(child, url=server.http_url))
                 for number in _SIGNALS:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from msgspec import Raw
 
+from noria._core import Transaction
 from noria.bindings.access import ChainAccessError
 from noria.childchain.node import view
 from noria.childchain.node.service import ChildNode
@@ -17,6 +18,7 @@ from noria.rpc.context import Context
 from noria.rpc.errors import EXECUTION_REVERTED, SERVER_ERROR, RpcError, server_error
 from noria.rpc.methods import dev, eth, eth_state, registry_for
 from noria.rpc.params import (
+    DATA,
     HASH,
     LATEST,
     QUANTITY,
@@ -36,6 +38,7 @@ from noria.rpc.params import (
 from noria.rpc.registry import Registry
 
 registry: Final = Registry()
+_T = TypeVar("_T")
 
 
 def child_registry() -> Registry:
@@ -51,7 +54,7 @@ def _child(context: Context) -> ChildNode:
     return child
 
 
-async def _from_operator(request: Awaitable[int]) -> int:
+async def _from_operator(request: Awaitable[_T]) -> _T:
     try:
         return await request
     except ChainAccessError as error:
@@ -115,6 +118,29 @@ async def send_raw_transaction(context: Context, transaction: DataArg) -> str:
     if isinstance(answer, RpcError):
         raise answer
     return answer
+
+
+async def _forwarded(context: Context, transaction_hash: bytes) -> Transaction | None:
+    upstream = _child(context).upstream
+    return None if upstream is None else await _from_operator(upstream.forwarded(transaction_hash))
+
+
+@registry.method("eth_getTransactionByHash", nullable(an_object("Transaction")))
+async def get_transaction_by_hash(context: Context, transaction_hash: HashArg) -> Raw | None:
+    """Return a transaction of the canonical chain or of the mempool, or one that this node has forwarded."""
+    found: Raw | None = eth.get_transaction_by_hash(context, transaction_hash)
+    if found is None and (pending := await _forwarded(context, transaction_hash)):
+        return Raw(pending.to_json())
+    return found
+
+
+@registry.method("eth_getRawTransactionByHash", nullable(DATA))
+async def get_raw_transaction_by_hash(context: Context, transaction_hash: HashArg) -> str | None:
+    """Return the transaction of ``eth_getTransactionByHash`` in its network encoding."""
+    found: str | None = eth.get_raw_transaction_by_hash(context, transaction_hash)
+    if found is None and (pending := await _forwarded(context, transaction_hash)):
+        return "0x" + pending.raw.hex()
+    return found
 
 
 @registry.method("eth_getTransactionCount", QUANTITY)

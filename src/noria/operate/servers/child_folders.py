@@ -1,0 +1,121 @@
+"""The folders of a child's nodes, and the checks that keep a wrong one from undoing payments.
+
+Until its commit, a confirmed payment exists only in the operator's folder. Each machine therefore remembers
+that folder, and each folder the role of its last node. Releases up to 0.5.0 recorded neither.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, Literal
+
+from noria.bindings.access import ParentAccess
+from noria.childchain.client.errors import OperatorFailed
+from noria.childchain.client.names import KnownChild, child_folder
+from noria.childchain.client.payments import reach_operator
+from noria.childchain.genesis import child_chain_id
+from noria.childchain.replica.chain import Replica
+from noria.client.providers.network_access import ADVISORY_SECONDS
+from noria.primitives.disk.files import write_atomically
+from noria.primitives.errors import OperationError
+from noria.primitives.hexes import format_data
+
+FolderRole = Literal["operator", "follower"]
+ROLE_FILE: Final = "role"
+
+
+def folder_of(child: KnownChild, data_dir: Path | None, role: FolderRole) -> Path:
+    """Return a node's folder. By default, an operator continues where it last ran on this machine."""
+    if data_dir is not None:
+        return data_dir.expanduser()
+    default = child_folder(child.parent, child.number) / role
+    if role == "follower":
+        return default
+    return other_operator_folder(child, default) or default
+
+
+def remember_folder(child: KnownChild, folder: Path, role: FolderRole) -> None:
+    """Record the role of a folder that a node has opened."""
+    write_atomically(folder / ROLE_FILE, role.encode(), sync="folder")
+    if role == "operator":
+        record = _record(child)
+        record.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(record, os.fsencode(folder.resolve()), sync="folder", shared=True)
+
+
+def other_operator_folder(child: KnownChild, folder: Path) -> Path | None:
+    """Return the folder in which this machine last operated a child, unless it is `folder` or is gone."""
+    if not (name := _read(_record(child))):
+        return None
+    last = Path(name)
+    if _read(last / ROLE_FILE) != "operator" or (folder.exists() and last.samefile(folder)):
+        return None
+    return last
+
+
+async def check_has_last_blocks(access: ParentAccess, child: KnownChild, folder: Path) -> None:
+    """Raise `OperationError` if the operator may have confirmed blocks that `folder` lacks."""
+    if await _is_operator_running(access, child):
+        raise OperationError(f"the operator of {child.label} is already running, so stop it first")
+    if doubt := await _doubt(access, child, folder):
+        raise OperationError(
+            f"retiring from {folder} could undo confirmed payments, because {doubt}: name the operator's "
+            "folder with --data-dir, or add --discard-uncommitted if that folder is lost"
+        )
+
+
+async def check_nothing_uncommitted(access: ParentAccess, child: KnownChild, folder: Path) -> None:
+    """Raise `OperationError` if `folder` has an operator's uncommitted blocks, which other roles drop."""
+    if _read(folder / ROLE_FILE) != "operator":
+        return
+    async with await Replica.open(access, child.number, folder) as replica:
+        await replica.history.sync()
+        batch = replica.history.last_batch
+        committed = 0 if batch is None else batch.last
+        if replica.history.operator is not None and replica.engine.head.number > committed:
+            raise OperationError(
+                f"{folder} holds an operator's uncommitted blocks, which this command would undo: commit "
+                f"them with `noria child start {child.reference}`, or name another folder with --data-dir"
+            )
+
+
+async def _doubt(access: ParentAccess, child: KnownChild, folder: Path) -> str | None:
+    if last := other_operator_folder(child, folder):
+        return f"the operator last ran in {last}"
+    if not (folder / "chain").exists():
+        return "it holds no chain"
+    if _read(folder / ROLE_FILE) == "follower":
+        return "it belongs to a follower"
+    async with await Replica.open(access, child.number, folder) as replica:
+        # The replica itself must not sync, or a stale folder would pass at the second attempt.
+        await replica.history.sync()
+        batch = replica.history.last_batch
+        if batch is not None and replica.engine.header(batch.last_hash) is None:
+            return f"batch {batch.n} was committed from another folder"
+    return None
+
+
+async def _is_operator_running(access: ParentAccess, child: KnownChild) -> bool:
+    """Return whether the operator answers at its URL. Silence proves nothing."""
+    chain_id = child_chain_id(access.chain_id, child.number)
+    with suppress(OperatorFailed, TimeoutError):
+        async with asyncio.timeout(ADVISORY_SECONDS), reach_operator(child, chain_id) as node:
+            status = await node.ask("noria_child", kind=dict[str, Any])
+            # All development chains have one chain id, and their children use the same ports.
+            is_same_child = status.get("parentGenesisRoot") == format_data(child.parent)
+            return bool(is_same_child and status.get("role") == "operator")
+    return False
+
+
+def _record(child: KnownChild) -> Path:
+    return child_folder(child.parent, child.number) / "operator-folder"
+
+
+def _read(file: Path) -> str | None:
+    try:
+        return os.fsdecode(file.read_bytes())
+    except (FileNotFoundError, NotADirectoryError):
+        return None
