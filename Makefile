@@ -255,7 +255,7 @@ soak: build tools peers science newest ## Run five times as many random cases wi
 contracts: tools ## Compile the system contracts into the package
 	@$(BIN)/python contracts/build.py
 
-multicall: contract-tools ## Compile the development chain's Multicall3 into the package
+multicall: contract-tools ## Compile Multicall3 into the package
 	@code=$$(cd build/tools && node ../../contracts/development/build.mjs) \
 		&& echo "$$code" > src/noria/execution/artifacts/Multicall3.hex
 
