@@ -77,8 +77,8 @@ def register_call(
 ) -> bytes:
     """Register or renew the sender's enclave, at `ask_price` wei per fuel.
 
-    The quote must contain the hash of payload `block_number`. A gas estimate runs in the head block, which
-    cannot read its own hash, so the head must be at least one block further.
+    The quote must contain the hash of payload `block_number`. A gas estimate may run in the head block,
+    which cannot read its own hash, so the head must be at least one block further.
     """
     return AttestationRegistry.encode(
         "register", signer, seal_key, ask_price, peer.encode(), block_number, quote, collateral

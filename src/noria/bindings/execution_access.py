@@ -35,6 +35,7 @@ from noria.execution.estimates import GasEstimator
 from noria.execution.fees import TIP_BLOCKS, TIP_PERCENTILE, capped_tip, suggested_tip
 from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
+from noria.execution.moments import BlockMoment
 from noria.execution.reverts import revert_reason
 from noria.primitives.concurrency.subscriptions import SubscriptionClosed
 from noria.primitives.hashes import keccak256
@@ -130,7 +131,10 @@ class ExecutionAccess:
         """Return the gas that a transaction would need; raise `CallReverted` if it would fail."""
         request = _request(sender, to, data, value)
         block = self._state_block()
-        estimator = GasEstimator(self._engine, block.hash, block.next_base_fee(), TIP_MIN, GAS_CAP)
+        moments = [BlockMoment.of(block)]
+        estimator = GasEstimator(
+            self._engine, block.hash, block, moments, block.next_base_fee(), TIP_MIN, GAS_CAP
+        )
         try:
             gas, result = await self._read(estimator.estimate, request)
         except InvalidRequest as error:

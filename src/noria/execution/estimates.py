@@ -2,26 +2,36 @@
 
 The engine follows geth: a call without fees sees a gas price and a base fee of zero. A transaction sees
 neither, so a contract that stores them, or branches on them, can need more gas than such a call shows.
+
+Gas also depends on the block. A token with votes overwrites its record within a block, but adds a record in a
+new one, and a Uniswap pool does more work in a new second. Nobody knows which block will take a transaction,
+so an estimate covers several.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeVar
 
 import msgspec
 from msgspec import Raw
 
-from noria._core import CallResult, Engine
+from noria._core import CallResult, Engine, Header
+from noria.execution.moments import BlockMoment
 from noria.primitives.hexes import format_data, parse_data
 
 _BALANCE_MAX: Final = 2**256 - 1
 _ZERO: Final = re.compile(rb'0|"(0x)?0+"')
+_PAYMENT_GAS: Final = 21_000
+_DELAYS: Final = ((1, 1), (2, 60))
+"""The blocks and seconds by which a transaction may be late.
+
+The long delay finds work that grows with time. The short one serves calls whose deadline is nearer than that.
+"""
 _T = TypeVar("_T")
-_Overrides: TypeAlias = tuple[bytes | None, bytes | None]
 
 
 class _Payer(msgspec.Struct, frozen=True, rename={"sender": "from"}):
@@ -44,13 +54,13 @@ class _PricedCall:
     balance: int
     spare_wei: int
 
-    def request(self, **changes: str) -> bytes:
-        return msgspec.json.encode(self.fields | changes)
+    def request(self) -> bytes:
+        return msgspec.json.encode(self.fields)
 
-    def funds_for(self, gas: int) -> bytes:
+    def funds_for(self, gas: int) -> dict[str, object]:
         """Return the state override that gives the sender the price of this much gas."""
         balance = min(self.balance + gas * self.price, _BALANCE_MAX)
-        return msgspec.json.encode({format_data(self.sender): {"balance": hex(balance)}})
+        return {format_data(self.sender): {"balance": hex(balance)}}
 
 
 def _is_free(request: bytes) -> bool:
@@ -75,25 +85,60 @@ class GasEstimator:
 
     Attributes
     ----------
+    block, header
+        The hash of a block, or the handle of a pending one, and its header.
+    moments
+        The expected moment of the transaction, and any others to try if it fails at that one.
     base_fee
         The next block's base fee, in wei per gas.
     tip
         The tip for a call object without fees, in wei per gas. Its sender need not afford the gas.
-    complete
-        Adds the node's own changes to a call's state overrides and block overrides.
     """
 
     engine: Engine
     block: bytes
+    header: Header
+    moments: Sequence[BlockMoment]
     base_fee: int
     tip: int
     gas_cap: int
-    complete: Callable[[bytes | None, bytes | None], _Overrides] = lambda state, block: (state, block)
 
     def estimate(self, request: bytes) -> tuple[int, CallResult]:
-        """Return the lowest gas limit that succeeds with its result, or 0 and the failing result."""
-        estimate = partial(self._run, self.engine.estimate_gas)
+        """Return the lowest gas limit that also covers a delay, with its result; or 0 and the failure."""
         call = self._priced(request)
+        failures = []
+        for moment in self.moments:
+            gas, result = self._search(moment, request, call)
+            if gas:
+                return self._cover_delays(gas, moment, request, call), result
+            failures.append(result)
+        return 0, failures[0]
+
+    def access_list_json(self, request: bytes) -> bytes:
+        """Return the ``eth_createAccessList`` object for the expected moment."""
+        create = partial(self._run, self.engine.access_list_json, self.moments[0], self.gas_cap)
+        call = self._priced(request)
+        return create(request) if call is None else create(call.request(), call.funds_for(self.gas_cap))
+
+    def _cover_delays(self, gas: int, moment: BlockMoment, request: bytes, call: _PricedCall | None) -> int:
+        if gas == _PAYMENT_GAS:
+            return gas  # No code has run.
+        for blocks, seconds in _DELAYS:
+            later = moment.after(blocks, seconds)
+            # One run usually saves a whole search. If no gas is enough at that moment, the search gives 0.
+            if not self._is_enough(gas, later, request, call):
+                gas = max(gas, self._search(later, request, call)[0])
+        return gas
+
+    def _is_enough(self, gas: int, moment: BlockMoment, request: bytes, call: _PricedCall | None) -> bool:
+        run = partial(self._run, self.engine.call, moment, gas)
+        result = run(request) if call is None else run(call.request(), call.funds_for(gas))
+        return result.status == "success"
+
+    def _search(
+        self, moment: BlockMoment, request: bytes, call: _PricedCall | None
+    ) -> tuple[int, CallResult]:
+        estimate = partial(self._run, self.engine.estimate_gas, moment, self.gas_cap)
         if call is None:
             return estimate(request)
         gas, result = estimate(call.request())
@@ -105,22 +150,26 @@ class GasEstimator:
         if not gas or gas * call.price > call.spare_wei:
             return gas, result
         # The sender can send this transaction, so it must also succeed without the added money.
-        result = self._run(self.engine.call, call.request(gas=hex(gas)))
+        result = self._run(self.engine.call, moment, gas, call.request())
         return gas if result.status == "success" else 0, result
 
-    def access_list_json(self, request: bytes) -> bytes:
-        """Return the ``eth_createAccessList`` object."""
-        call = self._priced(request)
-        if call is None:
-            return self._run(self.engine.access_list_json, request)
-        return self._run(self.engine.access_list_json, call.request(), call.funds_for(self.gas_cap))
-
-    def _run(self, function: Callable[..., _T], request: bytes, funds: bytes | None = None) -> _T:
+    def _run(
+        self,
+        function: Callable[..., _T],
+        moment: BlockMoment,
+        gas_cap: int,
+        request: bytes,
+        funds: dict[str, object] | None = None,
+    ) -> _T:
         # Under a real base fee, a price of zero would make `tx.gasprice - block.basefee` revert.
         base_fee = 0 if _is_free(request) else self.base_fee
-        state, block = self.complete(funds, base_fee_override(base_fee))
+        state, block = moment.overrides(self.header)
         return function(
-            self.block, request, gas_cap=self.gas_cap, state_overrides=state, block_overrides=block
+            self.block,
+            request,
+            gas_cap=gas_cap,
+            state_overrides=msgspec.json.encode(state | (funds or {})),
+            block_overrides=msgspec.json.encode(block | {"baseFeePerGas": hex(base_fee)}),
         )
 
     def _priced(self, request: bytes) -> _PricedCall | None:

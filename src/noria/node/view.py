@@ -16,7 +16,7 @@ from noria.chain.certificate_checker import CheckState
 from noria.chain.drawn_batch import drawn_batch
 from noria.chain.events import NewFinality
 from noria.consensus.blocks import Block, decode_block
-from noria.consensus.slots import epoch_of
+from noria.consensus.slots import epoch_of, slot_start_seconds
 from noria.consensus.votes import Checkpoint
 from noria.consensus.weight import Snapshot
 from noria.node.explorer.explorer import Explorer
@@ -182,6 +182,12 @@ class NodeView:
     def slot(self) -> int:
         """Return the current slot by the clock."""
         return self._node.chain.slot
+
+    def next_block_time(self) -> int:
+        """Return the earliest timestamp that a new block can have, in Unix seconds."""
+        chain = self._node.chain
+        slot = max(chain.slot, chain.status.head_slot + 1)
+        return slot_start_seconds(chain.rules.parameters, chain.rules.genesis_seconds, slot)
 
     def epoch(self) -> int:
         """Return the current epoch by the clock."""

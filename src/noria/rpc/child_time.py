@@ -8,13 +8,10 @@ from typing import Final
 import msgspec
 from msgspec import Raw
 
-from noria.execution.system_contracts import BEACON_ROOTS
-from noria.primitives.hexes import format_data
+from noria.execution.moments import beacon_root_override
 from noria.rpc.context import Services
 from noria.rpc.params import BlockRef
 
-_RING_SLOTS: Final = 8_191
-"""EIP-4788's ``HISTORY_BUFFER_LENGTH``."""
 _object: Final = msgspec.json.Decoder(dict[str, Raw])
 
 
@@ -54,11 +51,6 @@ def _with_time(
     if fields.keys() & {"time", "timestamp"}:
         return state_overrides, block_overrides
     # Contracts look the anchor up by the block's time, so that time needs the entry that a block would write.
-    slot = now % _RING_SLOTS
-    entry = {
-        format_data(slot.to_bytes(32)): format_data(now.to_bytes(32)),
-        format_data((slot + _RING_SLOTS).to_bytes(32)): format_data(anchor),
-    }
     # Of two overrides for one account, the caller's comes later and counts.
-    state = {format_data(BEACON_ROOTS): {"stateDiff": entry}, **accounts}
+    state = beacon_root_override(now, anchor) | accounts
     return msgspec.json.encode(state), msgspec.json.encode({**fields, "time": hex(now)})

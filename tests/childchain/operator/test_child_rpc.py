@@ -17,6 +17,7 @@ from noria.primitives.addresses import create_address
 from noria.primitives.types import NOR
 from tests.childchain.operator.shop import ALICE, BOB, HUB, OWNER, TIP, balance, serving, settle
 from tests.rpc.conftest import hexed
+from tests.rpc.estimates import assert_estimates_look_ahead
 from tests.rpc.evm import init_code
 
 
@@ -114,6 +115,15 @@ async def test_a_time_lock_opens_on_an_idle_child(shop):
         await shop.parent.advance(101)
         await settle(node)
         assert int(await rpc("eth_estimateGas", call), 16) > 21_000
+
+
+async def test_an_estimate_runs_in_the_next_block_and_covers_the_next_second(shop):
+    async with shop.node() as node, serving(node) as rpc:
+        await shop.pay(node, ALICE, 0)
+        await shop.commit(node)
+        async with shop.follower() as follower, serving(follower) as following:
+            for each in (rpc, following):
+                await assert_estimates_look_ahead(each, node.chain.head)
 
 
 async def test_a_call_on_an_idle_child_sees_the_present_and_the_anchor(shop):

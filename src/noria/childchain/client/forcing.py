@@ -20,6 +20,7 @@ from noria.childchain.hub.periods import force_end
 from noria.childchain.hub.prices import GAS_MONEY_WEI
 from noria.childchain.hub.views import has_safeguards
 from noria.childchain.rules import BASE_FEE_WEI, GAS_PER_ROOM, MAX_FORCED_BYTES, MAX_ROOM, MIN_EXTRA_ROOM
+from noria.execution.moments import BlockMoment
 from noria.execution.reverts import revert_reason
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -176,11 +177,13 @@ def _estimate(session: Session, to: Address, value: int, data: bytes) -> int:
     # A call without a price would also see a base fee of zero.
     request["gasPrice"] = hex(BASE_FEE_WEI)
     funded = {sender: {"balance": hex(max(value, session.holdings.spendable()) + MAX_GAS * BASE_FEE_WEI)}}
+    state, block = BlockMoment.of(replica.safe).after(1, 1).overrides(replica.safe)
     gas, result = replica.engine.estimate_gas(
         replica.safe.hash,
         json.dumps(request).encode(),
         gas_cap=MAX_GAS,
-        state_overrides=json.dumps(funded).encode(),
+        state_overrides=json.dumps(state | funded).encode(),
+        block_overrides=json.dumps(block).encode(),
     )
     if not gas:
         reason = result.error or revert_reason(result.output) or "it reverts without a reason"

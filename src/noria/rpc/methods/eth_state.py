@@ -10,8 +10,9 @@ from typing import Any, Final, TypeVar
 import msgspec
 from msgspec import Raw
 
-from noria._core import CallResult, NoriaError, Tracer
+from noria._core import CallResult, Header, NoriaError, Tracer
 from noria.execution.estimates import GasEstimator
+from noria.execution.moments import BlockMoment
 from noria.rpc.base_fee import with_base_fee
 from noria.rpc.child_time import with_present_time
 from noria.rpc.context import Context, Services
@@ -257,9 +258,27 @@ async def _estimator(context: Context, block: BlockRef, *overrides: bytes | None
         return None
     node = context.node
     tip = await current_tip(context)
-    state = await node.state(block)
-    complete = partial(with_present_time, node, block)
-    return GasEstimator(node.engine, state, node.chain.next_base_fee, tip, node.config.call_gas_cap, complete)
+    if node.dev_chain is not None and block.tag == "pending":
+        pending = await node.dev_chain.pending_block()
+        header = pending.block.header
+        state = pending.handle
+    else:
+        header = node.chain.head
+        state = header.hash
+    moments = _expected_moments(node, header)
+    base_fee = node.chain.next_base_fee
+    return GasEstimator(node.engine, state, header, moments, base_fee, tip, node.config.call_gas_cap)
+
+
+def _expected_moments(node: Services, header: Header) -> list[BlockMoment]:
+    """Return the earliest moment at which a transaction can run, and any other at which success counts."""
+    if node.child is not None:
+        return [BlockMoment(header.number + 1, max(node.child.now(), header.timestamp))]
+    if node.consensus is not None:
+        # An estimate lacks the next block's system call, so the system contracts can refuse in a new epoch
+        # what that block would accept. Success in the head therefore counts too, as it does in geth.
+        return [BlockMoment(header.number + 1, node.consensus.next_block_time()), BlockMoment.of(header)]
+    return [BlockMoment.of(header)]
 
 
 class _Target(msgspec.Struct, frozen=True):
