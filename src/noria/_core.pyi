@@ -474,14 +474,12 @@ class Engine:
         fee_recipient: bytes,
         max_proof_bytes: int = 388_000,
         max_posted_bytes: int = 119_000,
-        parent_gas_price: int = 0,
     ) -> ChildBlock:
         """Build a block that one transaction can prove, or raise `InvalidBlock`.
 
         The block takes the first entries that fit, and at least one. If it takes them all, it continues with
         the candidates until one does not fit. Invalid candidates are in ``executed.rejected``, as are those
-        that fit into no block: ``"too-much-state"``, ``"oversized"`` and ``"gas-limit"``. A candidate is
-        ``"underpriced"`` if its tips do not pay for its bytes at `parent_gas_price`, in wei per gas.
+        that fit into no block: ``"too-much-state"``, ``"oversized"`` and ``"gas-limit"``.
         """
     def execute_child(
         self, parent_hash: bytes, anchor: bytes, entries: Sequence[_Entry], posted: bytes

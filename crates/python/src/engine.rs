@@ -476,7 +476,7 @@ impl Engine {
     // ---------------------------------------------------------------- child chains
 
     #[pyo3(signature = (parent_hash, anchor, entries, transactions, *, timestamp, fee_recipient,
-                        max_proof_bytes = 388_000, max_posted_bytes = 119_000, parent_gas_price = 0))]
+                        max_proof_bytes = 388_000, max_posted_bytes = 119_000))]
     #[allow(clippy::too_many_arguments, reason = "keyword arguments of a Python method")]
     fn build_child(
         &self,
@@ -489,12 +489,11 @@ impl Engine {
         fee_recipient: &[u8],
         max_proof_bytes: usize,
         max_posted_bytes: usize,
-        parent_gas_price: u128,
     ) -> PyResult<ChildBlock> {
         let (chain, hash, entries) = (self.chain()?, convert::hash(parent_hash)?, child::entries(&entries)?);
         let (anchor, fee_recipient) = (child::anchor(anchor)?, convert::address(fee_recipient)?);
         let inputs = Inputs { anchor, entries: &entries, time: timestamp, fee_recipient };
-        let limits = Limits { proof_bytes: max_proof_bytes, posted_bytes: max_posted_bytes, parent_gas_price };
+        let limits = Limits { proof_bytes: max_proof_bytes, posted_bytes: max_posted_bytes };
         let candidates = candidates(&transactions);
         ChildBlock::new(py, py.detach(|| chain.build_child(hash, inputs, &candidates, limits)).map_err(errors::block)?)
     }

@@ -20,6 +20,8 @@ MAX_FORCED_BYTES: Final = 16_384
 MAX_BLOCK_ENTRIES: Final = MAX_ROOM // MIN_EXTRA_ROOM
 
 MAX_BATCH_BYTES: Final = 120_000
+MAX_TRANSACTION_BYTES: Final = 118_916
+"""A builder posts at most 119,000 bytes for a block, and counts 84 of them for the framing."""
 MAX_BATCH_BLOCKS: Final = 4_096
 MAX_PROOF_BYTES: Final = 388_000
 """A builder refuses a transaction whose block would need a larger proof."""

@@ -20,7 +20,8 @@ from tests.rpc.conftest import Rpc
 
 OWNER, ALICE, BOB, CAROL = KEYS[:4]
 HUB = replace(LOCAL_HUB, force_seconds=4_000, window_seconds=10_000, answer_seconds=1_000)
-POLICY = Policy.of(HUB.force_seconds)
+POLICY = replace(Policy.of(HUB.force_seconds), empty_blocks=0)
+"""Without empty blocks, a test can count the blocks of its transactions."""
 TIP = 10**10
 
 

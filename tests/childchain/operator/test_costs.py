@@ -11,6 +11,7 @@ from noria.bindings.sending import TransactionSender
 from noria.bindings.transactions import NEEDED_TIP
 from noria.childchain.client.payments import sign_payment, submit
 from noria.childchain.hub import calls, views
+from noria.childchain.operator.loss_budget import BUDGET_GAS
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet_jobs import AccountJobs
 from noria.execution.fees import DEFAULT_TIP
@@ -41,6 +42,7 @@ def usual_tip(shop, monkeypatch):
 async def test_a_transaction_pays_for_its_data_or_learns_the_tip(shop):
     access = shop.parent.access
     async with shop.node() as node:
+        node.chain.mempool.budget.spend(BUDGET_GAS)
 
         async def offer(tip):
             [outcome] = await node.submit(
@@ -48,7 +50,7 @@ async def test_a_transaction_pays_for_its_data_or_learns_the_tip(shop):
             )
             return outcome
 
-        refusal = await offer(node.operator.price)
+        refusal = await offer(node.chain.mempool.min_tip)
         assert refusal.kind == "underpriced"
         needed = int(NEEDED_TIP.search(refusal.message)[1])
         assert (await offer(needed * 999 // 1000)).kind == "underpriced"
@@ -69,6 +71,7 @@ async def test_a_client_repeats_with_the_named_tip_up_to_its_limit(shop):
     async with shop.node() as node, serving(node) as rpc, RpcAccess(rpc.url) as operator:
         sign = partial(sign_payment, operator, ALICE, BOB.address, 5, DATA[:20_000])
         first = await sign()
+        node.chain.mempool.budget.spend(BUDGET_GAS)
         with pytest.raises(ChainAccessError, match=r"exceeds the fee limit.*--nonce 0"):
             await submit(operator, first, partial(sign, max_fee=first.max_cost))
         assert (await submit(operator, first, sign)).ok

@@ -4,17 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from noria._core import decode_transaction
-from noria.bindings.transactions import NEEDED_TIP
 from noria.childchain.hub import calls, views
 from noria.childchain.hub.limits import RATE_MIN, Limits
-from noria.childchain.operator import sequencer, service, trial_budget
+from noria.childchain.operator import sequencer, service
 from noria.childchain.operator.errors import OperatorError
 from noria.childchain.operator.policy import Policy
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.store import ReplicaError
 from noria.childchain.rules import MAX_WORK
-from noria.execution.fees import DEFAULT_TIP
 from noria.execution.spec.forks import SAFEGUARDS
 from noria.execution.spec.hub_parameters import MAIN_HUB
 from noria.execution.system_contracts import CHAIN_HUB
@@ -142,34 +139,3 @@ async def test_an_older_child_refuses_money_for_the_hubs_address(shop):
         data = calls.deposit_call(1, ALICE.address)
         [refusal] = await node.submit([shop.sign(ALICE, 0, CHAIN_HUB, NOR, data=data, gas=50_000)])
         assert (refusal.kind, "on the main chain" in refusal.message) == ("wrong-chain", True)
-
-
-async def test_underpriced_transactions_get_a_bounded_number_of_trials(shop, monkeypatch):
-    async def usual_tip():
-        return DEFAULT_TIP
-
-    monkeypatch.setattr(shop.parent.access, "tip", usual_tip)
-    async with shop.node() as node:
-        node.chain.trials = trial_budget.TrialBudget(lambda: shop.skew)
-
-        async def offer(tip):
-            raw = shop.sign(ALICE, 0, data=b"\1" * 100_000, gas=4_100_000, tip=tip, fee=tip + 7)
-            return (await node.submit([raw]))[0]
-
-        async def is_tried():
-            return "too many" not in (await offer(node.operator.price)).message
-
-        assert [await is_tried() for _ in range(6)] == [True] * 4 + [False] * 2
-        shop.skew += 2
-        assert [await is_tried() for _ in range(2)] == [True, False]
-        refusal = await offer(node.operator.price)
-        assert isinstance(await offer(int(NEEDED_TIP.search(refusal.message)[1])), bytes)
-        await shop.pay(node, ALICE, 1, tip=node.chain.mempool.min_tip)
-
-
-async def test_one_round_tries_no_more_than_the_budget(shop):
-    fields = {"data": b"\1" * 100_000, "gas": MAX_WORK, "tip": 1, "fee": 8}
-    candidates = [decode_transaction(shop.sign(ALICE, nonce, **fields)) for nonce in range(5)]
-    budget = trial_budget.TrialBudget(lambda: 0)
-    assert budget.screen(candidates, 4) == (candidates[:2], [])
-    assert budget.screen(candidates, 0) == (candidates, [])

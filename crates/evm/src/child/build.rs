@@ -8,7 +8,6 @@ use alloy_primitives::map::AddressSet;
 use alloy_rlp::Encodable;
 
 use super::entry;
-use super::genesis::BASE_FEE;
 use super::posted::EMPTY_POSTED_BYTES;
 use super::rules::{self, ChildBlock, Inputs, MAX_WORK, OpenBlock, check_transaction};
 use crate::block::{MIN_TRANSACTION_GAS, Parent};
@@ -28,8 +27,6 @@ pub struct Limits {
     pub proof_bytes: usize,
     /// The largest size of its posted form.
     pub posted_bytes: usize,
-    /// The main chain's price in wei per gas, at which each transaction's tip must pay for its bytes.
-    pub parent_gas_price: u128,
 }
 
 /// Builds a block from the first entries that fit, and at least one. If it takes them all, the candidates follow.
@@ -116,13 +113,8 @@ impl Selection {
             };
             let proof_bytes = block.proof_bytes_with(tx, &outcome);
             if proof_bytes <= self.limits.proof_bytes {
-                match self.check_tip(tx, outcome.result.tx_gas_used()) {
-                    Ok(()) => {
-                        posted_bytes += tx.raw.length();
-                        block.add(tx, outcome);
-                    }
-                    Err(error) => rejected.push((tx.hash, error)),
-                }
+                posted_bytes += tx.raw.length();
+                block.add(tx, outcome);
                 continue;
             }
             self.exclude(tx, empty_bytes + proof_bytes - bytes_before);
@@ -142,24 +134,6 @@ impl Selection {
             return Err(TransactionError::new("oversized", message));
         }
         check_transaction(tx)
-    }
-
-    /// Only execution shows the gas that pays the tip: a sender can deceive an estimate. Clients read the needed tip
-    /// from the message.
-    fn check_tip(&self, tx: &SignedTransaction, gas_used: u64) -> Result<(), TransactionError> {
-        // The floor price of calldata (EIP-7623).
-        let data_gas: u128 = tx.raw.iter().map(|&byte| if byte == 0 { 10u128 } else { 40 }).sum();
-        let needed = data_gas.saturating_mul(self.limits.parent_gas_price).div_ceil(u128::from(gas_used.max(1)));
-        let tip = tx.envelope.effective_tip_per_gas(BASE_FEE).unwrap_or(0);
-        if tip >= needed {
-            return Ok(());
-        }
-        let bytes = tx.raw.len();
-        let message = format!(
-            "transaction underpriced: {tip} wei per gas does not pay for posting its {bytes} bytes on the main chain; \
-             it needs a tip of {needed} wei per gas"
-        );
-        Err(TransactionError::new("underpriced", message))
     }
 
     /// `alone` is the size of a proof for only this candidate, without the reads that it shares with earlier ones.

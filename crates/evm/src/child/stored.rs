@@ -87,7 +87,7 @@ impl Engine {
         let time = time.max(sealed(&self.store.reader()?, parent)?.header.timestamp);
         let entry = Entry { kind: FORCED, room: MAX_ROOM, time, raw: Bytes::copy_from_slice(raw), ..Entry::default() };
         let inputs = Inputs { anchor: Anchor::default(), entries: &[entry], time, fee_recipient: Address::ZERO };
-        let limits = Limits { proof_bytes: usize::MAX, posted_bytes: usize::MAX, parent_gas_price: 0 };
+        let limits = Limits { proof_bytes: usize::MAX, posted_bytes: usize::MAX };
         let mut block = self.build_child(parent, inputs, &[], limits)?;
         let result = block.entries.remove(0);
         if let Some(reason) = result.left_out {

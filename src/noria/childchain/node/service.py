@@ -89,7 +89,7 @@ class ChildNode:
         self.sender = None if config.key is None else parent_sender(replica.access, config.key)
         self.operator: Operator | None = None
         if config.policy is not None and self.sender is not None:
-            self.operator = Operator(chain, replica, self.sender, config.policy, config.clock)
+            self.operator = Operator(chain, replica, self.sender, config.policy, config.clock, config.folder)
         duties = WATCHER_DUTIES if self.operator is None else OPERATOR_DUTIES
         self.follower = Follower(replica, self.sender, duties, clock=config.clock)
         self.state: ChildState | None = None

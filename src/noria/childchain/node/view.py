@@ -59,6 +59,17 @@ def anchor(node: ChildNode) -> int | None:
     return None if batch is None else batch.anchor
 
 
+def pool_status(node: ChildNode, tx_hash: bytes) -> dict[str, str] | None:
+    """Return the operator's result of ``noria_poolStatus``."""
+    pool = node.chain.mempool
+    if (transaction := pool.get(tx_hash)) is not None:
+        paused = node.operator.sequencer.paused if node.operator else None
+        reason = pool.obstacle(transaction) or paused or "it waits for its turn"
+        return {"status": "waiting", "reason": reason}
+    departure = pool.departure(tx_hash)
+    return None if departure is None else {"status": "dropped", "reason": departure.message}
+
+
 def message_proof(node: ChildNode, index: int) -> dict[str, Any] | None:
     """Return the result of ``noria_messageProof``."""
     if index >= read_gateway(node.chain.engine, node.chain.head.hash).outbox:

@@ -8,19 +8,20 @@ refunds, with an *allowance* that recovers over time. `noria.childchain` defines
 After each look at the main chain, `Operator` (``service.py``) sets the price and drives two parts:
 
 1. `Sequencer` (``sequencer.py``) chooses the anchor (``anchors.py``), takes inbox entries, and builds blocks
-   (``building.py``) from the mempool (``execution.py``). If the hub would refuse some of the backlog, it
+   (``building.py``) from the mempool (``mempool.py``). If the hub would refuse some of the backlog, it
    replaces those blocks and runs their transactions again in the same order.
 2. `Committer` (``committer.py``) divides the backlog into batches (``backlog.py``), and posts those that
    ``policy.py`` says are due.
 
-``signed_blocks.py`` passes the backlog to followers. ``trial_budget.py`` bounds the work for transactions
-that turn out not to pay. ``creation.py`` creates a child, and ``succession.py`` takes one over or gives it
-up.
+``signed_blocks.py`` passes the backlog to followers. ``loss_budget.py`` bounds the losses on transactions
+that do not pay for their data. ``creation.py`` creates a child, and ``succession.py`` takes one over or gives
+it up.
 
 Invariants:
 
 - The engine's store is the only durable record of the backlog. A lost commit is simply posted again.
 - The sequencer pauses before it announces more than the operator can commit.
+- The price never drops an admitted transaction, and never undoes an announced one.
 - The operator keeps the money for one proof, because an unanswered challenge costs its bond.
 - It resigns if it cannot commit an overdue entry, because being removed would burn a tenth of the bond.
 

@@ -26,8 +26,6 @@ class Branch:
         The parent of the next block.
     is_head
         Whether each block becomes the head as soon as it is stored.
-    parent_gas_price
-        The price in wei per gas at which a candidate's tips must pay for its bytes on the main chain.
     blocks, included
         The new blocks, and the hashes of each one's transactions.
     rejected
@@ -40,14 +38,18 @@ class Branch:
     time: int
     fee_recipient: bytes
     is_head: bool = False
-    parent_gas_price: int = 0
     blocks: list[Announced] = field(default_factory=list)
     included: list[list[bytes]] = field(default_factory=list)
     rejected: list[tuple[bytes, str, str]] = field(default_factory=list)
 
     def add_entries(self, entries: Sequence[Entry]) -> None:
-        """Add one block with the first entries that fit. Without entries, the block is empty."""
+        """Add one block with the first entries that fit."""
         self._add(entries, ())
+
+    def add_empty(self, count: int) -> None:
+        """Add `count` empty blocks."""
+        for _ in range(count):
+            self._add((), ())
 
     def add_transactions(self, candidates: Sequence[Transaction], *, blocks: int | None = None) -> None:
         """Add the valid candidates in their order, in at most `blocks` attempts at a block."""
@@ -66,7 +68,6 @@ class Branch:
             candidates,
             timestamp=max(self.time, self.tip.timestamp, self.anchor.time),
             fee_recipient=self.fee_recipient,
-            parent_gas_price=self.parent_gas_price,
         )
         executed = block.executed
         hashes = executed.transaction_hashes

@@ -1,50 +1,22 @@
-"""A child's execution chain, whose mempool admits only what the operator can put into a block."""
+"""A child's execution chain, which moves transactions from its mempool into blocks."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
+from itertools import pairwise
+from typing import Final, cast
 
-from noria._core import Engine, InvalidTransaction, Transaction, check_child_transaction
-from noria.childchain.genesis import FIRST_GENESIS, wrong_chain_problem, wrong_target_problem
+from noria._core import Engine, Header, Transaction
 from noria.childchain.operator.building import Branch
-from noria.childchain.operator.trial_budget import TrialBudget
-from noria.childchain.rules import BASE_FEE_WEI, MAX_WORK
-from noria.execution.chain import ExecutionChain
-from noria.execution.mempool.pool import Mempool, MempoolLimits, RejectedTransaction
+from noria.childchain.operator.mempool import ChildMempool
+from noria.execution.chain import TRANSFER_GAS, ExecutionChain
 from noria.execution.writer import StoredHeadChange
+from noria.primitives import rlp
 
-ROUND_CANDIDATES: Final = 1_024
 ROUND_BLOCKS: Final = 8
-"""Limits of one visit to the writer thread. A child's blocks are small, so each visit builds several."""
+"""The limit of one visit to the writer thread. A child's blocks are small, so each visit builds several."""
 _AUTHORISING_TYPE: Final = 4
-
-
-class ChildMempool(Mempool):
-    """A mempool that also enforces a child's replay protection, and `min_tip` in wei per gas."""
-
-    min_tip = 0
-    genesis: bytes = FIRST_GENESIS
-
-    def add(self, transaction: Transaction, *, account: tuple[int, int], base_fee: int, now: float) -> int:
-        """Add a transaction, as `Mempool.add`."""
-        try:
-            check_child_transaction(transaction)
-        except InvalidTransaction as error:
-            raise RejectedTransaction(*error.args) from None
-        if problem := wrong_chain_problem(transaction.to, transaction.value, self.genesis):
-            raise RejectedTransaction("wrong-chain", problem)
-        if problem := wrong_target_problem(transaction):
-            raise RejectedTransaction("wrong-chain", problem)
-        # The tip cap alone proves nothing: a low fee cap would reduce what the operator receives.
-        tip = transaction.effective_tip(base_fee)
-        if (tip is None or tip < self.min_tip) and transaction.hash not in self:
-            raise RejectedTransaction(
-                "underpriced",
-                f"transaction underpriced: it tips {tip or 0} wei per gas, and this chain needs "
-                f"{self.min_tip} above its base fee of {base_fee}; use the fee that eth_gasPrice suggests",
-            )
-        return super().add(transaction, account=account, base_fee=base_fee, now=now)
+_RLP_LIST: Final = 0xC0
 
 
 class ChildExecution(ExecutionChain):
@@ -53,12 +25,10 @@ class ChildExecution(ExecutionChain):
     mempool: ChildMempool
 
     def __init__(self, engine: Engine) -> None:
-        limits = MempoolLimits.for_dev(engine.chain_id, MAX_WORK)
-        super().__init__(engine, None, limits=limits)
-        self.mempool = ChildMempool(limits)
-        self.mempool.genesis = engine.genesis_hash
+        mempool = ChildMempool(engine.chain_id, engine.genesis_hash)
+        super().__init__(engine, None, limits=mempool.limits)
+        self.mempool = mempool
         self.on_pending: Callable[[], None] = lambda: None
-        self.trials = TrialBudget()
 
     def admitted(self, executable: list[Transaction]) -> None:
         """Announce newly executable transactions."""
@@ -66,16 +36,11 @@ class ChildExecution(ExecutionChain):
         if executable:
             self.on_pending()
 
-    def candidates(self) -> list[Transaction]:
-        """Return the best pending transactions."""
-        return self.mempool.candidates(BASE_FEE_WEI, limit=ROUND_CANDIDATES)
-
     async def extend(self, branch: Branch, candidates: list[Transaction]) -> bool:
         """Add candidates to a branch that starts at the head. Return whether any left the mempool."""
         return await self._exclusive(self._extend(branch, candidates))
 
     async def _extend(self, branch: Branch, candidates: list[Transaction]) -> bool:
-        candidates, untried = self.trials.screen(candidates, branch.parent_gas_price)
         # EIP-7702 authorisations can raise the nonce of an account that sent no transaction.
         if any(each.type == _AUTHORISING_TYPE for each in candidates):
             senders = self.mempool.senders()
@@ -86,11 +51,29 @@ class ChildExecution(ExecutionChain):
             branch.add_transactions(candidates, blocks=ROUND_BLOCKS)
             return dict(zip(senders, self.engine.nonces(branch.tip.hash, senders), strict=True))
 
-        accounts = await self._write(build)
+        try:
+            accounts = await self._write(build)
+        finally:
+            # The blocks before a failure are posted too.
+            by_hash = {each.hash: each for each in candidates}
+            for block, hashes in zip(branch.blocks, branch.included, strict=True):
+                gas_used = self._gas_used(block.header, len(hashes))
+                self.mempool.settle(block.posted, [by_hash[each] for each in hashes], gas_used)
         if branch.blocks:
             added = list(zip((block.header for block in branch.blocks), branch.included, strict=True))
             self._adopt(StoredHeadChange(head=branch.tip, added=added, accounts=accounts))
         else:
             self._refresh(accounts)
-        self.trials.charge(branch.rejected)
-        return bool(self._drop_rejected([*branch.rejected, *untried]) or branch.blocks)
+        return bool(self._drop_rejected(branch.rejected) or branch.blocks)
+
+    def _gas_used(self, header: Header, count: int) -> list[int]:
+        """Return the gas of each of a block's `count` transactions."""
+        # No transaction uses less than a transfer, so the usual blocks need no receipts.
+        if count == 1 or header.gas_used == count * TRANSFER_GAS:
+            return [header.gas_used // count] * count
+        totals = [0]
+        for receipt in self.engine.raw_receipts(header.hash) or ():
+            without_type = receipt if receipt[0] >= _RLP_LIST else receipt[1:]
+            fields = rlp.decode(without_type, max_bytes=len(receipt))
+            totals.append(int.from_bytes(cast(bytes, fields[1])))
+        return [after - before for before, after in pairwise(totals)]

@@ -15,6 +15,11 @@ from noria.childchain.rules import MAX_BATCH_BYTES
 BATCH_TRANSACTIONS: Final = 1_000
 COMMIT_SECONDS: Final = 60
 CONFIRMATIONS: Final = 10
+EMPTY_BLOCKS: Final = 12
+EMPTY_BLOCKS_AT_ONCE: Final = 4
+"""Hardhat Ignition sends its next transaction after so many blocks, which saves the rest."""
+QUIET_SECONDS: Final = 2
+"""Times are whole seconds, so a difference of one does not show that a child is quiet."""
 PAUSE_SECONDS: Final = 3_600
 BACKLOG_BYTES_MAX: Final = 4_000_000
 PAUSE_BATCHES: Final = 250_000
@@ -37,12 +42,15 @@ class Policy:
         The tip in wei per gas, or None to follow the main chain's gas price.
     confirmations
         The main-chain blocks after which the operator takes a letter, or None to wait for finality.
+    empty_blocks
+        The blocks that follow a quiet child's last transaction, for tools that count confirmations.
     """
 
     commit_seconds: float
     pause_seconds: float
     price: int | None = None
     confirmations: int | None = CONFIRMATIONS
+    empty_blocks: int = EMPTY_BLOCKS
 
     @classmethod
     def of(
@@ -76,6 +84,10 @@ class Policy:
             or sum(block.transactions for block in blocks) >= BATCH_TRANSACTIONS
             or sum(len(block.posted) for block in blocks) >= MAX_BATCH_BYTES
         )
+
+    def empty_blocks_after(self, quiet_seconds: int) -> int:
+        """Return how many blocks should follow the last transaction once it is this old."""
+        return min(quiet_seconds // QUIET_SECONDS * EMPTY_BLOCKS_AT_ONCE, self.empty_blocks)
 
     def backlog_bytes(self, anchor: Anchor, head: Head) -> int:
         """Return the data that the main chain, at its recent pace, takes within `pause_seconds`."""

@@ -11,10 +11,12 @@ import structlog
 
 from noria._core import Header, NoriaError, Transaction
 from noria.childchain.hub.periods import force_end
+from noria.childchain.hub.prices import WORK_PER_BLOCK
 from noria.childchain.operator.anchors import ANCHOR_DEPTH_MAX, Anchor, ParentClock, anchor_number
-from noria.childchain.operator.backlog import Announced, canonical_after, fork_point, replay
+from noria.childchain.operator.backlog import Announced, canonical_after, first_batch, fork_point, replay
 from noria.childchain.operator.building import Branch
 from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.operator.loss_budget import FRAME_GAS, SPARE_GAS, posting_gas
 from noria.childchain.operator.outcomes import changed_outcomes
 from noria.childchain.operator.policy import Policy
 from noria.childchain.replica.chain import Replica
@@ -41,9 +43,6 @@ class Sequencer:
         The uncommitted blocks, oldest first, and the size of their posted form.
     work_left
         The hub's allowance of work. The owner keeps it current.
-    parent_gas_price
-        The price at which new transactions must pay for their data. The owner keeps it current. Replaced
-        blocks ignore it, because a higher price must not undo announced payments.
     hold
         The owner's reason to put no transactions into blocks. Inbox entries are still taken.
     """
@@ -60,12 +59,15 @@ class Sequencer:
         self.backlog_bytes = 0
         self.hold: str | None = None
         self.work_left = 0
-        self.parent_gas_price = 0
         self._backlog_work = 0
         self._bytes_max = 0
         self._anchor: Anchor | None = None
         """The newest anchor. The head has taken exactly the entries up to it."""
         self._anchored_at = 0
+        self._last_used: Header | None = None
+        """The newest block with transactions. It may be committed before the entries that follow it."""
+        self._closed_after: bytes | None = None
+        """The last committed block at the time when empty blocks last closed a batch."""
         self._failure: str | None = None
         self._lock = asyncio.Lock()
         self._work = asyncio.Event()
@@ -142,18 +144,16 @@ class Sequencer:
                 self._work.set()
 
     async def _build_pending(self) -> bool:
-        if self.paused or self._anchor is None or not (candidates := self._chain.candidates()):
+        if self.paused or self._anchor is None or not (candidates := self._chain.mempool.next_round()):
             return False
         # A new anchor starts a new batch, so a busy child changes it once per commit interval.
         keeps = self.backlog and self._clock.now() - self._anchored_at < self._policy.commit_seconds
         branch = self._branch(self._chain.head, self.backlog[-1].anchor if keeps else self._anchor)
         branch.is_head = True
-        branch.parent_gas_price = self.parent_gas_price
         try:
             return await self._chain.extend(branch, candidates)
         except NoriaError as error:
-            self._failure = "the operator cannot build or store a block: its log has the cause"
-            _log.error("block_production_failed", error=str(error))
+            self._fail(error)
             return False
         finally:
             self._append(branch.blocks)
@@ -170,11 +170,66 @@ class Sequencer:
                 return False
             if self._clock.now() - head.timestamp < max(self._policy.commit_seconds, 1):
                 return False
-            branch = self._branch(head, anchor)
-            await self._chain.writing(lambda _: branch.add_entries(()))
-            await self._chain.switch_to(branch.tip.hash)
-            self._append(branch.blocks)
+            await self._add_empty(self._branch(head, anchor), 1)
             return True
+
+    async def confirm(self, now: int) -> None:
+        """Add the empty blocks that are due after the last transaction. No commit may be in flight.
+
+        They must join the head's batch, because a commit of their own would cost several times as much. They
+        therefore keep the head's anchor and time, and the last of them come just before its commit.
+        """
+        async with self._lock:
+            used = next(
+                (each.header for each in reversed(self.backlog) if each.transactions), self._last_used
+            )
+            self._last_used = used
+            if self.paused or not self.backlog or used is None:
+                return
+            last = self.backlog[-1]
+            policy = self._policy
+            pool = self._chain.mempool
+            safe = self._replica.safe.hash
+            is_closing = self._is_all_due(now)
+            # Once for each commit, they count as a part of its fixed cost. The budget pays for all others.
+            is_free = is_closing and self._closed_after != safe
+            wanted = policy.empty_blocks if is_closing else policy.empty_blocks_after(now - used.timestamp)
+            count = wanted - max(last.header.number - used.number, 0)
+            count = min(count, (self._work_for_transactions() - self._backlog_work) // WORK_PER_BLOCK)
+            if not is_free:
+                count = min(count, (pool.free_gas() - SPARE_GAS) // FRAME_GAS)
+            if count <= 0:
+                return
+            branch = self._branch(last.header, last.anchor)
+            branch.time = last.header.timestamp
+            try:
+                await self._add_empty(branch, count)
+            except NoriaError as error:
+                self._fail(error)  # A full disk must not prevent the commit.
+                return
+            if is_free:
+                self._closed_after = safe
+            else:
+                pool.budget.spend(sum(posting_gas(block.posted) for block in branch.blocks))
+
+    def _is_all_due(self, now: int) -> bool:
+        """Return whether the commits that can start now reach the head."""
+        replica = self._replica
+        blocks = self.backlog
+        while self._policy.is_due(blocks, now):
+            if not (batch := first_batch(blocks, replica.history.head, self.work_left, replica.limits)):
+                break
+            blocks = blocks[len(batch) :]
+        return not blocks
+
+    async def _add_empty(self, branch: Branch, count: int) -> None:
+        await self._chain.writing(lambda _: branch.add_empty(count))
+        await self._chain.switch_to(branch.tip.hash)
+        self._append(branch.blocks)
+
+    def _fail(self, error: NoriaError) -> None:
+        self._failure = "the operator cannot build or store a block: its log has the cause"
+        _log.error("block_production_failed", error=str(error))
 
     # ------------------------------------------------------------ the main chain
 

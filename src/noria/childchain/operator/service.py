@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 
 import structlog
 
@@ -12,6 +13,7 @@ from noria.childchain.hub.views import read_work_left
 from noria.childchain.operator.anchors import ParentClock
 from noria.childchain.operator.committer import COMMIT_GAS, Committer
 from noria.childchain.operator.execution import ChildExecution
+from noria.childchain.operator.loss_budget import LOW_GAS, SURE_TIP_FACTOR, LossBudget
 from noria.childchain.operator.policy import GAS_PER_BYTE, PAUSE_BATCHES, Policy
 from noria.childchain.operator.sequencer import Sequencer
 from noria.childchain.replica.chain import Replica
@@ -28,8 +30,6 @@ class Operator:
 
     Attributes
     ----------
-    price
-        The suggested tip in wei per gas.
     is_stopping
         Set it to accept no more transactions and commit all blocks.
     """
@@ -41,6 +41,7 @@ class Operator:
         sender: TransactionSender,
         policy: Policy,
         wall: Callable[[], float],
+        folder: Path,
     ) -> None:
         self._chain = chain
         self._replica = replica
@@ -50,8 +51,18 @@ class Operator:
         self._logged: str | None = None
         self.sequencer = Sequencer(chain, replica, sender.address, policy, self._clock)
         self.committer = Committer(replica, sender, policy)
-        self.price = 0
+        self._usual_tip = 0
         self.is_stopping = False
+        chain.mempool.budget = LossBudget(self._clock.now, folder / "loss-budget")
+        chain.mempool.own_accounts.add(sender.address)
+
+    @property
+    def price(self) -> int:
+        """The suggested tip in wei per gas, with which the mempool admits any transaction at present."""
+        pool = self._chain.mempool
+        if pool.parent_gas_price and pool.free_gas() < LOW_GAS:
+            return SURE_TIP_FACTOR * pool.parent_gas_price
+        return self._usual_tip
 
     @property
     def dismissal(self) -> str | None:
@@ -82,8 +93,8 @@ class Operator:
         sequencer = self.sequencer
         base_fee = self._replica.history.head.base_fee
         tip = await access.tip()
-        self._chain.mempool.min_tip, self.price = self._policy.tips(base_fee + tip)
-        sequencer.parent_gas_price = base_fee + tip if self._policy.price is None else 0
+        self._chain.mempool.min_tip, self._usual_tip = self._policy.tips(base_fee + tip)
+        self._chain.mempool.parent_gas_price = base_fee + tip if self._policy.price is None else 0
         # An operator that spends its last money on commits loses its bond to the next challenge.
         gas_budget = await access.balance(self._address) // max(2 * base_fee + tip, 1) - TRANSACTION_GAS_CAP
         if self.is_stopping:
@@ -101,8 +112,12 @@ class Operator:
         await sequencer.follow_parent()
         if self._must_resign():
             self.committer.start_resignation()
+        # Both get the same time, or a batch could become due without its empty blocks.
+        now = self._clock.now()
+        if self.committer.sending is None:
+            await sequencer.confirm(now)
         self.committer.start_due(
-            sequencer.backlog, self._clock.now(), gas_budget, sequencer.work_left, flush=self.is_stopping
+            sequencer.backlog, now, gas_budget, sequencer.work_left, flush=self.is_stopping
         )
 
     def now(self) -> int:

@@ -59,21 +59,35 @@ def check_intrinsic_gas(
         raise RejectedTransaction(
             "init-code-size", f"max initcode size exceeded: code size {len(data)}, limit {init_code_bytes}"
         )
-    tokens = 4 * len(data) - 3 * data.count(0)
-    needed = TRANSACTION_GAS + TOKEN_GAS * tokens
-    needed += ACCESS_ADDRESS_GAS * addresses + ACCESS_KEY_GAS * keys + AUTHORIZATION_GAS * authorizations
-    if creates:
-        needed += CREATION_GAS + INIT_CODE_WORD_GAS * ((len(data) + 31) // 32)
+    needed, at_least = _intrinsic_and_floor(data, addresses, keys, authorizations, creates=creates)
     if gas_limit < needed:
         raise RejectedTransaction(
             "intrinsic-gas", f"intrinsic gas too low: gas {gas_limit}, minimum needed {needed}"
         )
-    at_least = TRANSACTION_GAS + TOKEN_FLOOR_GAS * tokens
     if floor and gas_limit < at_least:
         raise RejectedTransaction(
             "intrinsic-gas",
             f"insufficient gas for floor data gas cost: gas {gas_limit}, minimum needed {at_least}",
         )
+
+
+def least_gas_used(transaction: Transaction) -> int:
+    """Return the least gas that a transaction pays for, whatever its code does (Prague and later)."""
+    parts = _variable_parts(transaction.raw, transaction.type)
+    intrinsic, floor = _intrinsic_and_floor(*parts, creates=transaction.to is None)
+    # Refunds return at most a fifth (EIP-3529), and never undercut the floor.
+    return max(intrinsic * 4 // 5, floor)
+
+
+def _intrinsic_and_floor(
+    data: bytes, addresses: int, keys: int, authorizations: int, *, creates: bool
+) -> tuple[int, int]:
+    tokens = 4 * len(data) - 3 * data.count(0)
+    gas = TRANSACTION_GAS + TOKEN_GAS * tokens
+    gas += ACCESS_ADDRESS_GAS * addresses + ACCESS_KEY_GAS * keys + AUTHORIZATION_GAS * authorizations
+    if creates:
+        gas += CREATION_GAS + INIT_CODE_WORD_GAS * ((len(data) + 31) // 32)
+    return gas, TRANSACTION_GAS + TOKEN_FLOOR_GAS * tokens
 
 
 def _variable_parts(raw: bytes, kind: int) -> tuple[bytes, int, int, int]:

@@ -10,7 +10,7 @@ own small limit, are evicted first, never evict an executable transaction, and e
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from heapq import heapify, heappop, heapreplace
 
 from noria._core import Transaction
@@ -142,7 +142,9 @@ class Mempool:
             nonce += 1
         return nonce
 
-    def candidates(self, base_fee: int, *, limit: int | None = None) -> list[Transaction]:
+    def candidates(
+        self, base_fee: int, *, limit: int | None = None, accepts: Callable[[Transaction], bool] | None = None
+    ) -> list[Transaction]:
         """Return executable transactions for a block, best first.
 
         Parameters
@@ -152,6 +154,8 @@ class Mempool:
             their successors.
         limit
             Maximum number of transactions; ``None`` for all.
+        accepts
+            Is asked in order. The result omits a transaction that it refuses, and the successors.
 
         Returns
         -------
@@ -170,8 +174,11 @@ class Mempool:
         chosen: list[Transaction] = []
         room = len(self._by_hash) if limit is None else limit
         while heads and room > 0:
-            room -= 1
             _, _, entry, queue = heads[0]
+            if accepts is not None and not accepts(entry.transaction):
+                heappop(heads)
+                continue
+            room -= 1
             chosen.append(entry.transaction)
             following = queue.entries.get(entry.nonce + 1)
             if following is None or following.fee_cap < base_fee:

@@ -84,6 +84,7 @@ class RelayerAccount:
     def __init__(self, node: ChildNode, operator: PrivateKey, money: int = MONEY_WEI) -> None:
         key = relayer_key(operator, node.replica.child)
         self.address = key.address
+        node.chain.mempool.own_accounts.add(key.address)
         self.child_access = OperatorAccess(node)
         self.main = parent_sender(cast(ParentAccess, _LowTipAccess(node.replica.access)), key)
         self.child = TransactionSender(self.child_access, key)

@@ -143,6 +143,20 @@ async def get_raw_transaction_by_hash(context: Context, transaction_hash: HashAr
     return found
 
 
+@registry.method("noria_poolStatus", nullable(an_object("Pool status")))
+async def pool_status(context: Context, transaction_hash: HashArg) -> dict[str, str] | None:
+    """Return why a transaction waits in the operator's mempool, or why it was dropped."""
+    child = _child(context)
+    if child.operator is not None:
+        return view.pool_status(child, transaction_hash)
+    if child.upstream is None:
+        raise server_error("this node only follows the child: ask at the operator's URL")
+    request: Awaitable[dict[str, str] | None] = child.upstream.rpc.ask(
+        "noria_poolStatus", "0x" + transaction_hash.hex(), kind=dict[str, str] | None
+    )
+    return await _from_operator(request)
+
+
 @registry.method("eth_getTransactionCount", QUANTITY)
 async def get_transaction_count(context: Context, address: AddressArg, block: BlockArg = LATEST) -> str:
     """Return an account's next nonce; ``pending`` counts its transactions in the operator's mempool."""
