@@ -7,6 +7,7 @@ import pytest
 
 from noria.node.dev.oracle import StandInConfig
 from noria.oracle.fetching.settings import FetchSettings
+from noria.oracle.request_names import RequestName
 from tests.deploy.manifests import ROOT
 from tests.deploy.nginx_server import nginx
 from tests.deploy.nginx_site import NEEDS_NGINX, write_certificate
@@ -27,16 +28,19 @@ async def test_the_proxy_passes_results_hides_the_health_check_and_never_asks_fo
         running_gateway(dev.node_url, dev.owner, api.delay) as gateway,
     ):
         site = EXAMPLE.replace("/etc/letsencrypt/live/data.example.com", str(tmp_path))
+        site = site.replace("addresses 256;", "addresses 32;")  # A smaller flood then reaches the limit.
         async with (
             nginx(tmp_path, gateway.port, site.replace(":8650", f":{gateway.port}")) as port,
             httpx.AsyncClient(base_url=f"https://127.0.0.1:{port}", verify=False, trust_env=False) as http,
         ):
             fetching.hosts["data.test"] = ("127.0.0.1", port)
-            clients = []
+            seen = set()
             fetch = gateway.app.fetch
-            gateway.app.fetch = lambda query, client: clients.append(client) or fetch(query, client)
+            gateway.app.fetch = lambda query, *more: seen.add(more) or fetch(query, *more)
             assert await dev.request(gateway.source) == minutes(1)
-            assert set(clients) == {"127.0.0.1"}
+            [(client, header)] = seen
+            assert client == "127.0.0.1"
+            assert RequestName.parse(header)
             assert (await http.get("/health")).status_code == 404
 
             held = asyncio.Event()

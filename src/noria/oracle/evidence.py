@@ -32,6 +32,10 @@ class InvalidEvidence(Error):
     """Evidence does not prove that an enclave fetched the pages."""
 
 
+class PageNotSigned(InvalidEvidence):
+    """The enclave's signature is not for this page, HTTP request and chain."""
+
+
 class Evidence(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The content of `Page.evidence`.
 
@@ -136,7 +140,7 @@ def _signed_evidence(page: Page, headers: Mapping[str, str], genesis_root: Hash3
     except FetchError as error:
         raise InvalidEvidence(str(error)) from None
     if not evidence.signs(genesis_root, target.host, encode_request(target, headers), page):
-        raise InvalidEvidence("the enclave has not signed this page for this request and chain")
+        raise PageNotSigned("the enclave has not signed this page for this request and chain")
     if page.status in _PROVOKED_STATUSES:
         raise InvalidEvidence(f"the enclave's host can provoke status {page.status}")
     if not page.date:

@@ -17,6 +17,7 @@ from noria.oracle.fetching.page import CONTENT_BYTES_MAX, FetchError, Page
 from noria.oracle.observation import error_value, is_number, text_value
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
 from noria.oracle.record import InvalidRecord, Record, decode_record
+from noria.oracle.request_names import RequestName, page_headers
 from noria.oracle.sources.document import InvalidArguments, PageRule, SourceDocument
 from noria.oracle.sources.result_types import ResultType
 from noria.oracle.sources.values import page_json
@@ -88,11 +89,14 @@ async def observe(
     fetch: Fetch,
     sandbox: FunctionSandbox,
     turn: AbstractAsyncContextManager[None] | None = None,
+    *,
+    request: RequestName | None = None,
 ) -> Reading:
     """Fetch the pages of the round at `time`, in Unix seconds, and compute the value.
 
     Bad arguments, pages and functions give a reading with an error. A computation ignores the time.
-    The pages are evaluated inside `turn`, which is entered only once they have arrived.
+    The pages are evaluated inside `turn`, which is entered only once they have arrived. A gateway is told
+    the `request` that the round belongs to.
 
     Raises
     ------
@@ -104,9 +108,10 @@ async def observe(
         return await observe_computation(source, args, sandbox)
 
     async def attempt(url: str, rule: PageRule) -> Page | FetchError:
+        headers = page_headers(source, rule, request)
         try:
             body = rule.filled_body(args, time)
-            return await (fetch(url, rule.headers) if body is None else fetch(url, rule.headers, body=body))
+            return await (fetch(url, headers) if body is None else fetch(url, headers, body=body))
         except FetchError as error:
             return error
 

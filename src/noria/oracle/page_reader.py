@@ -11,6 +11,7 @@ from noria.oracle.fetching.fetcher import Fetcher
 from noria.oracle.fetching.page import Priority
 from noria.oracle.observer import Reading, observe
 from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.concurrency.priority_semaphore import PrioritySemaphore
 from noria.work.units.ids import ProgramId
@@ -29,12 +30,19 @@ class PageReader:
         self._path_turns = {each: PrioritySemaphore(1) for each in Priority}
 
     async def observe(
-        self, source: SourceDocument, args: bytes, time: int, priority: Priority, rank: int
+        self,
+        source: SourceDocument,
+        args: bytes,
+        time: int,
+        priority: Priority,
+        rank: int,
+        request: RequestName | None = None,
     ) -> Reading:
         """Read a source, or raise `CannotObserve`. Within a priority, a lower `rank` goes first."""
         fetch = partial(self._fetcher.fetch, priority=priority, rank=rank)
         turns = self._path_turns if source.function is None else self._function_turns
-        return await observe(source, args, time, fetch, self._sandboxes[priority], turns[priority].hold(rank))
+        turn = turns[priority].hold(rank)
+        return await observe(source, args, time, fetch, self._sandboxes[priority], turn, request=request)
 
     async def close(self) -> None:
         """Stop the workers."""

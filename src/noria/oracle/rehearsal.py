@@ -16,10 +16,10 @@ from noria.oracle.fetching.fetcher import Fetcher
 from noria.oracle.fetching.page import Page, Priority
 from noria.oracle.fetching.settings import FetchSettings
 from noria.oracle.gateway.rehearsal import RehearsedGateways
-from noria.oracle.gateway.signature import GatewaySignature
 from noria.oracle.observation import within_spread
 from noria.oracle.observer import Reading, observe, observe_computation
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.checks import first_difference
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
@@ -67,7 +67,13 @@ class Rehearsal:
         await asyncio.to_thread(self._sandbox.close)
 
     async def round(
-        self, source: SourceDocument, args: bytes, time: int, spread: int = DEFAULT_SPREAD
+        self,
+        source: SourceDocument,
+        args: bytes,
+        time: int,
+        spread: int = DEFAULT_SPREAD,
+        *,
+        request: RequestName | None = None,
     ) -> RehearsedRound:
         """Observe the round at `time`, in Unix seconds, or raise `CannotObserve`.
 
@@ -76,25 +82,33 @@ class Rehearsal:
         if source.computation is not None:
             async with self._turn:
                 return RehearsedRound(await observe_computation(source, args, self._sandbox))
-        first = await self._observe(source, args, time, self._first)
+        first = await self._observe(source, args, time, request, self._first)
         if first.error is not None:
             return RehearsedRound(first)
         # A gateway keeps one result for each request.
-        if first.text is not None and GatewaySignature.of_source(source) is None:
+        if first.text is not None and not source.is_gateway:
             await asyncio.sleep(TEXT_PAUSE_SECONDS)
         try:
-            second = await self._observe(source, args, time, self._second)
+            second = await self._observe(source, args, time, request, self._second)
         except CannotObserve:
             return RehearsedRound(first)  # A rate limit on this machine says nothing about the value.
         return RehearsedRound(first, _quorum_warning(source, first, second, spread))
 
-    async def _observe(self, source: SourceDocument, args: bytes, time: int, member: Fetcher) -> Reading:
+    async def _observe(
+        self, source: SourceDocument, args: bytes, time: int, request: RequestName | None, member: Fetcher
+    ) -> Reading:
         async def fetch(url: str, headers: Mapping[str, str], /, *, body: bytes = b"") -> Page:
             async with self._places:
                 return await member.fetch(url, headers, body=body or None, priority=Priority.REQUEST)
 
         return await observe(
-            source, args, time, self.gateways.fetch_for(source, fetch), self._sandbox, self._turn
+            source,
+            args,
+            time,
+            self.gateways.fetch_for(source, fetch),
+            self._sandbox,
+            self._turn,
+            request=request,
         )
 
 

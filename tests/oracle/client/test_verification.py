@@ -11,10 +11,15 @@ from noria.client.providers.node_errors import CallFailed
 from noria.oracle.client import reports
 from noria.oracle.client.explanation import MemberView, diagnose
 from noria.oracle.client.history import PRUNED, find_event
+from noria.oracle.client.verification import verify_report
+from noria.oracle.evidence import verify_evidence
 from noria.oracle.extract import FUNCTION_FAILED
 from noria.oracle.hub.calls import answer_call, report_call
 from noria.oracle.hub.events import Asked
-from noria.oracle.observation import error_value, text_value
+from noria.oracle.observation import Observation, build_report, error_value, text_value
+from noria.oracle.observer import observe
+from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import build_source
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
@@ -22,7 +27,10 @@ from noria.primitives.times import format_time
 from noria.primitives.types import NOR
 from tests.cli.command import assert_one_line_error
 from tests.client.runtime import python_runtime
+from tests.enclave.enclaves import simulated_enclave
 from tests.oracle.client.world import PAGE
+from tests.oracle.gateway.slow_api import OWNER, SIGNATURE
+from tests.work.modules import ECHO, place
 
 
 async def post_round(world, **faults):
@@ -99,6 +107,41 @@ async def test_the_error_of_a_function_is_run_again(world):
     report = await world.report(source, request.question, request.time + 60)
     await chain.transact(chain.signers[0], answer_call(1, report, FUNCTION_FAILED.encode()))
     assert (await world.succeed("verify", "1")).count("reproduced: its record gives the error") == 3
+
+
+@pytest.mark.long
+async def test_a_gateways_evidence_counts_with_the_requests_name_or_none_but_with_no_other(
+    world, monkeypatch
+):
+    python_runtime()
+    monkeypatch.setattr("noria.oracle.evidence.DATE_SECONDS", 2**32)  # The chain has a clock of its own.
+    chain, source, args = world.chain, SIGNATURE.source(PAGE, OWNER, "0 NOR"), b"flight=LH400"
+    miner, module = chain.miners[0], place(world.folder, ECHO).path
+    shared = {"simulated": True, "miner": miner.address}  # All members use one simulated enclave.
+    verify = "noria.oracle.client.verification.verify_evidence"
+    monkeypatch.setattr(verify, lambda pages, **more: verify_evidence(pages, **more | shared))
+    world.site.pages["/price"] = b"00" * 64
+    request = await chain.ask(await chain.publish(source.terms, source.data), args)
+    await chain.advance(10)
+    time, observed = request.time + 10, {}
+    names = [RequestName(request.question, request.time), None, RequestName(request.question, time)]
+    with FunctionSandbox() as sandbox:
+        async with (
+            world.site.fetcher() as fetcher,
+            simulated_enclave(
+                world.folder, miner, world.access.genesis_root, module=module
+            ) as fetcher.enclave,
+        ):
+            for key, name in zip(chain.signers, names, strict=False):
+                reading = await observe(source, args, time, fetcher.fetch, sandbox, request=name)
+                world.records[reading.record_id] = reading.record
+                observation = Observation(request.question, time, reading.value, reading.record_id)
+                observed[key.address] = observation.sign(chain.genesis_root, key)
+        report = build_report(time, chain.panel.number, chain.panel.signers, observed)
+        await chain.transact(chain.signers[0], answer_call(1, report, reading.text))
+        verified = await verify_report(world.access, await reports.answer_report(world.access, 1), sandbox)
+    counted = {each.signer: each.claims is not None for each in verified.observations}
+    assert [counted[signer] for signer in observed] == [True, True, False]
 
 
 @pytest.mark.long

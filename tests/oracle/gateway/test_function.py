@@ -4,6 +4,7 @@ import asyncio
 import json
 import sys
 import threading
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -16,12 +17,13 @@ from noria.oracle.gateway.function import FunctionFailed, GatewayFunction
 from noria.oracle.gateway.results import CALLS_AT_ONCE, HOUR_SECONDS, KEEP_SECONDS, PaidResults
 from noria.oracle.gateway.signature import GatewaySignature
 from noria.oracle.hub.state import Request
+from noria.oracle.request_names import REQUEST_HEADER, RequestName, page_headers
 from noria.oracle.sources.document import InvalidArguments, InvalidSource
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.network.settings import eventually
 from tests.oracle.gateway.making import FEE, KEY, URL
 from tests.oracle.gateway.slow_api import OWNER, SlowApi
-from tests.oracle.panel.network import virtual
+from tests.oracle.panel.network import WORD, virtual
 
 
 def seats(flight: str, row: int) -> tuple[bool, list[int]]:
@@ -40,7 +42,7 @@ def defined(text):
 
 
 def request(number, time=1_000):
-    return Request(number, OWNER, bytes(32), time, time, 0, 0)
+    return Request(number, OWNER, number.to_bytes(32), time, time, 0, 0)
 
 
 def test_the_source_holds_only_names_and_types_and_keeps_its_name():
@@ -176,8 +178,37 @@ async def test_equal_requests_of_a_block_share_a_call_and_results_and_the_limit_
     await asyncio.sleep(2)
     assert results.find({}, 1_060) is None
     assert "nobody fetched its result" in log[-1]
+    assert results.unfetched == 1
     await asyncio.sleep(HOUR_SECONDS - KEEP_SECONDS)
     assert results.calls_left() == 2
+
+
+@virtual
+async def test_a_name_gets_only_the_result_that_its_own_request_paid_for():
+    results = PaidResults(SlowApi(), 9, lambda line: None)
+    app = OracleGatewayApp(SOURCE, SimpleNamespace(has_reached=lambda _: True), results)
+    for paid in (request(1), request(2), request(3, 1_010)):
+        results.add(paid, {"flight": "A", "row": "1"}, 0)
+    await asyncio.sleep(1)
+
+    def fetch(number, asked=1_000, query=b"flight=A&row=1&time=1010"):
+        return app.fetch(query, "", str(RequestName(request(number).question, asked)))
+
+    assert [each[-1] for each in (await fetch(1), await fetch(2), await fetch(3, 1_010))] == [1, 1, 2]
+    assert await fetch(4) is None
+    assert await fetch(1, asked=1_010) is None
+    assert await fetch(1, asked="soon") is None
+    assert await fetch(1, query=b"flight=B&row=1&time=1010") is None
+    assert await fetch(1, query=b"flight=A&row=1&time=1011") is None
+    assert results.calls == 2
+    await asyncio.sleep(KEEP_SECONDS)
+    assert await fetch(2) is None
+
+
+def test_only_a_gateway_is_told_the_request():
+    name = RequestName(b"\xab" * 32, 1_000)
+    assert page_headers(SOURCE, SOURCE.pages[0], name) == {REQUEST_HEADER: "ab" * 32 + "-1000"}
+    assert page_headers(WORD, WORD.pages[0], name) == {}
 
 
 @pytest.mark.slow

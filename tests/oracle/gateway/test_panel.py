@@ -1,6 +1,7 @@
 """A gateway and a panel of four on the real hub, in virtual time. Only HTTP and the API are in memory."""
 
 import asyncio
+import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from functools import cache
@@ -13,12 +14,13 @@ from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.fetching.page import Page
 from noria.oracle.gateway.app import OracleGatewayApp
 from noria.oracle.gateway.follower import RequestFollower
-from noria.oracle.gateway.results import PaidResults
+from noria.oracle.gateway.results import KEEP_SECONDS, PaidResults
 from noria.oracle.gateway.waiting_room import WAITING_MAX
 from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered
 from noria.oracle.observer import observe
 from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.request_names import REQUEST_HEADER
 from noria.oracle.sources.document import build_source
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.concurrency.background import stop_tasks
@@ -31,6 +33,8 @@ from tests.oracle.panel.network import BLOCK_SECONDS, panel_network, virtual
 
 pytestmark = pytest.mark.long
 FLIGHT = b"flight=LH400"
+SLOT_SECONDS, WINNERS_PER_SLOT = 2, 1 / 3
+"""The main network's lottery."""
 
 
 SOURCE = SIGNATURE.source(URL, OWNER, FEE)
@@ -96,9 +100,10 @@ class Story:
         await stop_tasks([self._following])
         await self.results.stop()
 
-    async def fetch(self, member, url):
+    async def fetch(self, member, url, headers):
         self.fetches += 1
-        result = await self.app.fetch(url.partition("?")[2].encode(), member.peer)
+        query = url.partition("?")[2].encode()
+        result = await self.app.fetch(query, member.peer, headers.get(REQUEST_HEADER, ""))
         return Page(url, 200 if result else 404, 0, bytes(32), (result or b"").hex().encode())
 
     async def ask(self, args=FLIGHT, source=SOURCE, at=None):
@@ -126,11 +131,13 @@ class Story:
 @pytest.fixture
 def story(tmp_path, monkeypatch, sandbox):
     @asynccontextmanager
-    async def started(calls_per_hour=600):
-        monkeypatch.setattr(network, "observe", lambda *given: observe(*given[:4], sandbox))
+    async def started(calls_per_hour=600, older_reporters=0):
+        monkeypatch.setattr(network, "observe", lambda *given, **more: observe(*given[:4], sandbox, **more))
         async with panel_network(tmp_path, 4) as net:
             told = Story(net, calls_per_hour)
-            monkeypatch.setattr(network.Member, "_fetch", lambda member, url, _: told.fetch(member, url))
+            monkeypatch.setattr(network.Member, "_fetch", lambda *given: told.fetch(*given))
+            for member in net.members[:older_reporters]:
+                member.names_requests = False
             await net.send(calls.publish_call(SOURCE.terms, SOURCE.data))
             told.start()
             try:
@@ -143,7 +150,7 @@ def story(tmp_path, monkeypatch, sandbox):
 
 @virtual
 async def test_a_request_causes_one_call_and_even_a_slow_api_gives_an_answer(story):
-    async with story() as it:
+    async with story(older_reporters=2) as it:
         request = await it.ask()
         assert await it.answer(request) == (1, 0)
         assert it.net.chain.chain.head.number == request.block + 1
@@ -180,7 +187,8 @@ async def test_whoever_does_not_pay_causes_no_call(story):
 @pytest.mark.parametrize(("gap", "lags"), [(10, False), (60, False), (10, True), (60, True)])
 @virtual
 async def test_a_later_request_never_gets_the_value_of_an_earlier_one(story, gap, lags):
-    async with story() as it:
+    # A quorum needs both kinds of reporter, so both must get the right value.
+    async with story(older_reporters=2) as it:
         first = await it.ask()
         assert await it.answer(first) == (1, 0)
         if lags:
@@ -193,18 +201,46 @@ async def test_a_later_request_never_gets_the_value_of_an_earlier_one(story, gap
 
 @virtual
 async def test_equal_requests_spoil_the_later_tries_of_a_slow_call(story):
-    async with story() as it:
+    async with story(older_reporters=4) as it:
         it.api.seconds = 7
         first = await it.ask()
         await it.ask(at=first.time + 10)
         await it.ask(at=first.time + 60)
         assert await it.answer(first) == (b"the function failed", 60)
         assert it.api.calls == 3
+        await it.net.blocks(6)
+        await asyncio.sleep(KEEP_SECONDS)
+        assert it.app.health()["unfetchedResults"] == 1
+        assert f"request {first.id}: fetches came only before its result" in it.log[-1]
+
+
+@virtual
+async def test_with_the_main_networks_block_times_a_slow_function_answers_all_of_100_equal_requests(story):
+    async with story(older_reporters=1) as it:
+        net, lottery = it.net, random.Random(1)
+        it.api.seconds = 7
+
+        async def next_block():
+            # With many miners, the winners are a Poisson process, and those of one slot give one block.
+            slots = 1 + int(lottery.expovariate(WINNERS_PER_SLOT))
+            time = net.chain.chain.head.timestamp + slots * SLOT_SECONDS
+            await asyncio.sleep(time - net.now() + 0.01)
+            await net.chain.chain.mine(time)
+            await asyncio.sleep(0.01)
+
+        net.blocks = next_block
+        for _ in range(100):
+            await net.send(calls.ask_call(SOURCE.name, FLIGHT, 0), NOR)
+        while await views.read_open_requests(net.access):
+            await next_block()
+        answers = {each.id: each.answer for each in await net.events(Answered)}
+        assert answers == {number: SIGNATURE.result.encode((True, number)) for number in range(1, 101)}
+        assert (it.api.calls, await it.earned()) == (100, 100 * FEE_WEI)
 
 
 @virtual
 async def test_a_stranger_reads_a_slow_functions_values_up_to_the_limit_and_pays_no_fee(story):
-    async with story(calls_per_hour=2) as it:
+    async with story(calls_per_hour=2, older_reporters=4) as it:
         it.api.seconds = 7
         requests = [await it.ask()]
         for _ in range(7):
@@ -238,7 +274,7 @@ async def test_an_extra_argument_does_not_get_an_earlier_requests_value(story):
 
 @virtual
 async def test_the_limit_stops_the_sixth_call_which_does_not_get_the_fifths_value(story):
-    async with story(calls_per_hour=5) as it:
+    async with story(calls_per_hour=5, older_reporters=2) as it:
         requests = [await it.ask() for _ in range(5)]
         requests.append(await it.ask(at=requests[-1].time + 10))
         assert [(await it.answer(each))[0] for each in requests] == [1, 2, 3, 4, 5, b"the function failed"]

@@ -12,9 +12,11 @@ import pytest
 from noria.client.providers.rpc_access import RpcAccess
 from noria.node.dev.oracle import StandInConfig
 from noria.operate.servers.oracle_gateway import GatewayStuck
+from noria.oracle.client.explanation import GATEWAY_NOTE, explain_request
 from noria.oracle.gateway import rehearsal, results, waiting_room
 from noria.oracle.hub.views import read_credit
 from tests.cli.command import assert_one_line_error, noria_here
+from tests.network.settings import eventually
 from tests.node.dev.oracle_developer import CLIENT, DAY, client_code
 from tests.oracle.gateway.making import FEE_WEI, KEY, URL, http_get, running_gateway
 from tests.oracle.gateway.rehearsal_node import development_node, minutes
@@ -70,12 +72,29 @@ async def test_the_stand_in_waits_for_a_slow_api_as_a_panel_does(dev, api, monke
         assert api.calls == ["LH400"]
 
 
+async def test_a_request_survives_a_restart_but_does_not_wait_for_a_gateway_that_was_down(
+    dev, api, monkeypatch
+):
+    api.released.clear()
+    async with running_gateway(dev.node_url, dev.owner, api.delay) as gateway:
+        asking = asyncio.create_task(dev.request(gateway.source))
+        await eventually(lambda: api.calls and len(gateway.app.room))
+        await http_get(gateway.port, "/delay?flight=X&time=1")  # It waits until the node has heard the port.
+    api.released.set()
+    async with running_gateway(dev.node_url, dev.owner, api.delay):
+        assert await asking == minutes(2)
+    monkeypatch.setattr(rehearsal, "TRY_DELAYS_SECONDS", (DAY,))
+    await dev("evm_mine")
+    assert await dev.request(gateway.source) == (b"", b"too few pages gave a value")
+
+
 async def test_an_exception_that_quotes_the_key_returns_the_fee_and_shows_the_key_nowhere(dev, api):
     async with (
         running_gateway(dev.node_url, dev.owner, api.delay) as gateway,
         RpcAccess(dev.node_url) as node,
     ):
         assert await dev.request(gateway.source, b"flight=RAISE") == FAILED
+        assert GATEWAY_NOTE in await explain_request(node, 1)
         assert await dev.request(gateway.source, b"flight=LH400&seat=1") != minutes(2)
         assert await read_credit(node, dev.owner.address) == 0
         assert await dev.request(gateway.source) == minutes(2)
@@ -188,6 +207,7 @@ async def test_a_log_on_a_full_disk_costs_no_answer(dev, api):
 async def test_a_gateway_whose_calls_all_hang_says_so_and_ends(dev, api, monkeypatch):
     monkeypatch.setattr(results, "CALL_SECONDS", -0.9)
     monkeypatch.setattr(results, "CALLS_AT_ONCE", 1)
+    monkeypatch.setattr(rehearsal, "TRY_DELAYS_SECONDS", (0,))
     api.released.clear()
     async with running_gateway(dev.node_url, dev.owner, api.delay) as gateway:
         asking = asyncio.create_task(dev.request(gateway.source))

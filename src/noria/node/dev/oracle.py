@@ -31,6 +31,7 @@ from noria.oracle.observation import quorum
 from noria.oracle.observer_sandbox import CannotObserve
 from noria.oracle.panel.refunds import covers_report
 from noria.oracle.rehearsal import Rehearsal
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import InvalidSource, SourceDocument, parse_published
 from noria.oracle.stand_in import SENDER, InvalidAnswer, Result, chosen_result, panel_edits
 from noria.oracle.terms import SIGNERS_MAX, Kind
@@ -229,7 +230,8 @@ class StandIn:
             if chosen := self.chosen.get((asked.source, asked.args)) or self.chosen.get((asked.source, None)):
                 return chosen
             source = parse_published(published.terms, published.document)
-            seen = await self._panel.round(source, asked.args, request.time)
+            name = RequestName(request.question, request.time)
+            seen = await self._panel.round(source, asked.args, request.time, request=name)
             if seen.quorum_warning is not None:
                 if not self._has_mapped_host(source.urls(asked.args, request.time)):
                     raise CannotObserve(str(seen.quorum_warning))

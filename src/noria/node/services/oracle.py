@@ -17,6 +17,7 @@ from noria.oracle.page_reader import PageReader
 from noria.oracle.panel.guard import SigningGuard
 from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.reporter import Reporter
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.limits import allow_open_files
@@ -59,10 +60,17 @@ async def start_reporter(node: FullNode, account: PrivateKey, sender: Transactio
     )
     stack.push_async_callback(computations.close)
 
-    async def read(source: SourceDocument, args: bytes, at: int, priority: Priority, rank: int) -> Reading:
+    async def read(
+        source: SourceDocument,
+        args: bytes,
+        at: int,
+        priority: Priority,
+        rank: int,
+        request: RequestName | None,
+    ) -> Reading:
         if source.computation is not None:
             return await computations.observe(source, args)
-        return await pages.observe(source, args, at, priority, rank)
+        return await pages.observe(source, args, at, priority, rank, request)
 
     reporter = Reporter(
         node.access,

@@ -16,6 +16,7 @@ from noria.oracle.client.requests import quote, show_answer, show_text
 from noria.oracle.client.trust import require_panel
 from noria.oracle.computations.typed_values import show_data
 from noria.oracle.descriptions import published_document
+from noria.oracle.extract import FUNCTION_FAILED
 from noria.oracle.hub.events import Answered
 from noria.oracle.hub.state import FeedState
 from noria.oracle.hub.views import read_panel, read_request
@@ -30,6 +31,10 @@ ROUND_SECONDS: Final = 10
 """Time in which members finish fetching."""
 EXCERPT_BYTES: Final = 30
 INVALID_SOURCE: Final = "reporters ignore its source, which is invalid: check yours with `noria oracle try`"
+GATEWAY_NOTE: Final = (
+    f'for a gateway, "{FUNCTION_FAILED}" means only that a fetch got no result. The call may have failed, '
+    "been late or been skipped, or a proxy may have refused the fetch: the gateway's log tells its owner more"
+)
 
 
 class MemberView(msgspec.Struct, frozen=True):
@@ -57,6 +62,8 @@ async def explain_request(access: RpcAccess, number: int) -> list[str]:
         state = "has expired" if request is None else "is still open"
     given = show_data(asked.args, source.computation.inputs) if source.computation else quote(asked.args)
     lines = [f"request {number} for {quote(source.title.encode())} with {given} {state}"]
+    if source.is_gateway and (found is None or found[0].error == FUNCTION_FAILED.encode()):
+        lines.append(GATEWAY_NOTE)
     if (panel := await read_panel(access)) and panel.is_stand_in:
         return [*lines, "`noria dev --oracle` stands in for the panel: its log gives the cause of an error"]
     question = request_question(access.chain_id, number, asked.requester, asked.source, asked.args)

@@ -14,6 +14,7 @@ from noria.oracle.hub.events import Answered, Reported
 from noria.oracle.hub.state import FeedState
 from noria.oracle.hub.views import read_genesis_root, read_panel
 from noria.oracle.observation import Report
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import request_question
@@ -33,6 +34,8 @@ class PostedReport:
         The signer of each observation, and the number of accounts that could have signed.
     source
         None for named signers, who keep no records.
+    request
+        The name of a request to a gateway.
     """
 
     subject: str
@@ -42,6 +45,7 @@ class PostedReport:
     eligible: int
     source: SourceDocument | None
     args: bytes
+    request: RequestName | None = None
 
 
 async def round_report(access: RpcAccess, feed: FeedState, number: int | None = None) -> PostedReport:
@@ -78,7 +82,9 @@ async def answer_report(access: RpcAccess, number: int) -> PostedReport:
     eligible = await _members(access, event.panel)
     signers = report.verify(await read_genesis_root(access), question, eligible)
     shown = show_answer(source, event)
-    return PostedReport(subject, shown, report, signers, len(eligible), source, asked.args)
+    block = await access.block(origin.block_number) if source.is_gateway else None
+    name = None if block is None else RequestName(question, block.timestamp)
+    return PostedReport(subject, shown, report, signers, len(eligible), source, asked.args, name)
 
 
 def _counted(subject: str, report: Report | None, event: Reported | Answered) -> Report:

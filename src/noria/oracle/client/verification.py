@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -13,13 +13,14 @@ from noria.client.providers.node_errors import NO_METHOD, CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.oracle.client.reports import PostedReport
 from noria.oracle.client.requests import quote, show_text
-from noria.oracle.evidence import EvidenceSummary, InvalidEvidence, summarise, verify_evidence
+from noria.oracle.evidence import EvidenceSummary, InvalidEvidence, PageNotSigned, summarise, verify_evidence
 from noria.oracle.fetching.page import Page
 from noria.oracle.hub.views import read_miner_of
 from noria.oracle.observation import SignedObservation, is_number
 from noria.oracle.observer import Reading, observe_computation, replay
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.record import InvalidRecord
+from noria.oracle.request_names import RequestName, page_headers
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import Address
@@ -92,6 +93,18 @@ async def verify_report(
     slots = asyncio.Semaphore(RECORDS_AT_ONCE)
     time = posted.report.time
 
+    def claims_of(pages: Sequence[Page | None], miner: Address, request: RequestName | None) -> Claims | None:
+        headers = [page_headers(source, rule, request) for rule in source.pages]
+        return verify_evidence(
+            [(page, sent) for page, sent in zip(pages, headers, strict=True) if page],
+            genesis_root=access.genesis_root,
+            time=time,
+            simulated=simulated,
+            miner=miner,
+            codes=codes,
+            min_evaluation=min_evaluation,
+        )
+
     async def check(signer: Address, signed: SignedObservation) -> CheckedObservation:
         miner = await read_miner_of(access, signer) or signer
         async with slots:
@@ -107,17 +120,12 @@ async def verify_report(
         if reading.value != signed.value:
             claimed = source.show(signed.value) if is_number(signed.value) else posted.shown
             return replace(checked, outcome="false", detail=f"it signed {claimed}, but {detail}")
-        pages = [(page, rule.headers) for page, rule in zip(reading.pages, source.pages, strict=True) if page]
         try:
-            claims = verify_evidence(
-                pages,
-                genesis_root=access.genesis_root,
-                time=time,
-                simulated=simulated,
-                miner=miner,
-                codes=codes,
-                min_evaluation=min_evaluation,
-            )
+            try:
+                claims = claims_of(reading.pages, miner, posted.request)
+            except PageNotSigned:
+                # Reporters up to release 0.5.0 name no request, and a record does not show the headers.
+                claims = claims_of(reading.pages, miner, None)
         except InvalidEvidence as error:
             return replace(checked, detail=f"{detail}; its enclave evidence does not count: {error}")
         return replace(checked, claims=claims)

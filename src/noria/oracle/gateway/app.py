@@ -15,6 +15,7 @@ from starlette.types import Receive, Scope, Send
 from noria.oracle.gateway.follower import RequestFollower
 from noria.oracle.gateway.results import PaidResults
 from noria.oracle.gateway.waiting_room import WaitingRoom
+from noria.oracle.request_names import REQUEST_HEADER, RequestName
 from noria.oracle.sources.document import SourceDocument
 from noria.primitives.proxies import forwarded_address, subscriber
 
@@ -49,24 +50,29 @@ class OracleGatewayApp:
         result = None
         if scope["method"] == "GET" and scope["path"] == self._path:
             address = forwarded_address(scope["headers"])
-            result = await self.fetch(
-                scope["query_string"], subscriber(address, IPV6_BITS) if address else ""
-            )
+            client = subscriber(address, IPV6_BITS) if address else ""
+            header = dict(scope["headers"]).get(REQUEST_HEADER.encode(), b"").decode("latin-1")
+            result = await self.fetch(scope["query_string"], client, header)
         await _respond(send, 404 if result is None else 200, (result or b"").hex(), "text/plain")
 
-    async def fetch(self, query: bytes, client: str) -> bytes | None:
-        """Return the result that a stranger's query refers to, if there is one in time."""
-        if (parsed := self._parse(query)) is None:
+    async def fetch(self, query: bytes, client: str, header: str = "") -> bytes | None:
+        """Return the result that a stranger's query and `REQUEST_HEADER` refer to, if it comes in time."""
+        parsed = self._parse(query)
+        name = RequestName.parse(header)
+        if parsed is None or (header and name is None):
             return None
         texts, time = parsed
-        # Until the head has reached the time, a newer request with these arguments may be unknown.
-        is_known = self._follower.has_reached(time)
-        call = self._results.find(texts, time) if is_known else None
+        # A named request needs only its own block. Any other fetch could be for a request as new as its try,
+        # and only a block of that time or later rules this out.
+        block_time = time if name is None else name.time
+        is_known = self._follower.has_reached(block_time)
+        call = self._results.find(texts, time, name) if is_known else None
         if not is_known or (call is not None and not call.ended.is_set()):
             with suppress(TimeoutError):
                 async with self.room.place(client):
-                    await self._follower.reach(time)
-                    if (call := self._results.find(texts, time)) is not None:
+                    await self._follower.reach(block_time)
+                    if (call := self._results.find(texts, time, name)) is not None:
+                        call.is_wanted = True
                         await call.ended.wait()
         if call is None or call.result is None:
             return None
@@ -89,6 +95,7 @@ class OracleGatewayApp:
             "head": head and head.number,
             "calls": results.calls,
             "failedCalls": results.failures,
+            "unfetchedResults": results.unfetched,
             "callsLeft": results.calls_left(),
         }
 

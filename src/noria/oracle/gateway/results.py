@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 
 from noria.oracle.gateway.function import CALL_SECONDS, FunctionFailed, GatewayFunction
 from noria.oracle.hub.state import Request
+from noria.oracle.request_names import RequestName
 from noria.oracle.terms import TRY_DELAYS_SECONDS
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 
@@ -24,20 +25,22 @@ although each single fetch lasts at most five. The rest allows for clocks that d
 """
 HOUR_SECONDS: Final = 3_600
 
-_Key: TypeAlias = tuple[frozenset[tuple[str, str]], int]
-"""A request's arguments and time, which is all that a fetch tells about it."""
+_Key: TypeAlias = tuple[frozenset[tuple[str, str]], RequestName | int]
+"""A request's arguments with its name, or with its time for the fetches that give no name."""
 
 
 @dataclass(slots=True)
 class PaidCall:
     """One call of the owner's function, which all requests of one block with equal arguments share.
 
-    `result` stays None if the call fails or is never made.
+    `result` stays None if the call fails or is never made. `is_wanted` says that a fetch has waited for the
+    call, and `is_fetched` that one has got the result.
     """
 
     request: Request
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     result: bytes | None = None
+    is_wanted: bool = False
     is_fetched: bool = False
 
 
@@ -48,6 +51,8 @@ class PaidResults:
     ----------
     calls, failures
         How often the function was called since the start, and how often that gave no result.
+    unfetched
+        How many results were dropped although nobody had fetched them.
     hung
         The running calls that have outlasted `CALL_SECONDS`. They keep their turns, because their threads may
         still use the API.
@@ -66,25 +71,30 @@ class PaidResults:
         self._tasks = BackgroundTasks("oracle gateway")
         self.calls = 0
         self.failures = 0
+        self.unfetched = 0
         self.hung = 0
         self.stuck = asyncio.Event()
 
     def add(self, request: Request, texts: Mapping[str, str], age_seconds: float) -> None:
         """Call the function for an open request with valid arguments, unless an equal one was first."""
-        key = (frozenset(texts.items()), request.time)
+        arguments = frozenset(texts.items())
+        call = self._kept.get((arguments, request.time))
         # Only on a development chain can two blocks have one time.
-        if key in self._kept and self._kept[key].request.block == request.block:
-            return
-        call = self._kept[key] = PaidCall(request)
-        asyncio.get_running_loop().call_later(KEEP_SECONDS, self._forget, key, call)
-        self._tasks.spawn(self._fill(call, texts, loop_time() + AGE_SECONDS_MAX - age_seconds))
+        if call is None or call.request.block != request.block:
+            call = PaidCall(request)
+            self._keep((arguments, request.time), call)
+            self._tasks.spawn(self._fill(call, texts, loop_time() + AGE_SECONDS_MAX - age_seconds))
+        self._keep((arguments, RequestName(request.question, request.time)), call)
 
-    def find(self, texts: Mapping[str, str], time: int) -> PaidCall | None:
-        """Return the call of the newest request that has a try at this time, even if it has no result.
+    def find(self, texts: Mapping[str, str], time: int, name: RequestName | None = None) -> PaidCall | None:
+        """Return the call of a request that has these arguments and a try at this time.
 
-        An older request's result may be public. Somebody who knows it must not get it for a later request.
+        Without a `name`, it is the newest such request, even if that has no result. An older request's result
+        may be public, and somebody who knows it must not get it for a later request.
         """
         arguments = frozenset(texts.items())
+        if name is not None:
+            return self._kept.get((arguments, name)) if time - name.time in TRY_DELAYS_SECONDS else None
         found = (self._kept.get((arguments, time - delay)) for delay in TRY_DELAYS_SECONDS)
         return next((call for call in found if call is not None), None)
 
@@ -147,12 +157,26 @@ class PaidResults:
         await asyncio.wait([running])
         self.hung -= 1
 
+    def _keep(self, key: _Key, call: PaidCall) -> None:
+        self._kept[key] = call
+        asyncio.get_running_loop().call_later(KEEP_SECONDS, self._forget, key, call)
+
     def _forget(self, key: _Key, call: PaidCall) -> None:
         if self._kept.get(key) is not call:
             return
         del self._kept[key]
-        if call.result is not None and not call.is_fetched:
-            self._report(
-                f"request {call.request.id}: nobody fetched its result: check that the proxy leads here, and "
-                f"see `noria oracle explain {call.request.id}`"
+        # A call has a key for each of its requests, but only one with a time, so it is counted once.
+        if isinstance(key[1], int) and call.result is not None and not call.is_fetched:
+            self._note_unfetched(call)
+
+    def _note_unfetched(self, call: PaidCall) -> None:
+        self.unfetched += 1
+        number = call.request.id
+        if call.is_wanted:
+            problem = (
+                "fetches came only before its result: make the function faster, check that the reporters "
+                "are newer than release 0.5.0"
             )
+        else:
+            problem = "nobody fetched its result: check that the proxy leads here and the node keeps up"
+        self._report(f"request {number}: {problem}, and see `noria oracle explain {number}`")

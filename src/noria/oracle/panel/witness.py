@@ -20,12 +20,15 @@ from noria.oracle.panel.problems import Problems
 from noria.oracle.panel.records import RecordStore
 from noria.oracle.panel.schedule import RoundPlan
 from noria.oracle.panel.storage import ReporterStorageError
+from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import InvalidSource, SourceDocument, parse_published
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 
-Observe: TypeAlias = Callable[[SourceDocument, bytes, int, Priority, int], Awaitable[Reading]]
-"""Reads a source for some arguments and a time. The priority and then the rank order the work."""
+Observe: TypeAlias = Callable[
+    [SourceDocument, bytes, int, Priority, int, RequestName | None], Awaitable[Reading]
+]
+"""Reads a source for arguments, a time and any request. The priority and then the rank order the work."""
 
 FRESH_SECONDS: Final = 20
 """A member that cannot start to fetch this soon after a round's time skips the round."""
@@ -125,14 +128,17 @@ class Witness:
     async def _read(self, subject: FeedState | Request, time: int) -> Reading:
         if isinstance(subject, FeedState):
             source = await self._source(subject.definition.source)
-            return await self._observe(source, subject.definition.args, time, Priority.FEED, -subject.money)
+            return await self._observe(
+                source, subject.definition.args, time, Priority.FEED, -subject.money, None
+            )
         async with self._request_turn:
             asked = await read_asked(self._access, subject)
             if asked is None:
                 raise _RoundSkipped("the request has left its block")
             source = await self._source(asked.source)
+        name = RequestName(subject.question, subject.time)
         # Fetching holds no turn, because a stranger's silent pages would keep it from all others.
-        return await self._observe(source, asked.args, time, Priority.REQUEST, 0)
+        return await self._observe(source, asked.args, time, Priority.REQUEST, 0, name)
 
     async def _source(self, name: Hash32) -> SourceDocument:
         source = self._sources.pop(name, None)

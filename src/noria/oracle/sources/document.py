@@ -157,6 +157,12 @@ class SourceDocument:
         return ResultType.of_code(self.code) if self.returns == "text" else None
 
     @property
+    def is_gateway(self) -> bool:
+        """Whether the code claims to read a gateway."""
+        result = self.result_type
+        return result is not None and result.is_gateway
+
+    @property
     def as_written(self) -> SourceDocument:
         """The source with its author's paths or function, in place of generated code."""
         return self.authored or self
