@@ -5,7 +5,7 @@ from ipaddress import ip_network
 
 import pytest
 
-from noria.native.connections.address_rules import are_permitted
+from noria.primitives.internet.public_addresses import are_permitted
 from noria.primitives.system.interfaces import interface_subnets
 
 PUBLIC = "11.22.33.44"

@@ -2,12 +2,13 @@
 
 import asyncio
 import threading
+from ipaddress import ip_network
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from noria.oracle.fetching import fetcher, resolver
+from noria.oracle.fetching import addresses, fetcher, resolver
 from noria.oracle.fetching.page import FetchError, Priority
 from noria.oracle.fetching.settings import FetchSettings, InvalidFetchSetting
 from noria.oracle.fetching.target import Target, check_headers, encode_request, parse_url
@@ -125,6 +126,18 @@ async def test_the_addresses_of_the_interfaces_are_refused(tmp_path, monkeypatch
     monkeypatch.setattr(fetcher, "interface_addresses", lambda: interface_addresses(tmp_path))
     with broken("address"):
         await Offline().fetch(PRICE)
+
+
+async def test_a_translated_address_is_judged_like_its_original_and_a_neighbour_needs_a_mapping(monkeypatch):
+    both = [f"64:ff9b::{PUBLIC}", PUBLIC]
+    with broken("connection"):
+        await Offline(both).fetch(PRICE)
+    monkeypatch.setattr(addresses, "interface_subnets", lambda: [ip_network("11.22.33.0/24")])
+    for address in both:
+        with broken("address", "--oracle-host"):
+            await Offline([address]).fetch(PRICE)
+    with broken("connection"):
+        await Offline(both, FetchSettings(hosts={"api.test": PUBLIC})).fetch(PRICE)
 
 
 async def test_stalled_lookups_of_requests_leave_threads_for_feeds(monkeypatch):

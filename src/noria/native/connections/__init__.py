@@ -21,7 +21,7 @@ The flow of a connection:
 - `relay.JailRelay` takes the sockets that `noria.native.jail.network` has bound inside the jail.
 - `switchboard.RelayServer` answers the lookup with a stand-in (`names.py`), and accepts the connection. The
   stand-in tells it which name the program wants.
-- `dialer.JailDialer` resolves that name, checks its addresses (`address_rules.py`), and connects.
+- `dialer.JailDialer` resolves that name, checks its addresses, and connects.
 - `connection.RelayedConnection` copies the bytes, and `traffic.py` counts them and notes refusals.
 - `call_relay.CallRelay` pauses the relay between calls, and adds the refusals to each call's log.
 

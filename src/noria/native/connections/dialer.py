@@ -11,12 +11,12 @@ from ipaddress import ip_address
 from itertools import zip_longest
 from typing import Final
 
-from noria.native.connections.address_rules import are_permitted
 from noria.native.connections.destinations import Destination, SocketAddress
 from noria.native.connections.policy import ConnectionPolicy
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.errors import Error
 from noria.primitives.internet.http_proxy import PROXY_HEAD_BYTES_MAX, Proxy, answer_status, tunnel_request
+from noria.primitives.internet.public_addresses import are_permitted
 from noria.primitives.system.interfaces import interface_subnets
 from noria.primitives.system.tcp import prepare_for_relay
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from ipaddress import ip_address, ip_network
+from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Final
 
 _GLOBAL_UNICAST: Final = ip_network("2000::/3")
+_NAT64: Final = ip_network("64:ff9b::/96")
+"""A gateway translates these addresses to the IPv4 address in their last four bytes (RFC 6052)."""
 # Some versions of Python take each of these, or a part of it, for global.
 _SPECIAL: Final = (
     ip_network("168.63.129.16/32"),  # Azure's service for its own virtual machines
@@ -31,14 +33,28 @@ def is_public(text: str) -> bool:
     return is_global and not any(address in network for network in _SPECIAL)
 
 
-def are_remote(addresses: Sequence[str], own: Iterable[str]) -> bool:
-    """Return whether all addresses are public and none is in `own` (addresses or multiaddrs)."""
-    networks = []
-    for text in own:
+def are_permitted(
+    addresses: Sequence[str], own: Iterable[str], subnets: Sequence[IPv4Network | IPv6Network]
+) -> bool:
+    """Return whether all addresses are public, and none is in `own` (addresses or multiaddrs) or `subnets`.
+
+    One bad address spoils all, because a name that has one is either hostile or meant for insiders.
+    """
+    networks = list(subnets)
+    for text in map(_translated, own):
         with suppress(ValueError):
             found = ip_address(text.split("/")[2] if text.startswith(("/ip4/", "/ip6/")) else text)
             # With IPv6, the neighbours behind the same firewall have public addresses too.
             networks.append(ip_network((found.packed, 32 if found.version == 4 else 64), strict=False))
     return all(
-        is_public(text) and not any(ip_address(text) in network for network in networks) for text in addresses
+        is_public(text) and not any(ip_address(text) in network for network in networks)
+        for text in map(_translated, addresses)
     )
+
+
+def _translated(text: str) -> str:
+    try:
+        address = ip_address(text)
+    except ValueError:
+        return text
+    return str(IPv4Address(address.packed[-4:])) if address in _NAT64 and "%" not in text else text
