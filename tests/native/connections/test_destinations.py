@@ -74,7 +74,7 @@ def test_only_an_owner_pins_and_only_an_exact_name_and_port():
     assert AllowList.parse(str(allowed)) == allowed
     with pytest.raises(InvalidDestination, match="only a machine's owner"):
         parse_destinations("db.noria.test=10.0.0.5")
-    for entries in ("*.noria.test=10.0.0.5", "a.test=b.test", "a.test=", "a.test=10.0.0.5,a.test=10.0.0.6"):
+    for entries in ("*.noria.test=10.0.0.5", "a.test=10.0.5", "a.test=", "a.test=10.0.0.5,a.test=10.0.0.6"):
         with pytest.raises(InvalidDestination):
             AllowList.parse(entries)
 

@@ -94,6 +94,15 @@ def test_a_pin_overrides_a_wildcard_and_the_proxy(server):
         assert (server.visits, proxy.visits) == (1, 0)
 
 
+def test_a_pin_to_a_name_is_looked_up_for_each_connection_and_may_be_private(server):
+    known = {"primary": []}
+    with Outlet(f"{NAME}:{{}}=primary:{server.port}", lookup=known.get) as outlet:
+        assert_reset(outlet.connect)
+        assert "is pinned to a name that cannot be resolved" in outlet.refusal()
+        known["primary"] = ["127.0.0.1"]
+        ping(outlet.connect())
+
+
 def test_a_dead_destination_is_a_reset_whose_report_hides_the_pin():
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))

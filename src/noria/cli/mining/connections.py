@@ -24,7 +24,7 @@ ConnectOption = Annotated[
     typer.Option(
         "--native-connect",
         metavar="NAME[:PORT],…",
-        help="Let programs connect to these names. `*.NAME` covers subdomains, and `=ADDRESS` pins a name.",
+        help="Let programs connect to these names. `*.NAME` covers subdomains, and `=HOST` pins a name.",
         show_default="none",
         rich_help_panel="Native code",
     ),

@@ -10,7 +10,7 @@ Terms:
   for pay is a *miner*. The *owner* runs the machine. The *user*, or *requester*, sends work from a *client*.
 - A *call* is one run of the user's function or command. A *service* is a server of the user's that stays up.
 - A *destination* is a name and a port. The user lists destinations in the option ``connect``.
-- A *pin* is an address that the owner has fixed for a name. Only a pin can lead to a private address.
+- A *pin* is a host that the owner has chosen for a name. Only a pin can lead to a private address.
 - A *stand-in* is the loopback address that a jail gets for a listed name.
 - A connection has an *inner* socket in the jail's network, and an *outer* one to the server.
 - The *gate* is a function that says whether the jail may still use the network. A call's gate closes when

@@ -1,7 +1,7 @@
 """The lists of destinations: those that a user's work needs, and those that a machine's owner allows.
 
 An entry is ``NAME[:PORT]``, and ``*.NAME`` covers subdomains of any depth, but not the name itself. An owner
-may append ``=ADDRESS[:PORT]`` to an exact name. Such a pin replaces the lookup and the rules for addresses.
+may append ``=HOST[:PORT]`` to an exact name. The rules for addresses do not apply to such a pin.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ PORTS_MAX: Final = 16
 DEFAULT_PORT: Final = 443
 _ENTRY: Final = re.compile(r"([!-9;-~]+)(?::([0-9]{1,5}))?")
 
-SocketAddress: TypeAlias = tuple[str, int]
-"""An IP address and a port."""
+PinnedHost: TypeAlias = tuple[str, int]
+"""An IP address or a name, and a port."""
 
 
 class InvalidDestination(Error, ValueError):
@@ -59,13 +59,13 @@ class AllowList:
     """
 
     entries: tuple[Destination, ...] = ()
-    pins: tuple[tuple[Destination, SocketAddress], ...] = ()
+    pins: tuple[tuple[Destination, PinnedHost], ...] = ()
 
     @classmethod
     def parse(cls, entries: str | Iterable[str]) -> Self:
         """Read an owner's entries, which commas may separate, or raise `InvalidDestination`."""
         destinations = set()
-        pins: dict[Destination, SocketAddress] = {}
+        pins: dict[Destination, PinnedHost] = {}
         for text in _split(entries):
             entry, is_pinned, place = text.partition("=")
             destination = _parse_entry(entry.strip())
@@ -89,8 +89,8 @@ class AllowList:
         destinations = parse_destinations(wanted if isinstance(wanted, str) else map(str, wanted))
         return tuple(each for each in destinations if not any(entry.covers(each) for entry in self.entries))
 
-    def pin(self, name: str, port: int) -> SocketAddress | None:
-        """Return the address to which the owner has pinned a name and port, if any."""
+    def pin(self, name: str, port: int) -> PinnedHost | None:
+        """Return the host to which the owner has pinned a name and port, if any."""
         return dict(self.pins).get(Destination(name, port))
 
 
@@ -134,14 +134,17 @@ def _parse_entry(text: str) -> Destination:
     return Destination(name, port)
 
 
-def _parse_pin(destination: Destination, place: str) -> SocketAddress:
+def _parse_pin(destination: Destination, place: str) -> PinnedHost:
     if destination.name.startswith("*."):
         raise InvalidDestination(f"{destination} is a wildcard, which cannot be pinned: pin each exact name")
     if authority := split_authority(place, destination.port):
         with suppress(ValueError):
             return str(ip_address(authority[0])), authority[1]
+        # A site's own names may lack a dot. A mistyped address must not pass for a name.
+        if is_public_name(f"a.{authority[0]}"):
+            return authority
     raise InvalidDestination(
-        f"the pin of {destination} is not an IP address: write it like 10.0.0.5, 10.0.0.5:5432 or [fd00::5]"
+        f"the pin of {destination} is not a host: write it like 10.0.0.5:5432, [fd00::5] or db.lab.example"
     )
 
 

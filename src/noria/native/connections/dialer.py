@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from itertools import zip_longest
 from typing import Final
 
-from noria.native.connections.destinations import Destination, SocketAddress
+from noria.native.connections.destinations import Destination
 from noria.native.connections.policy import ConnectionPolicy
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.errors import Error
@@ -30,6 +30,8 @@ ADDRESSES_MAX: Final = 8
 GATE_CLOSED: Final = "is cut off, because this copy may not connect now: try again later"
 """The refusal at a closed gate. "This copy" is the instance of a service that runs on this machine."""
 _ASK_OWNER: Final = "ask the machine's owner to check --native-proxy"
+_PROXY_UNKNOWN: Final = f"needs the site's proxy, whose name cannot be resolved: {_ASK_OWNER}"
+_PIN_UNKNOWN: Final = "is pinned to a name that cannot be resolved: ask the machine's owner to check the pin"
 
 
 class DestinationUnreachable(Error):
@@ -69,11 +71,12 @@ class JailDialer:
             ) from error
 
     async def _dial(self, destination: Destination) -> tuple[socket.socket, bytes]:
-        # The owner has chosen this address, so neither the rules for addresses nor the proxy apply.
+        # The owner has chosen this host, so neither the rules for addresses nor the proxy apply.
         if pin := self._policy.allowed.pin(destination.name, destination.port):
-            return await self._connect(pin), b""
+            host, port = pin
+            return await self._connect_any(await self._find_host(host, _PIN_UNKNOWN), port), b""
         proxy = self._policy.proxy
-        proxy_addresses = await self._find_proxy(proxy) if proxy else []
+        proxy_addresses = await self._find_host(proxy.host, _PROXY_UNKNOWN) if proxy else []
         # The final dot keeps the resolver from trying the machine's search domains.
         addresses = await self._look_up(f"{destination.name}.")
         if not are_permitted(
@@ -90,14 +93,13 @@ class JailDialer:
         # The checked addresses are dialled, and not the name, whose second lookup could give others.
         return await self._connect_any(addresses, destination.port), b""
 
-    async def _find_proxy(self, proxy: Proxy) -> Sequence[str]:
+    async def _find_host(self, host: str, problem: str) -> Sequence[str]:
+        """Return the current addresses of a host that the owner has chosen, or fail with `problem`."""
         with suppress(ValueError):
-            return [str(ip_address(proxy.host))]
-        addresses = await self._look_up(proxy.host)
+            return [str(ip_address(host))]
+        addresses = await self._look_up(host)
         if not addresses:
-            raise DestinationUnreachable(
-                f"needs the site's proxy, whose name cannot be resolved: {_ASK_OWNER}"
-            )
+            raise DestinationUnreachable(problem)
         return addresses
 
     async def _look_up(self, name: str) -> Sequence[str]:
@@ -136,7 +138,7 @@ class JailDialer:
                     return await self._connect((address, port))
         return await self._connect((last, port))
 
-    async def _connect(self, place: SocketAddress) -> socket.socket:
+    async def _connect(self, place: tuple[str, int]) -> socket.socket:
         self._check_gate()
         outer = socket.socket(socket.AF_INET6 if ":" in place[0] else socket.AF_INET)
         try:
