@@ -1,5 +1,7 @@
 """The lists of users and owners, and a call's list on the wire."""
 
+import base64
+
 import msgspec
 import pytest
 
@@ -85,6 +87,11 @@ def test_a_policy_shows_no_password():
     with pytest.raises(InvalidProxy) as caught:
         ConnectionPolicy.parse("", "socks5://me:hunter2@proxy.noria.test:3128")
     assert "hunter2" not in str(caught.value)
+
+
+def test_a_proxy_needs_neither_a_port_nor_a_password():
+    proxy = ConnectionPolicy.parse("", "http://me@proxy.noria.test").proxy
+    assert (proxy.port, base64.b64decode(proxy.credentials)) == (80, b"me:")
 
 
 def test_a_call_carries_its_list_only_if_it_has_one():

@@ -153,7 +153,9 @@ def mock_proxy(answer):
 
 def test_a_proxy_gets_the_name_and_an_early_greeting_survives():
     with (
-        mock_proxy(b"HTTP/1.1 200 OK\r\n\r\n220 ready\r\n\r\n") as proxy,
+        mock_proxy(
+            b"HTTP/1.1 100 Continue\r\n\r\n" * 2 + b"HTTP/1.1 200 OK\r\n\r\n220 ready\r\n\r\n"
+        ) as proxy,
         Outlet(UNPINNED, proxy=f"http://me:hunter2@127.0.0.1:{proxy.port}", lookup=unresolved) as outlet,
     ):
         link = outlet.connect()
@@ -173,8 +175,9 @@ def test_a_proxy_gets_the_name_and_an_early_greeting_survives():
         (b"SSH-2.0\r\n\r\n", "malformed"),
         (b"HTTP/1.1 200 OK\r\n", "malformed"),
         (b"HTTP/1.1 200 OK\r\n" + b"x" * 20_000 + b"\r\n\r\n", "malformed"),
+        (b"HTTP/1.1 100 X\r\n\r\n" * 2_000, "malformed"),
     ],
-    ids=["refusal", "not HTTP", "cut short", "endless"],
+    ids=["refusal", "not HTTP", "cut short", "endless", "never final"],
 )
 def test_a_proxys_refusal_is_reported_and_its_words_stay_outside(answer, problem):
     with (

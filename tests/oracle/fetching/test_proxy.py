@@ -21,6 +21,7 @@ async def test_a_page_arrives_through_a_tunnel(site):
 
     async def tunnel(reader, writer):
         head = await reader.readuntil(b"\r\n\r\n")
+        writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         from_site, to_site = await asyncio.open_connection("127.0.0.1", site.port)
         writer.write(OK + b"\r\n")
         await asyncio.gather(copy(reader, to_site), copy(from_site, writer))

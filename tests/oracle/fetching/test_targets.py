@@ -160,7 +160,7 @@ async def test_stalled_lookups_of_requests_leave_threads_for_feeds(monkeypatch):
         ("deny", ["https://api.test"]),
         ("deny", [""]),
         ("proxy", "socks5://me:secret@proxy.test:1080"),
-        ("proxy", "http://me:secret@proxy.test"),
+        ("proxy", "http://me:secret@proxy.test:0"),
         ("hosts", {"api": "127.0.0.1:1"}),
         ("hosts", {"api.test": "other.test:1"}),
         ("hosts", {"api.test": "127.0.0.1:65536"}),

@@ -15,7 +15,13 @@ from noria.native.connections.destinations import Destination
 from noria.native.connections.policy import ConnectionPolicy
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.errors import Error
-from noria.primitives.internet.http_proxy import PROXY_HEAD_BYTES_MAX, Proxy, answer_status, tunnel_request
+from noria.primitives.internet.http_proxy import (
+    PROXY_HEAD_BYTES_MAX,
+    Proxy,
+    answer_status,
+    final_answer,
+    tunnel_request,
+)
 from noria.primitives.internet.public_addresses import are_permitted
 from noria.primitives.system.interfaces import interface_subnets
 from noria.primitives.system.tcp import prepare_for_relay
@@ -175,12 +181,12 @@ class JailDialer:
 async def _read_proxys_answer(outer: socket.socket) -> bytes:
     """Return the bytes that follow a consenting answer. A server that speaks first has sent them."""
     received = b""
-    while b"\r\n\r\n" not in received and len(received) < PROXY_HEAD_BYTES_MAX:
+    while b"\r\n\r\n" not in final_answer(received) and len(received) < PROXY_HEAD_BYTES_MAX:
         data = await asyncio.get_running_loop().sock_recv(outer, PROXY_HEAD_BYTES_MAX - len(received))
         if not data:
             break
         received += data
-    head, is_complete, greeting = received.partition(b"\r\n\r\n")
+    head, is_complete, greeting = final_answer(received).partition(b"\r\n\r\n")
     status = answer_status(head)
     if status is not None and status // 100 != 2:
         raise DestinationUnreachable(f"is refused by the site's proxy, with status {status}: {_ASK_OWNER}")

@@ -8,7 +8,13 @@ from collections.abc import Awaitable, Callable
 from typing import Final, cast
 
 from noria.oracle.fetching.page import FetchError
-from noria.primitives.internet.http_proxy import PROXY_HEAD_BYTES_MAX, Proxy, answer_status, tunnel_request
+from noria.primitives.internet.http_proxy import (
+    PROXY_HEAD_BYTES_MAX,
+    Proxy,
+    answer_status,
+    final_answer,
+    tunnel_request,
+)
 
 READ_BYTES: Final = 64 << 10
 
@@ -100,9 +106,10 @@ async def open_link(endpoint: tuple[str, int], proxy: Proxy | None, connect: Con
 
 async def _tunnel(link: Link, request: bytes) -> None:
     link.write(request)
-    head = b""
-    while b"\r\n\r\n" not in head and len(head) <= PROXY_HEAD_BYTES_MAX and (data := await link.read()):
-        head += data
+    received = head = b""
+    while b"\r\n\r\n" not in head and len(received) <= PROXY_HEAD_BYTES_MAX and (data := await link.read()):
+        received += data
+        head = final_answer(received)
     status = answer_status(head)
     if status is not None and status // 100 != 2:
         raise FetchError("proxy", f"the proxy answered with status {status}: check oracle_proxy")

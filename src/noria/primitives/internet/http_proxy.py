@@ -12,6 +12,8 @@ from noria.primitives.errors import Error
 from noria.primitives.internet.names import join_authority, split_authority
 
 PROXY_HEAD_BYTES_MAX: Final = 16 << 10
+# After status 101, a connection no longer speaks HTTP, so no final answer follows.
+_INTERIM_ANSWERS: Final = re.compile(rb"(?:HTTP/1\.[01] (?!101)1\d\d\b.*?\r\n\r\n)*", re.DOTALL)
 
 
 class InvalidProxy(Error, ValueError):
@@ -28,12 +30,14 @@ class Proxy:
 
 
 def parse_proxy(url: str) -> Proxy:
-    """Read ``http://[user:password@]host:port``, or raise `InvalidProxy`."""
+    """Read ``http://[user:password@]host[:port]``, or raise `InvalidProxy`."""
     scheme, _, rest = url.strip().partition("://")
     user, _, place = rest.removesuffix("/").rpartition("@")
-    authority = split_authority(place)
+    authority = split_authority(place, 80)
     if scheme.lower() != "http" or authority is None:
         raise InvalidProxy("this is not an HTTP proxy: write http://[user:password@]host:port")
+    if user and ":" not in user:
+        user += ":"  # RFC 7617 requires the colon even without a password.
     return Proxy(*authority, base64.b64encode(unquote_to_bytes(user)).decode())
 
 
@@ -42,6 +46,11 @@ def tunnel_request(proxy: Proxy, host: str, port: int) -> bytes:
     authority = join_authority(host, port)
     login = f"proxy-authorization: Basic {proxy.credentials}\r\n" if proxy.credentials else ""
     return f"CONNECT {authority} HTTP/1.1\r\nhost: {authority}\r\n{login}\r\n".encode()
+
+
+def final_answer(received: bytes) -> bytes:
+    """Return what follows the complete answers of status 1xx, which a client must skip (RFC 9110, 15.2)."""
+    return _INTERIM_ANSWERS.sub(b"", received, count=1)
 
 
 def answer_status(head: bytes) -> int | None:
