@@ -194,3 +194,13 @@ def test_a_proxy_is_not_asked_for_a_name_that_leads_to_a_refused_address(server)
         assert_reset(outlet.connect)
         assert "private address" in outlet.refusal()
     assert server.visits == 0
+
+
+def test_no_lookup_delays_a_proxy_that_resolves_the_names():
+    asked = []
+    with (
+        mock_proxy(b"HTTP/1.1 200 OK\r\n\r\nready") as proxy,
+        Outlet(UNPINNED, proxy=f"http://127.0.0.1:{proxy.port}?dns=proxy", lookup=asked.append) as outlet,
+    ):
+        assert read_all(outlet.connect()) == b"ready"
+    assert asked == []

@@ -57,3 +57,17 @@ async def test_a_proxy_keeps_the_address_rule_and_is_never_bypassed():
         with broken(rule):
             await network.fetch(PRICE)
     assert network.dialled == [(PUBLIC, 1)]
+
+
+async def test_a_proxy_gets_a_name_only_if_the_owner_leaves_lookups_to_it():
+    with broken("name"):
+        await Offline([], FetchSettings(proxy="http://proxy.test:1")).fetch(PRICE)
+    link, transport = Link(), Mock(is_closing=lambda: False)
+    link.connection_made(transport)
+    link.data_received(b"HTTP/1.1 403 No\r\n\r\n")
+    settings = FetchSettings(proxy="http://proxy.test:1/?dns=proxy")
+    network = Offline([], settings, connect=lambda *_: asyncio.sleep(0, link))
+    with broken("proxy", "403"):
+        await network.fetch(PRICE)
+    transport.write.assert_called_once_with(b"CONNECT api.test:443 HTTP/1.1\r\nhost: api.test:443\r\n\r\n")
+    assert network.names == []

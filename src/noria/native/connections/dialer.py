@@ -83,6 +83,8 @@ class JailDialer:
             return await self._connect_any(await self._find_host(host, _PIN_UNKNOWN), port), b""
         proxy = self._policy.proxy
         proxy_addresses = await self._find_host(proxy.host, _PROXY_UNKNOWN) if proxy else []
+        if proxy and proxy.resolves_names:
+            return await self._tunnel(proxy, proxy_addresses, destination)
         # The final dot keeps the resolver from trying the machine's search domains.
         addresses = await self._look_up(f"{destination.name}.")
         if not are_permitted(

@@ -292,6 +292,10 @@ class Fetcher:
         host = order.target.host
         if host in settings.hosts:
             return [settings.hosts[host]]
+        # A failed lookup alone must not hand a name to the proxy, because a stranger's name server could
+        # fail here and give the proxy a private address.
+        if settings.proxy is not None and settings.proxy.resolves_names:
+            return [(host, order.target.port)]
         # The final dot keeps the resolver from trying the machine's search domains.
         addresses = await self._resolver.resolve(host if settings.trusted else f"{host}.", order.priority)
         if not settings.trusted:

@@ -82,10 +82,7 @@ async def connect_tcp(host: str, port: int) -> Link:
 
 
 async def open_link(endpoint: tuple[str, int], proxy: Proxy | None, connect: Connector) -> Link:
-    """Connect to an IP address and port, or raise `FetchError`.
-
-    A proxy gets the address too. If it got the name, it would resolve it again, without the address rule.
-    """
+    """Connect to a checked IP address, or to a name through a proxy that resolves it. Raise `FetchError`."""
     try:
         link = await connect(*(endpoint if proxy is None else (proxy.host, proxy.port)))
     except OSError as error:

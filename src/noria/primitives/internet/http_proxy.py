@@ -12,6 +12,7 @@ from noria.primitives.errors import Error
 from noria.primitives.internet.names import join_authority, split_authority
 
 PROXY_HEAD_BYTES_MAX: Final = 16 << 10
+PROXY_DNS_SUFFIX: Final = "?dns=proxy"
 # After status 101, a connection no longer speaks HTTP, so no final answer follows.
 _INTERIM_ANSWERS: Final = re.compile(rb"(?:HTTP/1\.[01] (?!101)1\d\d\b.*?\r\n\r\n)*", re.DOTALL)
 
@@ -22,23 +23,29 @@ class InvalidProxy(Error, ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Proxy:
-    """An HTTP proxy. `credentials` are in Base64, or empty."""
+    """An HTTP proxy. `credentials` are in Base64, or empty.
+
+    If it `resolves_names`, this machine looks no destination up, and so cannot apply the rules for addresses.
+    Only the owner may choose that.
+    """
 
     host: str
     port: int
     credentials: str = field(repr=False)
+    resolves_names: bool = False
 
 
 def parse_proxy(url: str) -> Proxy:
-    """Read ``http://[user:password@]host[:port]``, or raise `InvalidProxy`."""
+    """Read ``http://[user:password@]host[:port][?dns=proxy]``, or raise `InvalidProxy`."""
     scheme, _, rest = url.strip().partition("://")
-    user, _, place = rest.removesuffix("/").rpartition("@")
+    user, _, place = rest.removesuffix(PROXY_DNS_SUFFIX).removesuffix("/").rpartition("@")
     authority = split_authority(place, 80)
     if scheme.lower() != "http" or authority is None:
         raise InvalidProxy("this is not an HTTP proxy: write http://[user:password@]host:port")
     if user and ":" not in user:
         user += ":"  # RFC 7617 requires the colon even without a password.
-    return Proxy(*authority, base64.b64encode(unquote_to_bytes(user)).decode())
+    credentials = base64.b64encode(unquote_to_bytes(user)).decode()
+    return Proxy(*authority, credentials, resolves_names=rest.endswith(PROXY_DNS_SUFFIX))
 
 
 def tunnel_request(proxy: Proxy, host: str, port: int) -> bytes:
