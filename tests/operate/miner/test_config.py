@@ -63,6 +63,14 @@ def test_a_restart_keeps_the_proxy_of_a_variable_until_that_changes(monkeypatch)
     assert built_config(line).native_proxy == proxy
 
 
+def test_a_restart_keeps_the_proxy_of_a_variable_for_a_list_in_the_file(monkeypatch):
+    write_settings(FILE, {"native": True, "native_connect": ["a.test"]})
+    monkeypatch.setenv("NORIA_NATIVE_PROXY", PROXY)
+    built_config("mine")
+    monkeypatch.delenv("NORIA_NATIVE_PROXY")
+    assert built_config("mine").native_proxy == PROXY
+
+
 def test_an_option_lifts_a_limit_or_withdraws_a_consent_for_good():
     FILE.write_text('job_workers = 3\nhours = "18-8"\nhosting = true\noracle = false\njury = false\n')
     assert built_config("mine").hosting

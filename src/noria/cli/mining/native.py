@@ -94,6 +94,10 @@ class NativeOptions:
         BadArgument, JailUnavailable
             If an option is invalid, or this machine cannot run a jail.
         """
+        # The variable is saved like the option, so a restart from another shell does not bypass the proxy.
+        shell_proxy = os.environ.get("NORIA_NATIVE_PROXY")
+        if shell_proxy and saved and saved.get("native_connect"):
+            saved = {"native_proxy": shell_proxy, **saved}
         listed = [part.strip() for text in self.native_for or () for part in text.split(",")]
         given: dict[str, Any] = {
             "native_for": [checksum_address(address_option(each, "--native-for")) for each in listed],
@@ -114,8 +118,7 @@ class NativeOptions:
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
             return dict(saved or {}) if self.native is None else {"native": False, **given}
         if self.native_connect and not self.native_proxy:
-            # As an option, the variable is saved, so a restart from another shell does not bypass the proxy.
-            given["native_proxy"] = os.environ.get("NORIA_NATIVE_PROXY")
+            given["native_proxy"] = shell_proxy
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
         from noria.native.machine import JailUnavailable
         from noria.operate.miner.machine import offered_gpus, try_jail
