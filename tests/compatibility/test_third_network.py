@@ -23,8 +23,9 @@ from noria.datasets.hub.views import read_set
 from noria.datasets.listing import read_listing
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.execution.dev.chain import DevChain
+from noria.execution.hub_extract import HubExtract
 from noria.execution.spec.forks import DEFENCES, FORKS, HANDOVER, LACKS_DEFENCES, REPAIRS
-from noria.execution.system_contracts import CONSENSUS, GATEWAY
+from noria.execution.system_contracts import CHAIN_HUB, CONSENSUS, GATEWAY
 from noria.hosting.client.backups import Backup
 from noria.hosting.host.content import Content
 from noria.hosting.host.events import Record
@@ -147,6 +148,18 @@ async def test_a_node_and_a_childs_commands_warn_of_the_missing_fork(stored, tmp
                 assert run.stderr.count(f"warning: {LACKS_DEFENCES}") == 1
     [line] = [each for each in logged if each["event"] == "fork_missing"]
     assert LACKS_DEFENCES in line["reason"]
+
+
+def test_pruning_would_keep_all_logs_of_the_child(stored):
+    folder = reading.node_folder(stored)
+    with closing(Engine(str(folder.engine), folder.specification(None).engine_json())) as engine:
+        last = engine.head.number
+        logs = []
+        for number in range(1, last + 1):
+            extract = HubExtract.unpack(HubExtract.read(engine, number).pack())
+            extract.verify()
+            logs += extract.logs([])
+        assert logs == json.loads(engine.logs_range_json(1, last, [CHAIN_HUB], [], 1_000)) != []
 
 
 def test_jobs_and_receipts_fit_the_chain(stored):

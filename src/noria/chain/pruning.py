@@ -14,12 +14,13 @@ from typing import Final
 
 import structlog
 
-from noria._core import Engine, NoriaError
+from noria._core import Engine, NoriaError, UnknownBlock
+from noria.chain.blocks.extracts import StoredExtracts
 from noria.chain.blocks.store import BlockStore, BlockStoreError, StoredBlock
 from noria.consensus.slots import epoch_of, first_slot
+from noria.execution import hub_history
 from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState
-from noria.execution.hub_history import HubBlocks
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.forks import CHILDREN
 from noria.primitives.times import DAY_SECONDS
@@ -70,7 +71,7 @@ class Pruner:
     engine, store
         The engine's store and the block store.
     spec
-        Gives the lengths of slots and epochs. If the chain can have children, their history stays.
+        Gives the lengths of slots and epochs. If the chain can have children, extracts replace old blocks.
     retention
         The history to keep.
     """
@@ -80,7 +81,10 @@ class Pruner:
         self._store = store
         self._retention = retention
         self._parameters = spec.parameters
-        self._hub = HubBlocks(engine) if CHILDREN in dict(spec.forks) else None
+        self._allows_children = CHILDREN in dict(spec.forks)
+        self._extracts = StoredExtracts(store)
+        self._hub = hub_history.HubHistory(engine, self._extracts)
+        self._next_extract = 0
         self._reached = Horizon(0, 1)
         self._keeps_blocks = False
 
@@ -91,14 +95,13 @@ class Pruner:
         try:
             yield
         finally:
-            if self._hub is not None:
-                self._hub = HubBlocks(self._engine)  # The scan must begin at the new first block.
+            self._next_extract = 0  # The older blocks need extracts too.
             self._keeps_blocks = False
 
     def wants_before(self, oldest: StoredBlock) -> bool:
         """Return whether pruning would keep a block before the oldest stored one. Reads the disk."""
         final = self._final()
-        if final is None or (self._hub is not None and self._hub.has_children()):
+        if final is None:
             return True
         return self._oldest_kept(final, self._engine.first_state) < oldest.height
 
@@ -117,8 +120,8 @@ class Pruner:
 
     def step(self, goal: Horizon) -> bool:
         """Delete a bounded part of the history below a goal, and return whether the goal is reached."""
-        limit, keep = (goal.first_block, []) if self._hub is None else self._hub.scan(goal.first_block)
-        done = self._engine.prune(goal.first_state, limit, STEP_RECORDS, keep) and limit == goal.first_block
+        limit = self._save_extracts(goal.first_block)
+        done = self._engine.prune(goal.first_state, limit, STEP_RECORDS) and limit == goal.first_block
         first_block = min(goal.first_block, self._engine.first_block)
         done &= self._store.prune(first_block, STEP_BLOCKS)
         if done:
@@ -147,14 +150,35 @@ class Pruner:
                     problem = str(error)
                     _log.error("pruning_failed", reason=problem)
 
+    def _save_extracts(self, goal: int) -> int:
+        """Store the extracts of some blocks below a height. Return the height below which blocks may go."""
+        first = self._engine.first_block
+        if goal <= first or not self._allows_children:
+            return goal
+        # The row of extracts must stay unbroken, even if a reorganisation has removed the only child.
+        needed = min(self._hub.first_needed() or goal, self._extracts.first() or goal)
+        if first < needed:
+            return min(goal, needed)
+        # The engine may need several steps for the blocks of one scan.
+        if self._next_extract <= first:
+            extracts = self._hub.scan(range(first, goal))
+            if not extracts:
+                raise UnknownBlock(f"block {first} is missing: run `noria chain verify`")
+            for extract in extracts:
+                extract.verify()  # Once the block is gone, nothing could repair its extract.
+            self._extracts.put(extracts)
+            self._next_extract = first + len(extracts)
+        return min(goal, self._next_extract)
+
     def _final(self) -> StoredBlock | None:
         checkpoint = next(self._store.final_checkpoints(), None)
         return None if checkpoint is None else self._store.block(checkpoint.root)
 
     def _oldest_kept(self, final: StoredBlock, first_state: int) -> int:
         first_block = min(self._first_block(final), first_state - BLOCKHASH_DEPTH)
-        if self._hub is not None:
-            first_block = min(first_block, self._hub.horizon(final.height))
+        if self._allows_children:
+            # A child that does not exist yet can still take one of these blocks as its anchor.
+            first_block = min(first_block, final.height - hub_history.ANCHOR_DEPTH)
         return max(first_block, 1)
 
     def _first_state(self, final: StoredBlock) -> int:

@@ -15,6 +15,7 @@ from typing import Final
 import structlog
 
 from noria._core import Engine, StoreTruncated, StoreUnsettled
+from noria.chain.blocks.extracts import StoredExtracts
 from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.store import BlockStore, BlockStoreError, StoredBlock
 from noria.chain.blocks.tree import BlockTree
@@ -32,6 +33,7 @@ from noria.consensus.votes import Checkpoint
 from noria.execution.call_cache import CallCache
 from noria.execution.chain import ExecutionChain
 from noria.execution.consensus_state import ConsensusState, TallyState
+from noria.execution.hub_history import HubHistory
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.primitives.types import Hash32
 
@@ -99,6 +101,7 @@ async def open_chain(
         )
         clock = SlotClock(spec.parameters, spec.timestamp, wall)
         chain = ConsensusChain(rules, tree, store, execution, clock, runner)
+        execution.hub_history = HubHistory(engine, StoredExtracts(store))
         if retention is not None and _may_prune(engine, store):
             chain.pruner = Pruner(engine, store, spec, retention)
         await _restore(chain)

@@ -22,6 +22,7 @@ from noria._core import (
 )
 from noria.execution.errors import ChainStopped
 from noria.execution.events import Events, HeadEvent, PendingEvent
+from noria.execution.hub_history import HubHistory
 from noria.execution.inclusion_waiters import InclusionWaiters, TransactionLocation
 from noria.execution.mempool.admission import Outcome, TransactionAdmission
 from noria.execution.mempool.pool import Mempool, MempoolLimits
@@ -69,6 +70,8 @@ class ExecutionChain:
         The head that the mempool reflects. It equals `head`, except during a head change.
     events
         Subscriptions to heads and pending transactions.
+    hub_history
+        What child chains are rebuilt from. A node with a block store replaces it, to include pruned blocks.
 
     Examples
     --------
@@ -93,6 +96,7 @@ class ExecutionChain:
         self.pool_head = engine.head
         self._changing = False
         self.events = Events()
+        self.hub_history = HubHistory(engine)
         self.mempool = Mempool(limits or default_limits(self.spec, self.pool_head))
         self._wall = clock
         self._expiry_period = expiry_period_seconds

@@ -11,7 +11,7 @@ from msgspec import Raw
 
 from noria._core import Engine, Header, InvalidRequest
 from noria.execution.fetched_history import require_fetched
-from noria.execution.hub_history import hub_logs_json
+from noria.execution.hub_history import TooMuchHistory
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.rpc.errors import invalid_params, limit_exceeded, server_error
 from noria.rpc.fork_history import old_logs
@@ -85,7 +85,7 @@ async def query_logs(node: Services, criteria: LogFilter, *, is_installed: bool 
     # A client cannot ask for less than one block.
     limit = _EVERY_LOG if first == last else node.config.max_logs
     if set(criteria.addresses) == {CHAIN_HUB}:
-        return await _limited(node, hub_logs_json, node.engine, first, last, topics, limit)
+        return await _limited(node, node.chain.hub_history.logs_json, first, last, topics, limit)
     require_fetched(node.engine, first, last)
     read_range = node.engine.logs_range_json
     return await _limited(node, read_range, first, last, list(criteria.addresses), topics, limit)
@@ -196,6 +196,8 @@ def _mark_removed(log: Raw) -> Raw:
 async def _limited(node: Services, read: Callable[..., bytes], *args: object) -> Raw:
     try:
         return Raw(await node.workers.run(read, *args))
+    except TooMuchHistory as error:
+        raise limit_exceeded(str(error)) from error
     except InvalidRequest as error:
         raise limit_exceeded(
             f"query returned more than {node.config.max_logs} results; ask for a smaller range or filter"

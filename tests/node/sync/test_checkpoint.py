@@ -20,7 +20,6 @@ from noria.consensus.sent_block import SentBlock, decode_sent_block, encode_sent
 from noria.consensus.snapshot_encoding import decode_snapshot, encode_snapshot
 from noria.consensus.wire import InvalidMessage
 from noria.execution.accounts import dev_accounts
-from noria.execution.hub_history import hub_logs_json
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.light.errors import DisputedCheckpoint
 from noria.network.messages import decode_blocks, encode_blocks
@@ -401,7 +400,8 @@ async def test_the_logs_of_a_child_are_complete_or_refused(tmp_path):
     new = await started(network, 9)
 
     def logs(node, child):
-        return hub_logs_json(node.engine, 0, new.engine.start_block, [None, [child.to_bytes(32, "big")]], 100)
+        topics = [None, [child.to_bytes(32, "big")]]
+        return node.execution.hub_history.logs_json(0, new.engine.start_block, topics, 100)
 
     assert logs(new, 2) == b"[]"
     with pytest.raises(HistoryRemoved, match="has not been fetched"):

@@ -25,6 +25,8 @@ from noria.work.units.ids import BlobId, blob_id
 SCHEMA: Final = 1
 PRUNED_SCHEMA: Final = 2
 """The schema of a store that may lack old blocks. Versions that cannot prune refuse it."""
+EXTRACTS_SCHEMA: Final = 3
+"""The schema of a store with extracts. Versions that would overlook the hub's logs in them refuse it."""
 RANGE_MAX: Final = 1024
 """Maximum number of blocks per read."""
 _INTEGER_END: Final = 1 << 63
@@ -65,6 +67,7 @@ _MISMATCH_TABLES: Final = (
     "CREATE INDEX IF NOT EXISTS by_proposer ON mismatches (proposer)",
 )
 """Receipts that the first engine contradicts. Older versions would read a row in ``verdicts`` as certain."""
+_EXTRACT_TABLE: Final = "CREATE TABLE IF NOT EXISTS extracts (height INTEGER PRIMARY KEY, data BLOB NOT NULL)"
 
 
 class BlockStoreError(StorageFault):
@@ -175,12 +178,12 @@ class BlockStore:
                 )
         self._check(genesis_root)
         with self._transaction() as db:
-            for statement in _CHUNK_TABLES + _MISMATCH_TABLES:
+            for statement in (*_CHUNK_TABLES, *_MISMATCH_TABLES, _EXTRACT_TABLE):
                 db.execute(statement)
 
     def _check(self, genesis_root: Hash32) -> None:
         found = dict(self._db.execute("SELECT name, value FROM meta"))
-        if found.get("schema") not in (SCHEMA.to_bytes(4, "big"), PRUNED_SCHEMA.to_bytes(4, "big")):
+        if found.get("schema") not in [each.to_bytes(4) for each in (SCHEMA, PRUNED_SCHEMA, EXTRACTS_SCHEMA)]:
             raise BlockStoreForeign(
                 f"{self.path} was written by another version: use that version, or {_renewal(self.path)}"
             )
@@ -295,7 +298,7 @@ class BlockStore:
     @property
     def prunable(self) -> bool:
         """Whether `enable_pruning` was called on this file."""
-        return self._number("schema") == PRUNED_SCHEMA
+        return self._number("schema") >= PRUNED_SCHEMA
 
     @property
     def first_height(self) -> int:
@@ -309,6 +312,8 @@ class BlockStore:
 
     def enable_pruning(self) -> None:
         """Permit `prune`, and make versions that cannot prune refuse the file."""
+        if self.prunable:
+            return
         with self._transaction(durable=True) as db:
             db.execute(_SET_META, ("schema", PRUNED_SCHEMA.to_bytes(4, "big")))
 
@@ -339,6 +344,23 @@ class BlockStore:
                 )
                 db.execute(_SET_META, ("first_height", end.to_bytes(8, "big")))
         return end == first_height
+
+    def put_extracts(self, extracts: Sequence[tuple[int, bytes]]) -> None:
+        """Store packed extracts by height. The write is durable, because their blocks may be deleted next."""
+        with self._transaction(durable=True) as db:
+            db.executemany("INSERT OR IGNORE INTO extracts VALUES (?, ?)", extracts)
+            db.execute(_SET_META, ("schema", EXTRACTS_SCHEMA.to_bytes(4, "big")))
+
+    def extract(self, height: int) -> bytes | None:
+        """Return the packed extract of a height, if it is stored."""
+        row = self._row("SELECT data FROM extracts WHERE height = ?", height)
+        return None if row is None else bytes(row[0])
+
+    @property
+    def first_extract(self) -> int | None:
+        """The height of the oldest extract, if there is one."""
+        row = self._row("SELECT height FROM extracts ORDER BY height LIMIT ?", 1)
+        return None if row is None else int(row[0])
 
     def used_bytes(self) -> int:
         """Return the size of the file's pages that hold records."""
@@ -503,7 +525,7 @@ def _renewal(path: Path) -> str:
 
 
 def _clear(db: sqlite3.Connection, schema: int) -> None:
-    for rows in ("blocks", "bodies", "finals", "meta WHERE name != 'genesis'"):
+    for rows in ("blocks", "bodies", "finals", "extracts", "meta WHERE name != 'genesis'"):
         db.execute(f"DELETE FROM {rows}")
     db.execute(_SET_META, ("schema", schema.to_bytes(4, "big")))
 

@@ -152,6 +152,12 @@ async def get_raw_block(context: Context, block: BlockArg) -> str:
 @registry.method("debug_getRawHeader", DATA)
 async def get_raw_header(context: Context, block: BlockArg) -> str:
     """Return a block's header in RLP."""
+    node = context.node
+    # A child's batch may have a pruned block as its anchor.
+    if block.number is not None and block.number < node.engine.first_block:
+        extract = await node.workers.run(node.chain.hub_history.extract, block.number)
+        if extract is not None:
+            return "0x" + extract.header.rlp().hex()
     encoded = await _read_block(context, block, context.node.engine.block_rlp)
     # Decoding the transactions could take much memory. A block and its first item are both long lists.
     start = 1 + encoded[0] - _LONG_LIST

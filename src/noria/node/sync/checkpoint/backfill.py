@@ -1,10 +1,10 @@
-"""Fetches the blocks before a node's first checkpoint, newest first."""
+"""Fetches the blocks before a node's first checkpoint, and the child chains' older history, newest first."""
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
@@ -12,6 +12,7 @@ from typing import Final
 import structlog
 
 from noria._core import StoreError
+from noria.chain.blocks.extracts import StoredExtracts
 from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.store import BlockStoreError, StoredBlock
 from noria.chain.consensus_chain import ConsensusChain
@@ -22,6 +23,8 @@ from noria.network.transport import TransportProtocol
 from noria.node.sync.checkpoint.old_blocks import OldBlocks
 from noria.node.sync.state.download import StateDownload
 from noria.node.sync.state.errors import StateUnavailable
+from noria.node.sync.state.extracts import fetch_extracts
+from noria.node.sync.state.messages import protocols
 from noria.node.sync.state.sources import Sources
 
 PATIENCE_SECONDS: Final = 30.0
@@ -36,7 +39,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Backfill:
-    """Extends both stores backwards, until they hold the blocks that pruning would have kept.
+    """Extends both stores backwards, until they hold the blocks and extracts that pruning would have kept.
 
     Parameters
     ----------
@@ -67,41 +70,86 @@ class Backfill:
         self._transport = transport
         self._topics = topics
         self._payloads = StateDownload(engine, transport, chain.rules.genesis_root, peers=peers)
-        has_pruned = engine.first_block > engine.history_start
-        self.is_running = bool(engine.start_block) and chain.store.first_height > 1 and not has_pruned
+        self._hub = chain.execution.hub_history
+        self._extract_sources = Sources(transport, peers, PATIENCE_SECONDS)
+        self._has_pruned = engine.first_block > engine.history_start
+        self._failures = 0
+        may_lack_blocks = chain.store.first_height > 1 and not self._has_pruned
+        self.is_running = bool(engine.start_block) and (may_lack_blocks or not self._hub.is_complete())
 
     async def run(self) -> None:
-        """Fetch blocks until the node has enough, or no peer has more."""
+        """Fetch history until the node has enough, or no peer has more."""
         if not self.is_running:
             return
         pruner = self._chain.pruner
-        failures = 0
+        store = self._chain.store
+        is_complete = False
         try:
             with nullcontext() if pruner is None else pruner.keeping_blocks():
-                while failures < FAILURES_MAX and (oldest := await asyncio.to_thread(self._incomplete)):
-                    while not self._peers():
-                        await asyncio.sleep(POLL_SECONDS)
+                while not is_complete and self._failures < FAILURES_MAX:
                     try:
-                        await self._extend(oldest)
-                        failures = 0
+                        await self._fetch_all()
+                        is_complete = True
                     except (StateUnavailable, StoreError, BlockStoreError) as error:
-                        if not failures:
-                            _log.warning("backfill_waiting", first_block=oldest.height, reason=str(error))
+                        if not self._failures:
+                            _log.warning(
+                                "backfill_waiting", first_block=store.first_height, reason=str(error)
+                            )
                         # Only missing peers are a reason to give up. A full disk can take longer to clear.
-                        failures = failures + 1 if isinstance(error, StateUnavailable) else 1
+                        self._failures = self._failures + 1 if isinstance(error, StateUnavailable) else 1
                         await asyncio.sleep(RETRY_SECONDS)
         finally:
             self.is_running = False
-        _log.info("backfill_ended", first_block=self._chain.store.first_height, complete=not failures)
+        _log.info("backfill_ended", first_block=store.first_height, complete=is_complete)
 
-    def _incomplete(self) -> StoredBlock | None:
-        """Return the oldest stored block, if the node wants its parent."""
+    async def _fetch_all(self) -> None:
+        try:
+            await self._repeat(self._wants_blocks, self._extend)
+        except StateUnavailable:
+            # Peers that keep fewer blocks than this node still have their extracts.
+            await self._repeat(self._wants_extracts, self._extend_extracts)
+            raise
+        try:
+            await self._repeat(self._wants_extracts, self._extend_extracts)
+        except StateUnavailable:
+            # Peers up to version 0.5.0 serve no extracts, but they may have the whole blocks.
+            if not self._has_pruned:
+                with suppress(StateUnavailable):
+                    await self._repeat(self._wants_extracts, self._extend)
+                    return
+            raise
+
+    async def _repeat(self, is_wanted: Callable[[], bool], fetch: Callable[[], Awaitable[None]]) -> None:
+        while await asyncio.to_thread(is_wanted):
+            while not self._peers():
+                await asyncio.sleep(POLL_SECONDS)
+            await fetch()
+            self._failures = 0
+
+    def _oldest(self) -> StoredBlock:
         store = self._chain.store
-        pruner = self._chain.pruner
         (oldest,) = store.final_range(store.first_height, 1)
-        return oldest if oldest.height > 1 and (pruner is None or pruner.wants_before(oldest)) else None
+        return oldest
 
-    async def _extend(self, oldest: StoredBlock) -> None:
+    def _wants_blocks(self) -> bool:
+        if self._has_pruned:
+            return False
+        pruner = self._chain.pruner
+        oldest = self._oldest()
+        return oldest.height > 1 and (pruner is None or pruner.wants_before(oldest))
+
+    def _wants_extracts(self) -> bool:
+        return not self._hub.is_complete()
+
+    async def _extend_extracts(self) -> None:
+        oldest = await asyncio.to_thread(lambda: self._hub.extract(self._hub.first_provable()))
+        assert oldest is not None
+        protocol = protocols(self._chain.rules.genesis_root).extracts
+        stored = StoredExtracts(self._chain.store)
+        await fetch_extracts(self._extract_sources, protocol, oldest.header, stored)
+
+    async def _extend(self) -> None:
+        oldest = await asyncio.to_thread(self._oldest)
         blocks, signed = await self._best_copy(oldest)
         # As in an import, the engine goes first. After a crash it skips the payloads that it has.
         await self._payloads.store_older([each.block.payload for each in blocks])

@@ -87,7 +87,9 @@ def share_history(
     transport: TransportProtocol, topics: Topics, chain: ConsensusChain, sync: Sync
 ) -> Backfill:
     """Serve new nodes, and fetch this node's missing old blocks until its started chain stops."""
-    StateServer(chain.execution.engine, chain.rules.genesis_root).serve(transport)
+    StateServer(chain.execution.engine, chain.rules.genesis_root, chain.execution.hub_history).serve(
+        transport
+    )
     CheckpointServer(chain).serve(transport)
     backfill = Backfill(transport, topics, chain, lambda: list(sync.peers))
     chain.spawn(backfill.run())

@@ -17,6 +17,9 @@ PART_NAME_BYTES_MAX: Final = 136
 PARTS_BYTES_MAX: Final = MEBIBYTE
 BLOCKS_MAX: Final = 64
 """Blocks in one request for receipts."""
+EXTRACTS_MAX: Final = 512
+"""Extracts in one answer."""
+NUMBER_BYTES: Final = 8
 HISTORY_BYTES_MAX: Final = 16 * MEBIBYTE
 REQUEST_SECONDS: Final = 20.0
 GONE: Final = b""
@@ -35,17 +38,20 @@ class Protocols:
         Returns a list of the block's receipts and the 256 headers before it, newest first.
     receipts
         Takes further hashes, and returns a list with the receipts of the first blocks.
+    extracts
+        Takes the block's number after the hash, and returns the extracts of the block and its ancestors.
     """
 
     state: str
     ancestors: str
     receipts: str
+    extracts: str
 
 
 def protocols(genesis_root: Hash32) -> Protocols:
     """Return the protocol names of a chain."""
     chain = genesis_root.hex()[:16]
-    return Protocols(*(f"/noria/{chain}/{name}/1" for name in ("state", "ancestors", "receipts")))
+    return Protocols(*(f"/noria/{chain}/{name}/1" for name in ("state", "ancestors", "receipts", "extracts")))
 
 
 def protocol_specs(genesis_root: Hash32) -> tuple[ProtocolSpec, ...]:
@@ -62,6 +68,9 @@ def protocol_specs(genesis_root: Hash32) -> tuple[ProtocolSpec, ...]:
         ProtocolSpec(names.ancestors, HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True),
         ProtocolSpec(
             names.receipts, BLOCKS_MAX * HASH_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True
+        ),
+        ProtocolSpec(
+            names.extracts, HASH_BYTES + NUMBER_BYTES, HISTORY_BYTES_MAX, REQUEST_SECONDS, is_bulk=True
         ),
     )
 

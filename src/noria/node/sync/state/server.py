@@ -1,4 +1,4 @@
-"""Serves states, receipts and old headers to nodes that start at a checkpoint."""
+"""Serves states, receipts, old headers and extracts to nodes that start at a checkpoint."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from typing import Final
 
 from noria._core import Engine, Header, InvalidRequest, StateTransfer, UnknownBlock
 from noria.chain.pruning import BLOCKHASH_DEPTH
+from noria.execution.hub_history import HubHistory
 from noria.network.config import Budget
 from noria.network.errors import Refusal
 from noria.network.peers import PeerId
 from noria.network.rate_limit import RateLimit
 from noria.network.transport import Request, TransportProtocol
+from noria.node.sync.state.extracts import answer_extracts
 from noria.node.sync.state.messages import GONE, encode_items, protocols
 from noria.primitives.types import HASH_BYTES, Hash32
 
@@ -28,7 +30,8 @@ RECEIPTS_BYTES: Final = 512 << 10
 class StateServer:
     """Answers one request at a time, so that downloads never occupy more than one core."""
 
-    def __init__(self, engine: Engine, genesis_root: Hash32) -> None:
+    def __init__(self, engine: Engine, genesis_root: Hash32, hub: HubHistory | None = None) -> None:
+        self._extracts = partial(answer_extracts, hub or HubHistory(engine))
         self._engine = engine
         self._transfer = StateTransfer(engine)
         self._protocols = protocols(genesis_root)
@@ -41,6 +44,7 @@ class StateServer:
         transport.serve(self._protocols.state, partial(self._answer, self._state))
         transport.serve(self._protocols.ancestors, partial(self._answer, self._ancestors))
         transport.serve(self._protocols.receipts, partial(self._answer, self._receipts))
+        transport.serve(self._protocols.extracts, partial(self._answer, self._extracts))
 
     async def _answer(self, read: Callable[[bytes], bytes], request: Request) -> bytes:
         peer = request.peer
