@@ -1,4 +1,4 @@
-"""Child chains against their targets: throughput, main-chain gas, proofs and waiting times.
+"""Child chains against their targets: sustained rate, gas, disk, bursts, proofs and waiting times.
 
 python -m benchmarks.chain.child_chains [--quick] [--only PART | --record]
 """
@@ -39,13 +39,17 @@ from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.operator.policy import COMMIT_SECONDS
 from noria.client.providers.endpoint import Endpoint
 from noria.execution.accounts import dev_accounts
+from noria.execution.hub_extract import HubExtract
+from noria.execution.list_proofs import prove_items
 from noria.execution.mempool.intrinsic import TOKEN_FLOOR_GAS
-from noria.execution.spec.chain_spec import dev_spec
+from noria.execution.spec.chain_spec import DEV_GAS_LIMIT, dev_spec
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import LOCAL_HUB, MAIN_HUB
+from noria.execution.spec.parameters import mainnet_parameters
 from noria.execution.system_contracts import CHAIN_HUB, artifact
 from noria.node.devnet.layout import load_network
 from noria.node.storage.data_dir import save_spec
+from noria.primitives.times import DAY_SECONDS
 from noria.primitives.types import NOR
 
 DEV_TARGET: Final = 0.8
@@ -198,6 +202,27 @@ def data_gas(data: bytes) -> int:
     return TOKEN_FLOOR_GAS * (4 * len(data) - 3 * data.count(0))
 
 
+def extract_bytes(parent: Node, number: str) -> int:
+    """Return what a node keeps for ever of a block that has only calls to the hub."""
+    header, raws, *_ = _core.rlp_decode(bytes.fromhex(result(parent, "debug_getRawBlock", number)[2:]))
+    receipts = [bytes.fromhex(each[2:]) for each in result(parent, "debug_getRawReceipts", number)]
+    nodes = prove_items(raws, range(len(raws)))
+    return len(HubExtract(_core.decode_header(_core.rlp_encode(header)), receipts, nodes).pack())
+
+
+def capacity(transfer_gas: float, transfer_bytes: float) -> Iterator[Row]:
+    """Calculate what the main network sustains if children take its whole gas target, half of each block."""
+    main = mainnet_parameters()
+    block_seconds = main.slot_seconds * main.win_denominator / main.win_numerator
+    gas_per_second = DEV_GAS_LIMIT / 2 / block_seconds
+    rate = gas_per_second / transfer_gas
+    name = "sustained transfers of all children together, calculated"
+    yield rate_row(name, rate, "on the main chain", gas_per_second / TRANSFER_GAS, None)
+    yearly = f"{rate * transfer_bytes * 365 * DAY_SECONDS / 1e12:.1f} TB a year"
+    name = "disk of every main-chain node at that rate, calculated"
+    yield Row(name, yearly, "one transfer", f"{transfer_bytes:.0f} bytes", "", "", True)
+
+
 def gas(quick: bool) -> Iterator[Row]:
     keys, rounds, draw = [key("gas", index) for index in range(500)], 4 if quick else 20, random.Random(1)
     accounts, count = [address(each) for each in keys], len(keys) * rounds
@@ -229,7 +254,9 @@ def gas(quick: bool) -> Iterator[Row]:
             each for event in (Committed, Finalized) for each in sent(event, "eth_getTransactionReceipt")
         ]
         commits = [bytes.fromhex(each["input"][2:]) for each in sent(Committed, "eth_getTransactionByHash")]
+        kept = sum(extract_bytes(parent, number) for number in {each["blockNumber"] for each in receipts})
     used, theirs = sum(int(each["gasUsed"], 16) for each in receipts) / count, int(plain["gasUsed"], 16)
+    yield from capacity(used, kept / count)
     cells = f"{used:,.0f}", "on the main chain", f"{theirs:,}", f"{used / theirs:.2f} ×"
     yield Row("main-chain gas per transfer", *cells, f"≤ {GAS_TARGET:,}", used <= GAS_TARGET)
     for name, compress in ("zlib", zlib.compress), ("xz", lzma.compress):
@@ -301,7 +328,7 @@ def waits(quick: bool) -> Iterator[Row]:
 
 
 def main() -> None:
-    parts = {part.__name__: part for part in (throughput, gas, proof, waits)}
+    parts = {part.__name__: part for part in (gas, throughput, proof, waits)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer transfers, accounts and nodes")
     choice = parser.add_mutually_exclusive_group()
@@ -315,10 +342,10 @@ def main() -> None:
             os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home)
             rows += parts[name](options.quick)
     notes = [
-        f"Rates are medians, over {CONNECTIONS} connections that each wait until their batch is mined. The "
-        "children share the cores with their main chain and the load generator, and write each block to "
-        "the disk, which the baselines do not. These are bursts: over time, the main chain's gas and the "
-        "hub's limit on work set a child's rate.",
+        f"Measured rates are medians, over {CONNECTIONS} connections that each wait until their batch is "
+        "mined. The children share the cores with their main chain and the load generator, and write each "
+        "block to the disk, which the baselines do not. These are bursts: over time, the main chain's gas "
+        "and the hub's limit on work set a child's rate.",
         "Gas includes commits and "
         "finalisation, for transfers to random addresses. Compression is not implemented: its rows price the "
         "compressed data of these commits and omit decompression. Each wait is a single run.",
