@@ -214,7 +214,8 @@ def test_the_server_bounds_its_answers_and_survives_any_request(world, source):
         with pytest.raises(RequestRefused, match="malformed"):
             await world.transport.request("peer", NAMES.state, head + rlp.encode([[b"", b""]] * 257))
         for spec in protocol_specs(ROOT):
-            assert await world.transport.request("peer", spec.name, bytes(32)) == GONE
+            unknown = bytes(40 if spec.name == NAMES.extracts else 32)
+            assert await world.transport.request("peer", spec.name, unknown) == GONE
             for _ in range(50 * CASES):
                 data = spoiled(chance, [head, head * 2, greedy], spec.request_bytes_max)
                 with suppress(RequestRefused):
