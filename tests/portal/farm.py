@@ -105,6 +105,7 @@ class Child(Chain):
 
     async def start(self, *, relayer=True, money=10 * NOR, price=None):
         parent, policy = self.farm.parent, Policy.of(HUB.force_seconds, 0, price, lag_seconds=3_600)
+        policy = replace(policy, empty_blocks=0)  # Each round commits, so they would be most of the blocks.
         folder = self.farm.folder / f"child{self.number}"
         config = ChildConfig(child=self.number, folder=folder, key=OPERATOR, policy=policy, clock=parent.now)
         self.node = node = await self._running.enter_async_context(open_child(parent.access, config))

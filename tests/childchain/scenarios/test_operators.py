@@ -15,6 +15,7 @@ from noria.childchain.replica.chain import Replica
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
 from tests.childchain.scenarios.language import Child
+from tests.childchain.scenarios.main_chain import ask
 from tests.childchain.scenarios.worlds import scenario
 from tests.contracts.compiler import compiled
 
@@ -94,7 +95,8 @@ async def test_an_operator_is_killed_at_each_step_of_a_batch(tmp_path: Path) -> 
             await main.mine_until_pending("commit", batch=2)
             shop.vanish()
             await shop.operate()
-        assert "0x" + (await shop.committed()).last_hash.hex() == announced["blockHash"]
+        assert (await shop.committed()).last >= int(announced["blockNumber"], 16)
+        assert await ask(shop.node, "eth_getTransactionReceipt", announced["transactionHash"]) == announced
 
         # The commit is mined, but the operator has not seen it. A challenge arrives while it is down.
         async with main.halted():
