@@ -76,7 +76,6 @@ def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine, tmp_pa
         process.terminate()
         assert process.wait() == 0
     lost = ("retire", "shop", "--data-dir", tmp_path / "empty")
-    refused(machine, 1, "could undo confirmed payments", *lost)
     retired = json.loads(noria("child", *lost, "--discard-uncommitted", "--json", environment=machine).stdout)
     assert (retired["child"], retired["account"]) == (1, first["operator"])
     assert int(retired["balance_wei"]) // 10**16 == 109_999

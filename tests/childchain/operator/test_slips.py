@@ -1,6 +1,8 @@
 """Wrong folders and wrong targets lose nothing, and the operator reports what an outage has changed."""
 
 from dataclasses import replace
+from shutil import rmtree
+from unittest.mock import AsyncMock
 
 import pytest
 from structlog.testing import capture_logs
@@ -9,7 +11,7 @@ from noria._core import decode_transaction
 from noria.bindings.portal import calls as portal_calls
 from noria.childchain.client.names import KnownChild
 from noria.childchain.genesis import child_chain_id, wrong_target_problem
-from noria.childchain.hub.calls import send_call
+from noria.childchain.hub.calls import finalize_call, halt_call, send_call, take_call
 from noria.execution.system_contracts import GATEWAY, PORTAL
 from noria.operate.servers import child_folders, child_roles
 from noria.operate.servers.child_folders import (
@@ -18,6 +20,7 @@ from noria.operate.servers.child_folders import (
     folder_of,
     remember_folder,
 )
+from noria.operate.servers.child_settings import OperatorTerms
 from noria.primitives.errors import OperationError
 from tests.childchain.operator.shop import ALICE, BOB, HUB, OWNER, balance, serving
 from tests.rpc.conftest import hexed
@@ -46,24 +49,59 @@ async def test_only_the_stopped_operators_own_folder_can_retire(shop, child):
         await shop.pay(node, ALICE, 1, value=1)
         await refused("auditor", "stop it first", replace(child, url=rpc.url))
     remember_folder(child, shop.folder / "auditor", "follower")
+    older_follower = folder_of(child, None, "follower")
+    (older_follower / "chain").mkdir(parents=True)
+    await refused(older_follower, "belongs to a follower")
     for _ in range(2):
         await refused("empty", "holds no chain")
         await refused("stale", "committed from another folder")
         await refused("auditor", "belongs to a follower")
-    await check_has_last_blocks(access, child, own)  # An older release has recorded nothing.
+    steps = []
+    await check_has_last_blocks(access, child, own, steps.append)  # An older release has recorded nothing.
+    assert "no record" in str(steps.pop())
 
     remember_folder(child, own, "operator")
     assert folder_of(child, None, "operator") == own != folder_of(child, None, "follower")
     await refused("stale", "last ran in .*first")
-    await check_has_last_blocks(access, child, own)
+    await check_has_last_blocks(access, child, own, steps.append)
     with pytest.raises(OperationError, match="uncommitted blocks"):
         await child_roles.retire(access, child, BOB, None, print)
     async with shop.node() as node:
         await shop.commit(node)
         assert balance(node, BOB) == 2
+        await refused("empty", "last ran in .*first")
+    await check_has_last_blocks(access, child, shop.folder / "empty", steps.append)  # All is committed.
+    assert not steps
     await check_nothing_uncommitted(access, child, own)
     own.rename(shop.folder / "moved")
-    await check_has_last_blocks(access, child, shop.folder / "moved")
+    await check_has_last_blocks(access, child, shop.folder / "moved", steps.append)
+    assert "no record" in str(steps.pop())
+
+
+async def test_a_former_operators_blocks_do_not_stop_its_commands(shop, child):
+    async with shop.node() as node:
+        await shop.pay(node, ALICE, 0, value=1)
+        batch = node.replica.history.last_batch
+    remember_folder(child, shop.folder / "first", "operator")
+    await shop.parent.transact(OWNER, halt_call(1))
+    await shop.parent.advance(HUB.window_seconds + 1)
+    await shop.parent.transact(BOB, finalize_call(batch))
+    await shop.parent.transact(BOB, take_call(1), HUB.bond_min_wei)
+    await check_nothing_uncommitted(shop.parent.access, child, shop.folder / "first")
+
+
+async def test_a_start_warns_if_the_last_folder_is_gone_or_serves_another_child(shop, child):
+    own = shop.folder / "disk"
+    own.mkdir()
+    default = folder_of(child, None, "operator")
+    remember_folder(child, own, "operator")
+    for lose in (lambda: remember_folder(replace(child, number=2), own, "operator"), lambda: rmtree(own)):
+        lose()
+        steps = []
+        server = AsyncMock(data_dir=None, report=steps.append)
+        await child_roles.start(shop.parent.access, "1", OWNER, OperatorTerms(), server)
+        assert server.serve.call_args.args[2].folder == default
+        assert "the operator last ran in" in str(steps.pop())
 
 
 async def test_a_chain_id_is_refused_where_it_would_misdirect_a_call(shop):

@@ -167,8 +167,8 @@ def retire(
 ) -> CliOutput:
     """Resign as a child's operator and recover the bond.
 
-    Stop `noria child start` first. This command commits the last blocks, and answers challenges until the
-    last batch is final. If it is interrupted, run it again. Users can still leave the child.
+    Stop `noria child start` first. This command commits the last blocks in its folder, and answers challenges
+    until the last batch is final. If it is interrupted, run it again. Users can still leave the child.
     """
     from noria.childchain.client.names import find_child
     from noria.cli.child.node_output import describe_retirement

@@ -12,12 +12,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
+from noria._core import StoreError
 from noria.bindings.access import ParentAccess
 from noria.childchain.client.errors import OperatorFailed
 from noria.childchain.client.names import KnownChild, child_folder
 from noria.childchain.client.payments import reach_operator
+from noria.childchain.client.progress import Step
+from noria.childchain.client.session import Report
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.replica.chain import Replica
+from noria.childchain.replica.store import ReplicaError
 from noria.client.providers.network_access import ADVISORY_SECONDS
 from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import OperationError
@@ -34,60 +38,88 @@ def folder_of(child: KnownChild, data_dir: Path | None, role: FolderRole) -> Pat
     default = child_folder(child.parent, child.number) / role
     if role == "follower":
         return default
-    return other_operator_folder(child, default) or default
+    return _other_operator_folder(child, default) or default
 
 
 def remember_folder(child: KnownChild, folder: Path, role: FolderRole) -> None:
     """Record the role of a folder that a node has opened."""
-    write_atomically(folder / ROLE_FILE, role.encode(), sync="folder")
+    write_atomically(folder / ROLE_FILE, _mark(child, role).encode(), sync="folder")
     if role == "operator":
         record = _record(child)
         record.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(record, os.fsencode(folder.resolve()), sync="folder", shared=True)
 
 
-def other_operator_folder(child: KnownChild, folder: Path) -> Path | None:
-    """Return the folder in which this machine last operated a child, unless it is `folder` or is gone."""
-    if not (name := _read(_record(child))):
-        return None
-    last = Path(name)
-    if _read(last / ROLE_FILE) != "operator" or (folder.exists() and last.samefile(folder)):
-        return None
-    return last
+def last_operator_folder(child: KnownChild) -> Path | None:
+    """Return where this machine last operated a child. The folder is not read, as its disk may be broken."""
+    name = _read(_record(child))
+    return Path(name) if name else None
 
 
-async def check_has_last_blocks(access: ParentAccess, child: KnownChild, folder: Path) -> None:
-    """Raise `OperationError` if the operator may have confirmed blocks that `folder` lacks."""
+async def check_has_last_blocks(
+    access: ParentAccess, child: KnownChild, folder: Path, report: Report
+) -> None:
+    """Raise `OperationError` if there is a sign of confirmed blocks that `folder` lacks.
+
+    A recent copy looks like a folder that was moved here, or like that of an older release. All three
+    therefore get only a warning.
+    """
     if await _is_operator_running(access, child):
         raise OperationError(f"the operator of {child.label} is already running, so stop it first")
-    if doubt := await _doubt(access, child, folder):
+    other = _other_operator_folder(child, folder)
+    if other and await _ends_with_last_batch(access, child, other):
+        return
+    doubt = f"the operator last ran in {other}" if other else await _doubt(access, child, folder)
+    if doubt:
         raise OperationError(
             f"retiring from {folder} could undo confirmed payments, because {doubt}: name the operator's "
-            "folder with --data-dir, or add --discard-uncommitted if that folder is lost"
+            "folder with --data-dir, or add --discard-uncommitted if it is lost or has nothing to commit"
         )
+    if last_operator_folder(child) != folder.resolve():
+        warning = f"warning: this machine has no record that the operator last ran in {folder}"
+        report(Step(warning, "uncommitted payments that only another folder has are undone"))
 
 
 async def check_nothing_uncommitted(access: ParentAccess, child: KnownChild, folder: Path) -> None:
     """Raise `OperationError` if `folder` has an operator's uncommitted blocks, which other roles drop."""
-    if _read(folder / ROLE_FILE) != "operator":
+    if not _has_role(child, folder, "operator"):
         return
     async with await Replica.open(access, child.number, folder) as replica:
         await replica.history.sync()
         batch = replica.history.last_batch
         committed = 0 if batch is None else batch.last
-        if replica.history.operator is not None and replica.engine.head.number > committed:
+        head = replica.engine.head
+        # A former operator can no longer commit its blocks, and must still be able to collect its bond.
+        if head.number > committed and head.fee_recipient == replica.history.operator:
             raise OperationError(
                 f"{folder} holds an operator's uncommitted blocks, which this command would undo: commit "
                 f"them with `noria child start {child.reference}`, or name another folder with --data-dir"
             )
 
 
+def _other_operator_folder(child: KnownChild, folder: Path) -> Path | None:
+    """Return the operator's last folder, unless it is `folder`, is gone or has another use now."""
+    last = last_operator_folder(child)
+    if last is None or not _has_role(child, last, "operator") or (folder.exists() and last.samefile(folder)):
+        return None
+    return last
+
+
+async def _ends_with_last_batch(access: ParentAccess, child: KnownChild, folder: Path) -> bool:
+    """Return whether an operator has stopped there with nothing left to commit. A locked folder is in use."""
+    with suppress(ReplicaError, StoreError):
+        async with await Replica.open(access, child.number, folder) as replica:
+            await replica.history.sync()
+            batch = replica.history.last_batch
+            committed = replica.engine.genesis_hash if batch is None else batch.last_hash
+            return replica.engine.head.hash == committed
+    return False
+
+
 async def _doubt(access: ParentAccess, child: KnownChild, folder: Path) -> str | None:
-    if last := other_operator_folder(child, folder):
-        return f"the operator last ran in {last}"
     if not (folder / "chain").exists():
         return "it holds no chain"
-    if _read(folder / ROLE_FILE) == "follower":
+    if _has_role(child, folder, "follower"):
         return "it belongs to a follower"
     async with await Replica.open(access, child.number, folder) as replica:
         # The replica itself must not sync, or a stale folder would pass at the second attempt.
@@ -108,6 +140,19 @@ async def _is_operator_running(access: ParentAccess, child: KnownChild) -> bool:
             is_same_child = status.get("parentGenesisRoot") == format_data(child.parent)
             return bool(is_same_child and status.get("role") == "operator")
     return False
+
+
+def _has_role(child: KnownChild, folder: Path, role: FolderRole) -> bool:
+    if (mark := _read(folder / ROLE_FILE)) is not None:
+        return mark == _mark(child, role)
+    # Only its default place reveals the role of an older release's folder.
+    default = child_folder(child.parent, child.number) / role
+    return (folder / "chain").exists() and folder.resolve() == default.resolve()
+
+
+def _mark(child: KnownChild, role: FolderRole) -> str:
+    """Name the child too, because an emptied folder can be given to another one."""
+    return f"{role} of child {child.number} of {format_data(child.parent)}\n"
 
 
 def _record(child: KnownChild) -> Path:

@@ -44,7 +44,7 @@ from noria.operate.servers.child_folders import (
     check_has_last_blocks,
     check_nothing_uncommitted,
     folder_of,
-    other_operator_folder,
+    last_operator_folder,
 )
 from noria.operate.servers.child_relayer import dismiss
 from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, lines_to, state_of
@@ -139,7 +139,7 @@ async def start(
         )
     policy = await _policy(access, terms, limits)
     config = _operator_config(child, server.data_dir, key, policy)
-    if last := other_operator_folder(child, config.folder):
+    if (last := last_operator_folder(child)) and last != config.folder.resolve():
         server.report(
             Step(f"warning: the operator last ran in {last}; blocks that only that folder has are lost")
         )
@@ -206,14 +206,16 @@ async def retire(
     """Commit the last blocks, resign, and collect the bond and the message relayer's money.
 
     Return None if the account had no bond left, so that only the message relayer's money has returned.
-    Unless it `discards` uncommitted blocks, raise `OperationError` if the folder may lack some.
+    Unless it `discards` uncommitted blocks, raise `OperationError` if the folder seems to lack some.
     """
     account = checksum_address(key.address)
     state = await state_of(access, child)
     folder = folder_of(child, data_dir, "operator")
     if not discards:
-        check = check_has_last_blocks if state.operator == key.address else check_nothing_uncommitted
-        await check(access, child, folder)
+        if state.operator == key.address:
+            await check_has_last_blocks(access, child, folder, report)
+        else:
+            await check_nothing_uncommitted(access, child, folder)
     if state.bond_owner != key.address and not await read_owed(access, key.address):
         if await dismiss(access, child, key, folder, report):
             return None
