@@ -27,7 +27,8 @@ class StoredExtracts:
         except zlib.error as error:
             raise BlockStoreError(
                 f"the extract of block {number} is damaged: stop the node, and delete only store/ and"
-                f" {self._store.path.name}* to sync again"
+                f" {self._store.path.name}* to sync again. If no other node has the child chains' history,"
+                " restore both from a backup instead"
             ) from error
 
     def put(self, extracts: Iterable[HubExtract]) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 from noria._core import Header, InvalidProof, InvalidRequest, decode_header
 from noria.chain.blocks.extracts import StoredExtracts
 from noria.consensus.payloads import HEADER_BYTES_MAX
-from noria.consensus.wire import Reader
+from noria.consensus.wire import Reader, TooManyItems
 from noria.execution.hub_extract import HubExtract
 from noria.execution.hub_history import HubHistory
 from noria.node.sync.state.messages import (
@@ -30,6 +30,10 @@ from noria.primitives.types import HASH_BYTES
 
 ANSWER_BYTES: Final = 2 << 20
 """An answer ends with the extract that reaches this size."""
+_RECEIPT_GAS_MIN: Final = 16_800
+"""A transaction uses at least 21,000 gas, of which at most a fifth is refunded."""
+_NODES_PER_ITEM: Final = 3
+"""Each item adds at most a leaf, a branch and an extension to a trie."""
 
 
 def answer_extracts(history: HubHistory, request: bytes) -> bytes:
@@ -68,20 +72,23 @@ def _store(oldest: Header, stored: StoredExtracts, answer: bytes) -> None:
 
 def _verified(item: bytes, block_hash: bytes) -> HubExtract:
     reader = Reader.open(item, "extract", max_bytes=HISTORY_BYTES_MAX)
-    header = reader.blob("header", max_bytes=HEADER_BYTES_MAX)
-    if keccak256(header) != block_hash:
+    encoded = reader.blob("header", max_bytes=HEADER_BYTES_MAX)
+    if keccak256(encoded) != block_hash:
         raise InvalidProof("an extract is not that of the next older block")
-    receipts = _strings(reader.list("receipts"))
-    proof = _strings(reader.list("proof"))
+    header = decode_header(encoded)
+    receipts = _strings(reader.list("receipts"), header.gas_used // _RECEIPT_GAS_MIN)
+    proof = _strings(reader.list("proof"), _NODES_PER_ITEM * len(receipts))
     reader.close()
-    extract = HubExtract(decode_header(header), receipts, proof)
+    extract = HubExtract(header, receipts, proof)
     extract.verify()
     return extract
 
 
-def _strings(reader: Reader) -> list[bytes]:
-    """Read receipts or trie nodes. The least size bounds their number, and a trie would ignore empty ones."""
-    items = []
+def _strings(reader: Reader, most: int) -> list[bytes]:
+    """Read receipts or trie nodes. None may be empty, because a trie would ignore it."""
+    items: list[bytes] = []
     while not reader.at_end:
-        items.append(reader.blob("item", min_bytes=HASH_BYTES, max_bytes=HISTORY_BYTES_MAX))
+        if len(items) == most:
+            raise TooManyItems(f"extract: more than {most} receipts or trie nodes")
+        items.append(reader.blob("item", min_bytes=1, max_bytes=HISTORY_BYTES_MAX))
     return items
