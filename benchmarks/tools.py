@@ -26,6 +26,7 @@ class Project:
     folder: Path
     path: str
     """The search path for programs."""
+    limit_seconds: float = LIMIT_SECONDS
 
     @classmethod
     def create(cls, folder: Path) -> Project:
@@ -57,7 +58,7 @@ class Project:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=LIMIT_SECONDS,
+            timeout=self.limit_seconds,
             check=False,
         )
         if check and done.returncode != 0:

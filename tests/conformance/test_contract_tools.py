@@ -1,4 +1,7 @@
-"""Hardhat, viem and Foundry, unchanged. Running on anvil too shows that the tests expect its behaviour."""
+"""Hardhat, viem, ethers and Foundry, unchanged. Running on anvil shows that the tests expect its behaviour.
+
+Tests with `node` need development methods. Those with `chain` run on every kind of chain.
+"""
 
 import json
 import os
@@ -17,11 +20,14 @@ from noria.operate.examples import copy_example
 from noria.work.folders import cache_folder
 from tests.cli.command import hex_strings, noria_dev
 from tests.client.runtime import python_runtime
+from tests.conformance.chains import CHAINS
 from tests.oracle.https import HttpsServer
 
 pytestmark = pytest.mark.conformance
 
 OTHER = "0x" + "99" * 20
+ROUNDS = 20 * int(os.environ.get("NORIA_CASES", "1"))
+ROUNDS_SECONDS = 240 + 10 * ROUNDS
 ANVIL_FAILS = {
     "the receipt exists when sending returns": "it answers before it has mined",
     "multicall": "it has no Multicall3",
@@ -47,6 +53,20 @@ def node(request, tmp_path, monkeypatch):
         monkeypatch.setenv(variable, str(tmp_path))
     with request.param(CHAIN_OPTIONS) as running:
         yield running
+
+
+@pytest.fixture(scope="module", params=CHAINS)
+def chain(request, tmp_path_factory):
+    with CHAINS[request.param](tmp_path_factory.mktemp("chain")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def applications(project):
+    """The project with OpenZeppelin's contracts, which take too long to compile for every benchmark."""
+    shutil.copytree(ROOT / "tests/peers/tools/applications", project.folder / "applications")
+    project.run("forge", "build", "--optimize", "--out", "applications/out", "applications/Club.sol")
+    return replace(project, limit_seconds=ROUNDS_SECONDS)
 
 
 def check(report, node, count):
@@ -75,38 +95,48 @@ def test_hardhats_test_runner(project):
         assert "11 passing" in project.run("hardhat", "test", "nodejs", RPC_URL=node.url)
 
 
-def test_ignition(project, node):
+@pytest.mark.timeout(2 * ROUNDS_SECONDS)
+@pytest.mark.parametrize("name", ["votes", "uniswap", "governor", "proxy", "safe", "ethers", "multicall"])
+def test_an_application(applications, chain, name):
+    if chain.name == "anvil" and name in ANVIL_FAILS:
+        pytest.skip(ANVIL_FAILS[name])
+    variables = {"RPC_URL": chain.url, "PRIVATE_KEY": chain.funded_key(), "ROUNDS": str(ROUNDS)}
+    applications.run("node", f"applications/{name}.js", **variables)
+
+
+def test_ignition(project, chain):
     command = ("hardhat", "ignition", "deploy", "ignition/modules/Both.js", "--network", "dev")
-    project.run(*command, "--deployment-id", node.name, RPC_URL=node.url)
+    variables = {"PRIVATE_KEY": chain.funded_key(), "HARDHAT_IGNITION_CONFIRM_DEPLOYMENT": "yes"}
+    project.run(*command, "--deployment-id", chain.name, RPC_URL=chain.url, **variables)
     deployed = json.loads(
-        (project.folder / f"ignition/deployments/{node.name}/deployed_addresses.json").read_text()
+        (project.folder / f"ignition/deployments/{chain.name}/deployed_addresses.json").read_text()
     )
     call = ("call", deployed["Both#Token"], "balanceOf(address)(uint256)", deployed["Both#Vault"])
-    assert project.run("cast", *call, ETH_RPC_URL=node.url).strip() == "7"
+    assert project.run("cast", *call, ETH_RPC_URL=chain.url).strip() == "7"
 
 
-def test_foundry(project, node, dev_keys):
+def test_foundry(project, chain):
     def cast(*words):
-        return project.run("cast", *words, ETH_RPC_URL=node.url).strip()
+        return project.run("cast", *words, ETH_RPC_URL=chain.url).strip()
 
-    key = ("--private-key", dev_keys[0].private_key.hex())
-    project.run("forge", "script", "script/Deploy.s.sol", "--rpc-url", node.url, "--broadcast", *key)
-    sent = json.loads((project.folder / "broadcast/Deploy.s.sol/31337/run-latest.json").read_text())[
-        "transactions"
-    ]
+    key = ("--private-key", chain.funded_key())
+    project.run("forge", "script", "script/Deploy.s.sol", "--rpc-url", chain.url, "--broadcast", *key)
+    record = project.folder / "broadcast/Deploy.s.sol" / cast("chain-id") / "run-latest.json"
+    sent = json.loads(record.read_text())["transactions"]
     assert [one["transactionType"] for one in sent] == ["CREATE2", "CREATE", "CALL"]
     vault, token = sent[0]["contractAddress"], sent[1]["contractAddress"]
-    assert "1 passed" in project.run("forge", "test", "--fork-url", node.url, TOKEN=token, VAULT=vault)
+    assert "1 passed" in project.run("forge", "test", "--fork-url", chain.url, TOKEN=token, VAULT=vault)
     assert "Transaction successfully executed" in cast("run", sent[2]["hash"])
 
-    cast("rpc", "anvil_impersonateAccount", vault)
-    cast("rpc", "anvil_setBalance", vault, str(10**18))
-    cast("send", token, "transfer(address,uint256)", OTHER, "2", "--unlocked", "--from", vault)
-    receipt = json.loads(
-        cast("send", token, "transfer(address,uint256)", OTHER, "3", "--sync", "--json", *key)
-    )
-    assert (receipt["status"], cast("call", token, "balanceOf(address)(uint256)", OTHER)) == ("0x1", "5")
-    assert json.loads(cast("tx-pool", "status")) == {"pending": "0x0", "queued": "0x0"}
+    transfer = ("send", token, "transfer(address,uint256)", OTHER)
+    receipt = json.loads(cast(*transfer, "3", "--sync", "--json", *key))
+    assert (receipt["status"], cast("call", token, "balanceOf(address)(uint256)", OTHER)) == ("0x1", "3")
+    if chain.name in ("dev", "anvil"):
+        cast("rpc", "anvil_impersonateAccount", vault)
+        cast("rpc", "anvil_setBalance", vault, str(10**18))
+        cast(*transfer, "2", "--unlocked", "--from", vault)
+        assert cast("call", token, "balanceOf(address)(uint256)", OTHER) == "5"
+        assert json.loads(cast("tx-pool", "status")) == {"pending": "0x0", "queued": "0x0"}
 
 
 def test_multicall_matches_its_source(project):
