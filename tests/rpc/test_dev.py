@@ -25,11 +25,15 @@ async def test_accounts(rpc: Rpc, dev_keys: list[DevAccount]) -> None:
     assert await rpc("eth_accounts") == [hexed(account.address) for account in dev_keys]
 
 
+async def test_other_nodes_list_no_accounts(serve: Serve, http: httpx.AsyncClient, chain: DevChain) -> None:
+    async with serve(Backend(chain, "noria/test")) as server:
+        assert await Rpc(server.http_url, http, chain)("eth_accounts") == []
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "method",
     [
-        "eth_accounts",
         "eth_sendTransaction",
         "eth_signTransaction",
         "eth_sign",

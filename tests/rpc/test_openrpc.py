@@ -14,7 +14,6 @@ from tests.fixtures import REPOSITORY
 from tests.rpc.conftest import Rpc
 
 FOR_UNLOCKED_ACCOUNTS = {
-    "eth_accounts",
     "eth_requestAccounts",
     "eth_sendTransaction",
     "eth_sendTransactionSync",

@@ -46,7 +46,7 @@ def send_unlocked(node: Endpoint, sender: bytes, payment: Payment) -> str:
     try:
         held = node.call("eth_accounts")
     except RpcRefused:
-        held = []  # Only a development chain has this method.
+        held = []  # Full nodes of earlier releases lack this method.
     if not isinstance(held, list) or account not in [str(each).lower() for each in held]:
         raise OperationError(
             f"{account} is neither in the keystore nor unlocked by the node: "

@@ -89,6 +89,9 @@ def registry_for(*, development: bool, consensus: bool = False) -> Registry:
     if development:
         registry.include(dev.registry)
         route_history(registry)
+    else:
+        # Libraries ask for the accounts when they connect. The list is empty.
+        registry.methods["eth_accounts"] = dev.registry.methods["eth_accounts"]
     registry.include(noria.registry if consensus else identity.registry)
     if consensus:
         registry.include(explorer.registry)

@@ -16,7 +16,7 @@ from noria.childchain.rules import BASE_FEE_WEI
 from noria.primitives.types import Address
 from noria.rpc.context import Context
 from noria.rpc.errors import EXECUTION_REVERTED, SERVER_ERROR, RpcError, server_error
-from noria.rpc.methods import dev, eth, eth_state, registry_for
+from noria.rpc.methods import eth, eth_state, registry_for
 from noria.rpc.params import (
     DATA,
     HASH,
@@ -43,9 +43,7 @@ _T = TypeVar("_T")
 
 def child_registry() -> Registry:
     """Return all methods of a child's node. The backend's `child` must be set."""
-    # Libraries ask for the accounts when they connect. The list is empty.
-    accounts = {"eth_accounts": dev.registry.methods["eth_accounts"]}
-    return Registry(registry_for(development=False).methods | accounts | registry.methods)
+    return Registry(registry_for(development=False).methods | registry.methods)
 
 
 def _child(context: Context) -> ChildNode:
