@@ -31,6 +31,8 @@ ROUNDS_SECONDS = 240 + 10 * ROUNDS
 ANVIL_FAILS = {
     "the receipt exists when sending returns": "it answers before it has mined",
     "multicall": "it has no Multicall3",
+    "votes": "its estimate does not cover a later block",
+    "uniswap": "its estimate does not cover a later second",
     "rollback": "it refuses viem's hexadecimal number",
     "setChainId": "it refuses viem's hexadecimal number",
     "setPrevRandao": "it lacks the method",
@@ -97,9 +99,9 @@ def test_hardhats_test_runner(project):
 
 @pytest.mark.timeout(2 * ROUNDS_SECONDS)
 @pytest.mark.parametrize("name", ["votes", "uniswap", "governor", "proxy", "safe", "ethers", "multicall"])
-def test_an_application(applications, chain, name):
+def test_an_application(applications, chain, name, request):
     if chain.name == "anvil" and name in ANVIL_FAILS:
-        pytest.skip(ANVIL_FAILS[name])
+        request.applymarker(pytest.mark.xfail(reason=ANVIL_FAILS[name], strict=False))
     variables = {"RPC_URL": chain.url, "PRIVATE_KEY": chain.funded_key(), "ROUNDS": str(ROUNDS)}
     applications.run("node", f"applications/{name}.js", **variables)
 
