@@ -44,7 +44,7 @@ REPORTS ?= build/reports
 BASE ?= main
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
-# Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8'.
+# Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8GiB'.
 ENCLAVE_ARGUMENTS ?=
 # Cargo runs tests in their crate's folder, so a relative path would not do.
 override NORIA_FIXTURES := $(abspath $(NORIA_FIXTURES))

@@ -41,7 +41,7 @@ def test_a_wasi_program_keeps_its_state_and_one_process_owns_it(tmp_path: Path) 
         assert client.post("/", content="abcd").text == "abcd"
         assert client.delete("/").status_code == 502
         assert client.post("/", content=bytes(3 << 20)).status_code == 413
-        assert_one_line_error(noria("app", "run", program, "--port", "0"), 1, ".noria-state", "--state")
+        assert_one_line_error(noria("app", "run", program, "--port", "0"), 1, ".noria-state", "--dir")
     with serving(program) as client:
         assert client.post("/", content="efgh").text == "abcdefgh"
 

@@ -49,7 +49,7 @@ def test_version_is_that_of_the_package() -> None:
         (["dev", "--port", "http"], "--port"),
         (["dev", "--accounts", "-1"], "--accounts"),
         (["dev", "--block-time", "0"], "block time"),
-        (["dev", "--block-time", "nan"], "block time"),
+        (["dev", "--block-time", "nan"], "not a duration"),
         (["dev", "--chain-id", "0"], "chain-id"),
         (["dev", "--log-level", "loud"], "loud"),
         (["send"], "--to"),

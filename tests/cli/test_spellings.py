@@ -14,11 +14,30 @@ pytestmark = pytest.mark.slow
 RENAMED = {
     "--rpc": "--node",
     "--parent": "--node",
-    "--wait-seconds": "--wait",
+    "--wait-seconds": "--timeout",
+    "--data-dir": "--dir",
+    "--folder": "--dir",
+    "--value": "--amount",
+    "--recipient": "--to",
+    "--seconds": "--time-limit",
+    "--commit-seconds": "--commit-every",
+    "--keep-blocks-days": "--keep-blocks",
+    "--job-storage-mb": "--job-storage",
+    "--work-storage-mb": "--work-storage",
+    "--read-mb-per-second": "--read-rate",
     "--job-workers": "--cores",
     "--courier": "--message-relayer",
     "--no-courier": "--no-message-relayer",
     "--courier-money": "--message-relayer-money",
+    ("app run", "--state"): "--dir",
+    ("app exec", "--state"): "--dir",
+    ("deploy", "--miners"): "--hosts",
+    ("app restore", "--miners"): "--hosts",
+    ("app rollback", "--to"): "--version",
+    ("send", "--wait"): "--timeout",
+    ("oracle ask", "--wait"): "--timeout",
+    ("network up", "--wait"): "--timeout",
+    ("network join", "--wait"): "--timeout",
     ("mine", "--ask"): "--ask-price",
     ("mine", "--chain"): "--network",
     ("price", "--ask"): "--load",
@@ -27,6 +46,7 @@ RENAMED = {
     ("run", "--workers"): "--cores",
     ("evm statetest", "--jobs"): "--cores",
 }
+READ_BY_THE_COMMAND = {("config show", "--data-dir"), ("child withdraw", "--recipient")}
 OLD = re.compile(r"--(rpc|parent|wait-seconds|job-workers|ask|no-ask|chain)(?![-\w])|NORIA_RPC\b|serve-model")
 
 
@@ -41,7 +61,10 @@ def test_an_old_flag_is_hidden_and_means_the_same_as_the_new_one() -> None:
         for old in flags(command, hidden=False):
             assert not {old, (path, old)} & set(RENAMED), path
         for old in flags(command, hidden=True):
-            if (key := old if old in RENAMED else (path, old)) in RENAMED:
+            if (key := old if old in RENAMED else (path, old)) in RENAMED and (
+                path,
+                old,
+            ) not in READ_BY_THE_COMMAND:
                 found.add(key)
                 assert RENAMED[key] in flags(command, hidden=False), path
                 value = () if path == "price" or old.endswith("courier") else ("7",)

@@ -355,4 +355,4 @@ async def test_the_node_chooses_between_namesakes_on_two_chains(hospital: Hospit
     assert "revoked 1 approval" in await hospital.ok("revoke", "cardio", "--all")
     await hospital.refuses("belongs to another chain", "price", "cardio", "--folder", str(other))
     monkeypatch.setenv("NORIA_NODE", "not a node")
-    await hospital.refuses(f"--folder {ours.path.parent}", "revoke", "cardio", "--all")
+    await hospital.refuses(f"--dir {ours.path.parent}", "revoke", "cardio", "--all")

@@ -275,7 +275,7 @@ async def test_a_lost_origin_is_named_and_can_be_replaced(origin, serve, http):
 async def test_refusals_at_the_start(origin, tmp_path):
     with pytest.raises(UpstreamFailure, match="has no block 4"):
         await DevNode(DevConfig(fork_url=origin.url, fork_block_number=4)).start()
-    with pytest.raises(InvalidConfiguration, match="omit --data-dir"):
+    with pytest.raises(InvalidConfiguration, match="omit --dir"):
         DevConfig(fork_url=origin.url, data_dir=tmp_path)
     with pytest.raises(InvalidConfiguration, match="add --fork-url"):
         DevConfig(fork_block_number=1)

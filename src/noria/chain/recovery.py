@@ -137,7 +137,7 @@ def _may_prune(engine: Engine, store: BlockStore) -> bool:
     _log.warning(
         "history_kept",
         reason="this folder began without pruning, so it keeps every state and block",
-        remedy=f"stop the node, run `noria chain compact --data-dir {store.path.parent}`; or set `archive`",
+        remedy=f"stop the node, run `noria chain compact --dir {store.path.parent}`; or set `archive`",
     )
     return False
 

@@ -149,7 +149,7 @@ def check_disk(folder: Path) -> CheckResult:
     while not existing.exists() and existing != existing.parent:
         existing = existing.parent
     if not existing.is_dir():
-        return CheckResult("disk", "fail", f"{existing} is not a folder", "choose another --data-dir")
+        return CheckResult("disk", "fail", f"{existing} is not a folder", "choose another --dir")
     try:
         with tempfile.NamedTemporaryFile(dir=existing, prefix=".noria-doctor-") as probe:
             probe.write(bytes(4096))
@@ -157,7 +157,7 @@ def check_disk(folder: Path) -> CheckResult:
             sync_descriptor(probe.fileno())
     except OSError as error:
         return CheckResult(
-            "disk", "fail", f"{existing} cannot be written: {error.strerror}", "choose another --data-dir"
+            "disk", "fail", f"{existing} cannot be written: {error.strerror}", "choose another --dir"
         )
     free = shutil.disk_usage(existing).free
     detail = f"{existing}: {_size(free)} free"

@@ -117,7 +117,7 @@ def _adopt_schedule(chain: StoredChain, file: NetworkFile) -> None:
     def refuse() -> None:
         raise UpgradeNeeded(
             f"{chain.obstacle(wanted)} than those of the network file: to delete them and sync again, run"
-            f" `noria chain upgrade --data-dir {chain.node.path}`"
+            f" `noria chain upgrade --dir {chain.node.path}`"
         )
 
     try:

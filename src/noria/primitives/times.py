@@ -11,7 +11,8 @@ from typing import Final
 
 DAY_SECONDS: Final = 86_400
 _UNITS: Final = ((DAY_SECONDS, "d"), (3600, "h"), (60, "min"), (1, "s"))
-TIME_UNITS: Final = {
+TIME_UNITS: Final[dict[str, int | Fraction]] = {
+    "ms": Fraction(1, 1000),
     **dict.fromkeys(("", "s", "sec", "second", "seconds"), 1),
     **dict.fromkeys(("m", "min", "minute", "minutes"), 60),
     **dict.fromkeys(("h", "hour", "hours"), 3600),

@@ -65,7 +65,7 @@ def test_a_retired_operator_is_advised_to_leave_only_with_more_than_the_fee():
 @pytest.mark.soak
 def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine, tmp_path):
     refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
-    refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-seconds", "nan")
+    refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-every", "1min")
     refused(machine, 1, "cannot listen", "start", "shop", "--port", machine["NORIA_NODE"].rpartition(":")[2])
     refused(machine, 1, "no child 1", "follow", "1")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"

@@ -105,7 +105,7 @@ def test_a_user_gets_all_money_out_after_the_operator_is_killed(
         pool = json.loads(cast(*send, "--create", pool_code()))["contractAddress"]
         cast(*send, pool, "buy()", "--value", "3ether")
         cast(*send, pool, "sell(uint256)", str(NOR))
-        succeed("send", "--child", "shop", "--to", FRIEND, "--value", "0.5 NOR", *key)
+        succeed("send", "--child", "shop", "--to", FRIEND, "--amount", "0.5", "NOR", *key)
         succeed("send", "--rpc", url, "--to", FRIEND, "--value", "0.5 NOR", *key)
         succeed("child", "withdraw", "shop", "1 NOR", *key)
         # Once this deposit is committed, so is everything before it.
@@ -172,9 +172,9 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     ("arguments", "word"),
     [
         (["deposit", "shop", "5"], "units"),
-        (["deposit", "shop", "5 NOR", "--recipient", "bob"], "--recipient"),
-        (["withdraw", "shop", "1 NOR", "--to", FRIEND], "--recipient"),
-        (["force", "shop", "send", FRIEND, "1", "NOR"], "in quotes"),
+        (["deposit", "shop", "5 NOR", "--to", "bob"], "--to"),
+        (["withdraw", "shop", "1 NOR", "--to", FRIEND, "--recipient", FRIEND], "named twice"),
+        (["force", "shop", "send", FRIEND], "send ADDRESS AMOUNT"),
         (["force", "shop", "call", FRIEND, "sell()"], "DATA"),
         (["force", "shop", "raw", "0x1234"], "not a signed transaction"),
     ],

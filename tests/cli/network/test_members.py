@@ -138,7 +138,7 @@ def test_settings_last_until_consent_is_withdrawn(tmp_path: Path, capsys: pytest
         (NativeOptions(native_for=["everybody"]), "--native-for"),
         (NativeOptions(native_for=[""]), "--native-for"),
         (NativeOptions(native=False, native_for=[ADA]), "need --native"),
-        (NativeOptions(native_storage=1), "need --native"),
+        (NativeOptions(native_storage=1 << 30), "need --native"),
         (NativeOptions(native=True, native_pythons=["no-such-python"]), "is not a program"),
     ],
 )

@@ -72,11 +72,9 @@ def test_doubtful_durations_are_refused(text):
 
 def test_the_default_terms_stay_because_addresses_depend_on_them():
     assert feed_terms(8, Timing()) == FeedTerms(10, 3600, 50, 7200, 500, 8)
-    assert feed_terms(8, Timing(None, None, "1 %", "5min"), panel=True) == FeedTerms(
-        60, 150, 100, 300, 500, 8
-    )
-    assert feed_terms(0, Timing("1.5h", None, "0", None)) == FeedTerms(5400, 5400, 0, 10_800, 500, 0)
-    assert feed_terms(8, Timing(None, "5s", None, None)) == FeedTerms(5, 5, 50, 125, 500, 8)
+    assert feed_terms(8, Timing(None, None, "1 %", 300), panel=True) == FeedTerms(60, 150, 100, 300, 500, 8)
+    assert feed_terms(0, Timing(5400, None, "0", None)) == FeedTerms(5400, 5400, 0, 10_800, 500, 0)
+    assert feed_terms(8, Timing(None, 5, None, None)) == FeedTerms(5, 5, 50, 125, 500, 8)
 
 
 @pytest.mark.usefixtures("no_node")

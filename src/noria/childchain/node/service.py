@@ -202,9 +202,7 @@ async def open_child(
         await stack.enter_async_context(replica)
         replica.is_archive = config.archive
         if config.archive and (first := replica.engine.first_state):
-            _log.warning(
-                "archive_incomplete", first_state=first, remedy="name an empty folder with --data-dir"
-            )
+            _log.warning("archive_incomplete", first_state=first, remedy="name an empty folder with --dir")
         replica.capacity.alarm = lambda reason: _log.error("child_at_risk", reason=reason)
         await _despite_reorganisations(lambda: replica.sync(progress))
         # From now on the head moves only together with the mempool.

@@ -61,7 +61,8 @@ class TermsOptions:
         str | None, typer.Option(help="Price per fuel.", metavar="AMOUNT", show_default="the median ask")
     ] = None
     miners: Annotated[
-        str | None, typer.Option(help="Draw hosts only from these miners.", metavar="0x…,0x…")
+        str | None,
+        typer.Option("--hosts", "--miners", help="Draw hosts only from these miners.", metavar="0x…,0x…"),
     ] = None
 
     def terms(self) -> Terms:
@@ -116,14 +117,18 @@ async def deploy(
         return _describe(await hosted.deploy(packed, offer.terms(), show_log, **choices))
 
 
-@command(app, examples=["noria app rollback notes", "noria app rollback notes --to 2"])
+@command(app, examples=["noria app rollback notes", "noria app rollback notes --version 2"])
 async def rollback(
     *,
     name: NameArgument,
     to: Annotated[
         int | None,
         typer.Option(
-            help="A version that the hosts keep.", metavar="NUMBER", show_default="the previous one"
+            "--version",
+            "--to",
+            help="A version that the hosts keep.",
+            metavar="NUMBER",
+            show_default="the previous one",
         ),
     ] = None,
     node: NodeOption = None,

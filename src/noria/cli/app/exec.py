@@ -56,7 +56,8 @@ async def exec_command(
     local: Annotated[bool, typer.Option("--local", help="Use the state of `noria app run`.")] = False,
     entry: EntryOption = "",
     state: Annotated[
-        Path | None, typer.Option(metavar="FOLDER", help="With --local, the state's folder.")
+        Path | None,
+        typer.Option("--dir", "--state", metavar="FOLDER", help="With --local, the state's folder."),
     ] = None,
     node: NodeOption = None,
     keys: KeyOptions,
@@ -70,7 +71,7 @@ async def exec_command(
     Its changes stay whatever its exit code, which comes after they are copied.
     """
     if not local and (entry or state):
-        raise BadArgument("--entry and --state need --local")
+        raise BadArgument("--entry and --dir need --local")
     if missing := [each.partition("=")[0] for each in env or () if each not in os.environ]:
         raise BadArgument(f"--env takes the name of a variable that is set, unlike {missing[0]}")
     with interruptible():

@@ -114,7 +114,7 @@ class NativeServiceOptions:
     every: Annotated[
         list[str] | None,
         typer.Option(
-            metavar='PERIOD "COMMAND"',
+            metavar='DURATION "COMMAND"',
             help="Also run a command regularly, beside the server. May be repeated.",
             rich_help_panel=PANEL,
         ),
@@ -193,7 +193,7 @@ def service_rows(standing: ServiceState, expelled: list[Address]) -> list[tuple[
         rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))
     if expelled and not (status and status.phase == "running"):
         commands = f"`noria app backup {name} FILE.tar` and `noria app restore {name} FILE.tar --force`"
-        rows.append(("remedy", f"if no host takes over, run {commands}, with other --miners if needed"))
+        rows.append(("remedy", f"if no host takes over, run {commands}, with other --hosts if needed"))
     return [(label, one_line(text)) for label, text in rows]
 
 

@@ -44,7 +44,11 @@ def run(
     state: Annotated[
         Path | None,
         typer.Option(
-            metavar="FOLDER", help="Keeps what the application writes.", show_default=".noria-state/NAME"
+            "--dir",
+            "--state",
+            metavar="FOLDER",
+            help="Keeps what the application writes.",
+            show_default=".noria-state/NAME",
         ),
     ] = None,
 ) -> None:

@@ -14,6 +14,7 @@ from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import address_option, amount_option
 from noria.cli.shared.output import CliOutput
+from noria.cli.shared.quantities import Size
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.hexes import parse_data
 from noria.primitives.types import Address
@@ -38,7 +39,10 @@ async def force(
     gas: Annotated[int | None, typer.Option(help="Gas limit.", show_default="estimated")] = None,
     nonce: Annotated[int | None, typer.Option(help="Nonce.", show_default="the next committed one")] = None,
     room: Annotated[
-        int | None, typer.Option(help="Bytes of state that it may use.", show_default="measured")
+        int | None,
+        typer.Option(
+            parser=Size(bare="bytes"), help="State that it may use, such as 64KiB.", show_default="measured"
+        ),
     ] = None,
     wait: Annotated[bool, typer.Option(help="Wait until it has run, and remove an idle operator.")] = True,
     parent: ParentOption = None,
@@ -82,7 +86,7 @@ def _parse_transaction(
             except InvalidTransaction as error:
                 raise BadArgument(f"SIGNED is not a signed transaction: {error.args[-1]}") from None
         case _:
-            raise BadArgument(f'write the transaction as {FORMS}, with the amount in quotes: "1 NOR"')
+            raise BadArgument(f"write the transaction as {FORMS}")
 
 
 def _data(text: str, name: str) -> bytes:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import partial
 from typing import Annotated, Final
 
 import typer
@@ -37,11 +39,39 @@ TokenOption = Annotated[
     str | None, typer.Option(help="Move this ERC-20 token of the main chain instead.", metavar="ADDRESS")
 ]
 AgainOption = Annotated[bool, typer.Option("--again", help="Send tokens while such a transfer is under way.")]
-RecipientOption = Annotated[
-    str | None,
-    typer.Option(help="Account that gets the money.", metavar="ADDRESS", show_default="the sender"),
-]
+_recipient_option: Final = partial(
+    typer.Option, help="Account that gets the money.", metavar="ADDRESS", show_default="the sender"
+)
 YesOption = Annotated[bool, typer.Option("--yes", help="Accept a recipient at which it could be lost.")]
+
+
+@dataclass(frozen=True, slots=True)
+class DestinationOptions:
+    """The options that say where a withdrawal goes."""
+
+    to: Annotated[str | None, _recipient_option()] = None
+    to_child: Annotated[
+        str | None, typer.Option(help="Another child.", metavar="CHILD", show_default="the main chain")
+    ] = None
+    recipient: Annotated[str | None, typer.Option(hidden=True)] = None
+
+    def read(self, token: Address | None) -> tuple[Address | None, str | None]:
+        """Return the other account and the other child, or raise `BadArgument`."""
+        account = self.to
+        child = self.to_child
+        # Released command lines name the child with --to. No child's name or number begins with 0x.
+        if child is None and account is not None and not account.startswith("0x"):
+            child = account
+            account = None
+        if account is None:
+            account = self.recipient
+        elif self.recipient is not None:
+            raise BadArgument("the recipient is named twice: pass only --to")
+        if child is not None and token is not None:
+            raise BadArgument(
+                "tokens move between children in two steps: withdraw them, and then deposit them"
+            )
+        return (None if account is None else address_option(account, "--to"), child)
 
 
 @command(app, examples=['noria child deposit shop "5 NOR"', "noria child deposit shop 12.5 --token 0x…"])
@@ -49,7 +79,7 @@ async def deposit(
     *,
     child: ChildArgument,
     amount: AmountArgument,
-    recipient: RecipientOption = None,
+    recipient: Annotated[str | None, _recipient_option("--to", "--recipient")] = None,
     wait: Annotated[bool, typer.Option(help="Wait until the child credits the money.")] = True,
     token: TokenOption = None,
     again: AgainOption = False,
@@ -59,7 +89,7 @@ async def deposit(
 ) -> CliOutput:
     """Move money or tokens from the main chain to a child."""
     wei, main_token = _amount_or_token(amount, token)
-    other = None if recipient is None else address_option(recipient, "--recipient")
+    other = None if recipient is None else address_option(recipient, "--to")
     key = await keys.key()
     to = other or key.address
     hint = RESUME if token else "a deposit that was sent still arrives; see `noria child status`"
@@ -79,7 +109,7 @@ async def deposit(
     app,
     examples=[
         'noria child withdraw shop "2 NOR" --wait',
-        'noria child withdraw shop "2 NOR" --to till --wait',
+        'noria child withdraw shop "2 NOR" --to-child till --wait',
         "noria child withdraw shop 12.5 --token 0x… --wait",
     ],
 )
@@ -87,11 +117,7 @@ async def withdraw(
     *,
     child: ChildArgument,
     amount: AmountArgument,
-    to: Annotated[
-        str | None,
-        typer.Option("--to", help="Another child.", metavar="CHILD", show_default="the main chain"),
-    ] = None,
-    recipient: RecipientOption = None,
+    destination: DestinationOptions,
     wait: Annotated[bool, typer.Option("--wait", help="Wait until it is final, and claim it.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Bypass the operator.")] = False,
     max_fee: MaxFeeOption = MAX_FEE,
@@ -104,8 +130,7 @@ async def withdraw(
     """Move money or tokens from a child to the main chain, or money to another child."""
     wei, named = _amount_or_token(amount, token)
     limit = amount_option(max_fee, "--max-fee")
-    _check_target(to, named)
-    other = None if recipient is None else address_option(recipient, "--recipient")
+    other, to_child = destination.read(named)
     key = await keys.key()
     receiver = other or key.address
     hint = RESUME if token else "`noria child claim` completes a withdrawal that was sent"
@@ -124,7 +149,7 @@ async def withdraw(
                     max_fee=limit,
                 )
             return await _complete(session, moved, wait, forced=force)
-        target = None if to is None else find_child(session.child.parent, to)
+        target = None if to_child is None else find_child(session.child.parent, to_child)
         sent = await withdrawals.withdraw(
             session, wei, receiver, target, forced=force, allow_contract=yes, max_fee=limit
         )
@@ -199,13 +224,6 @@ async def leave(
 def _amount_or_token(amount: str, token: str | None) -> tuple[int, Address | None]:
     """Only the chain knows a token's decimals, so its amount is read later."""
     return (amount_option(amount, "AMOUNT"), None) if token is None else (0, address_option(token, "--token"))
-
-
-def _check_target(to: str | None, token: Address | None) -> None:
-    if to is not None and to.startswith("0x"):
-        raise BadArgument("--to names a child: use --recipient for an account")
-    if to is not None and token is not None:
-        raise BadArgument("tokens move between children in two steps: omit --to, and deposit them afterwards")
 
 
 def _describe_pending(session: Session, sent: withdrawals.Sent, wei: int, *, forced: bool) -> CliOutput:

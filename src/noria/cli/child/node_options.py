@@ -10,12 +10,15 @@ import typer
 
 from noria.cli.shared.command import JsonOption
 from noria.cli.shared.node_access import amount_option
+from noria.cli.shared.quantities import Duration
 from noria.cli.shared.server_options import AllowedHostOption, CorsOption, HostOption
 from noria.operate.servers.child_settings import FIRST_PORT, HOST, OperatorTerms, RpcListenAddress
 
 DataDirOption = Annotated[
     Path | None,
     typer.Option(
+        "--dir",
+        "--data-dir",
         help="Folder for the child's chain.",
         show_default="an operator's previous one, else in your data folder",
     ),
@@ -82,9 +85,11 @@ class Terms:
     commit_seconds: Annotated[
         float | None,
         typer.Option(
+            "--commit-every",
+            "--commit-seconds",
+            parser=Duration(bare="s"),
             help="Longest wait of a block for its commit.",
-            metavar="SECONDS",
-            show_default="60, or 5 on a local network",
+            show_default="1min, or 5s on a local network",
         ),
     ] = None
     confirmations: Annotated[

@@ -14,7 +14,7 @@ from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.output import note, warn
-from noria.cli.shared.quantities import parse_seconds
+from noria.cli.shared.quantities import WHOLE_SECONDS
 from noria.datasets.client.answers import (
     MAY_DIFFER,
     DataAnswer,
@@ -70,9 +70,15 @@ async def ask(
             show_default="the price in the file",
         ),
     ] = None,
-    deadline: Annotated[
-        str, typer.Option(help="How long the owner may take, from 3h to 7d.", metavar="DURATION")
-    ] = "1d",
+    seconds: Annotated[
+        int,
+        typer.Option(
+            "--deadline",
+            parser=WHOLE_SECONDS,
+            help="How long the owner may take, from 3h to 7d.",
+            show_default="1d",
+        ),
+    ] = 86_400,
     wait: Annotated[bool, typer.Option(help="Wait for the answer.")] = True,
     again: Annotated[bool, typer.Option("--again", help="Pay anew for a question that has ended.")] = False,
     node: NodeOption = None,
@@ -93,9 +99,8 @@ async def ask(
     With `--table`, it prints counts and means with their uncertainty, and pools those of several data sets.
     A new table spends a part of each data set's budget for ever, so use `noria data try` first.
     """
-    seconds = parse_seconds(deadline, "--deadline")
     if not WAIT_SECONDS_MIN <= seconds <= WAIT_SECONDS_MAX:
-        raise BadArgument(f"--deadline {deadline} is out of range: choose 3h to 7d")
+        raise BadArgument("--deadline is out of range: choose 3h to 7d")
     tables.check(json_output)
     inquiry: ScriptInquiry | TableInquiry
     if tables.table is None:

@@ -30,7 +30,12 @@ class OwnerOptions:
 
     folder: Annotated[
         Path | None,
-        typer.Option(help="Folder that holds the private folders.", show_default="in Noria's data folder"),
+        typer.Option(
+            "--dir",
+            "--folder",
+            help="Folder that holds the private folders.",
+            show_default="in Noria's data folder",
+        ),
     ] = None
     node: NodeOption = None
 
@@ -58,14 +63,14 @@ async def open_folder(name: str, options: OwnerOptions) -> PrivateFolder:
             async with connected(options.node) as access:
                 root = access.genesis_root
         except (NoNode, ChainAccessError) as error:
-            places = " or ".join(f"--folder {each.path.parent}" for each in found)
+            places = " or ".join(f"--dir {each.path.parent}" for each in found)
             raise OperationError(
                 f"several chains have {name}, and no node says which: pass {places}"
             ) from error
         found = [each for each in found if each.chain == root]
         note(f"several chains have {name}: this is the one of {root[:16].hex()}, and --node selects another")
     if not found:
-        raise BadArgument(f"you have no data set {name!r:.60} here: see `noria data list`, or pass --folder")
+        raise BadArgument(f"you have no data set {name!r:.60} here: see `noria data list`, or pass --dir")
     if notice := sample_notice(found[0]):
         warn(notice)
     return found[0]

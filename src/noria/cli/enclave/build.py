@@ -10,6 +10,7 @@ import typer
 from noria.cli.shared import render
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput, warn
+from noria.cli.shared.quantities import Size
 from noria.cli.shared.render import TextTableColumn
 from noria.enclave.image import HARDWARE_NOTICE, REBUILD, SCIENCE_SIZES_GIB, SIZES_GIB, image_folder
 from noria.enclave.image_build import build_images
@@ -26,14 +27,18 @@ _WORKER: Final = Path("build/noria-enclave")
     app,
     examples=[
         "noria enclave build --worker build/noria-enclave",
-        "noria enclave build --worker build/noria-enclave --size 8 --output ./image",
+        "noria enclave build --worker build/noria-enclave --size 8GiB --output ./image",
     ],
 )
 def build(
     worker: Annotated[Path, typer.Option(help="The worker's binary, from `make enclave`.")] = _WORKER,
     size: Annotated[
         list[int] | None,
-        typer.Option(help="Enclave size in GiB: 2, 8, 32 or 128. May be repeated.", show_default="all"),
+        typer.Option(
+            parser=Size(bare="GiB"),
+            help="Enclave size: 2GiB, 8GiB, 32GiB or 128GiB. May be repeated.",
+            show_default="all",
+        ),
     ] = None,
     output: Annotated[
         Path | None, typer.Option(help="Folder for the image.", show_default="the one that a miner uses")
@@ -49,9 +54,11 @@ def build(
     hardware.
     """
     sizes = SCIENCE_SIZES_GIB if science else SIZES_GIB
-    if wrong := set(size or ()) - set(sizes):
+    if wrong := {each / 2**30 for each in size or ()} - set(sizes):
         what = f"an enclave size for {SCIENCE}" if science else "an enclave size"
-        raise BadArgument(f"--size {min(wrong)} is not {what}: choose from {', '.join(map(str, sizes))}")
+        choices = ", ".join(map(str, sizes))
+        raise BadArgument(f"--size {min(wrong):g} GiB is not {what}: choose from {choices} GiB")
+    chosen = [each >> 30 for each in size or ()]
     gramine = Gramine.find()
     worker = worker.expanduser()
     if not worker.is_file():
@@ -60,7 +67,7 @@ def build(
     runtime = ensure_installed()
     second = ensure_installed(SCIENCE) if science else None
     with stderr_progress() as progress:
-        images = build_images(worker, runtime, gramine, folder, size or sizes, progress, second)
+        images = build_images(worker, runtime, gramine, folder, chosen or sizes, progress, second)
 
     rows = [image.to_json() for image in images]
     columns = [

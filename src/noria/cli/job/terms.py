@@ -10,7 +10,7 @@ import typer
 
 from noria.batch.job.confidential import rule_option
 from noria.cli.shared.node_access import MaxPriceOption, NodeOption, amount_option
-from noria.cli.shared.quantities import parse_audit, parse_fuel
+from noria.cli.shared.quantities import Duration, parse_audit, parse_fuel
 from noria.primitives.errors import BadArgument
 
 if TYPE_CHECKING:
@@ -71,7 +71,11 @@ class JobTermOptions:
     ] = None
     deadline: Annotated[
         float | None,
-        typer.Option(min=1, help="Seconds until any account may close the job.", show_default="none"),
+        typer.Option(
+            parser=Duration(bare="s", least=1),
+            help="Time until any account may close the job, such as 10min.",
+            show_default="none",
+        ),
     ] = None
     fuel: Annotated[
         str | None,

@@ -12,7 +12,7 @@ from noria.cli.mining.agent_native import AgentNativeOptions
 from noria.cli.mining.events import print_event
 from noria.cli.mining.sharing import HoursOption, WhenIdleOption
 from noria.cli.shared.command import JsonOption, command
-from noria.cli.shared.quantities import parse_memory, parse_seconds
+from noria.cli.shared.quantities import WHOLE_SECONDS, parse_memory
 from noria.cluster.tickets import CORES_MAX
 from noria.node.logs import configure_logging
 
@@ -45,10 +45,11 @@ def agent(
         Path | None, typer.Option(help="Folder for compiled code.", show_default="in Noria's cache")
     ] = None,
     lifetime: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Leave after this time, such as 4h.")
+        int | None, typer.Option(parser=WHOLE_SECONDS, help="Leave after this time, such as 4h.")
     ] = None,
     idle_exit: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Leave after this time without work, such as 5min.")
+        int | None,
+        typer.Option(parser=WHOLE_SECONDS, help="Leave after this time without work, such as 5min."),
     ] = None,
     name: Annotated[
         str | None, typer.Option(help="Name in `noria miner status`.", show_default="the host name")
@@ -71,8 +72,8 @@ def agent(
         memory_bytes=None if memory is None else parse_memory(memory),
         folder=folder,
         cache=cache,
-        lifetime_seconds=None if lifetime is None else parse_seconds(lifetime, "--lifetime"),
-        idle_seconds=None if idle_exit is None else parse_seconds(idle_exit, "--idle-exit"),
+        lifetime_seconds=lifetime,
+        idle_seconds=idle_exit,
         name=name,
         native=native.loan(ticket),
         hours=hours,

@@ -71,7 +71,7 @@ class AgentNativeOptions:
             paths=tuple(path.expanduser() for path in self.native_paths or ()),
             pythons=tuple(Path(find_interpreter(name)) for name in self.native_pythons or ()),
             hidden=tuple(path.expanduser() for path in (ticket, *(self.native_hide or ()))),
-            storage_bytes=self.native_storage and self.native_storage << 30,
+            storage_bytes=self.native_storage,
             gpus=self.gpus,
             connections=policy,
         )

@@ -12,7 +12,7 @@ from noria.cli.mining.account import ConfigOption, DirOption, named_folder
 from noria.cli.mining.native import PathsOption, PythonsOption, find_interpreter
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput, note
-from noria.cli.shared.quantities import parse_seconds
+from noria.cli.shared.quantities import WHOLE_SECONDS
 from noria.node.config import PORT_MAX
 from noria.node.logs import configure_logging
 
@@ -36,7 +36,12 @@ HostOption = Annotated[
 async def try_batch(
     file: FileArgument = None,
     name: Annotated[str | None, typer.Option(help="Try only the table with this name.")] = None,
-    timeout: Annotated[str, typer.Option(metavar="TIME", help="Longest wait for one step.")] = "15min",
+    seconds: Annotated[
+        int,
+        typer.Option(
+            "--timeout", parser=WHOLE_SECONDS, help="Longest wait for one step.", show_default="15min"
+        ),
+    ] = 900,
     agents: PortOption = None,
     agents_host: HostOption = None,
     native_paths: PathsOption = None,
@@ -51,7 +56,6 @@ async def try_batch(
     from noria.operate.miner.batch_site import find_site
     from noria.operate.miner.batch_trial import try_profiles
 
-    seconds = parse_seconds(timeout, "--timeout")
     pythons = list(map(find_interpreter, native_pythons or ()))
     site = find_site(file, named_folder(folder, config), agents_host, agents, native_paths or (), pythons)
     # The steps report everything that the log would.

@@ -20,7 +20,7 @@ from noria.cli.mining.sharing import SharingOptions
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.node_options import BootstrapOption, NodeStartOptions, RelayOption, SpecOption
-from noria.cli.shared.quantities import parse_fuel
+from noria.cli.shared.quantities import Duration, parse_fuel
 from noria.node.config_sources import is_unset
 from noria.operate.miner.config import keep_limits, mine_config, saved_options
 from noria.operate.miner.events import EventReporter
@@ -148,7 +148,10 @@ def mine(
         int | None, typer.Option(min=0, max=65_535, help="JSON-RPC port.", show_default="a free port")
     ] = None,
     summary_seconds: Annotated[
-        float, typer.Option("--every", min=1, help="Seconds between summaries.")
+        float,
+        typer.Option(
+            "--every", parser=Duration(bare="s", least=1), help="Time between summaries.", show_default="30s"
+        ),
     ] = 30.0,
     json_output: JsonOption = False,
 ) -> None:

@@ -15,6 +15,7 @@ import typer
 from noria.cli.mining.connections import ConnectOption, ProxyOption, policy_option, warn_of_connections
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
+from noria.cli.shared.quantities import Size
 from noria.market.messages import GPU_CORES, GPU_CORES_MAX
 from noria.node.config import JOB_STORAGE_MB_MAX
 from noria.primitives.addresses import checksum_address
@@ -40,10 +41,8 @@ PythonsOption = Annotated[
 StorageOption = Annotated[
     int | None,
     _option(
-        metavar="GIB",
-        min=1,
-        max=JOB_STORAGE_MB_MAX >> 10,
-        help="Disk space for calls' files and packages, in GiB.",
+        parser=Size(bare="GiB", least=1 << 30, most=JOB_STORAGE_MB_MAX << 20),
+        help="Disk space for calls' files and packages, such as 100GiB.",
         show_default="half the free space",
     ),
 ]
@@ -103,7 +102,7 @@ class NativeOptions:
             "native_for": [checksum_address(address_option(each, "--native-for")) for each in listed],
             "native_paths": [str(path.expanduser().absolute()) for path in self.native_paths or ()],
             "native_pythons": [find_interpreter(name) for name in self.native_pythons or ()],
-            "native_storage_mb": self.native_storage and self.native_storage << 10,
+            "native_storage_mb": self.native_storage and self.native_storage >> 20,
             "native_connect": list(self.native_connect or ()),
             "native_proxy": self.native_proxy,
             "native_gpus": self.gpus,

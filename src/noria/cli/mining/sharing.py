@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from noria.cli.shared.quantities import parse_memory
+from noria.cli.shared.quantities import Size, parse_memory
 from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.share import check_share
@@ -45,11 +45,11 @@ class SharingOptions:
     read_mb_per_second: Annotated[
         int | None,
         _option(
-            min=0,
-            max=READ_MB_PER_SECOND_MAX,
-            metavar="MIB",
-            help="Read rate per connection; 0 for no limit.",
-            show_default="16 on a public network",
+            "--read-rate",
+            "--read-mb-per-second",
+            parser=Size(bare="MiB", unit="MiB", most=READ_MB_PER_SECOND_MAX),
+            help="Most to read from one connection in a second; 0 for no limit.",
+            show_default="16MiB on a public network",
         ),
     ] = None
     install_runtimes: Annotated[

@@ -15,7 +15,7 @@ import typer
 from noria.cli.mining.account import ConfigOption, DirOption, named_folder
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput, note, warn
-from noria.cli.shared.quantities import parse_seconds
+from noria.cli.shared.quantities import WHOLE_SECONDS
 from noria.cli.shared.render import table
 from noria.cluster.tickets import CORES_MAX, LIFETIME_SECONDS, TicketStore, write_ticket
 from noria.operate.miner.agents import describe_grant, fleet_folder, is_listening
@@ -31,7 +31,7 @@ class NewTicket:
 
     note: Annotated[str, typer.Option(metavar="TEXT", help="Who or what the ticket is for.")] = ""
     expires: Annotated[
-        str | None, typer.Option(metavar="TIME", help="How long the ticket lasts.", show_default="90d")
+        int | None, typer.Option(parser=WHOLE_SECONDS, help="How long the ticket lasts.", show_default="90d")
     ] = None
     cores: Annotated[
         int, typer.Option(min=1, max=CORES_MAX, help="Most cores of the ticket's agents together.")
@@ -86,7 +86,7 @@ def ticket(
 def _issue(tickets: TicketStore, new: NewTicket) -> CliOutput:
     if new.output is not None and os.path.lexists(new.output):
         raise BadArgument(f"{new.output} exists: delete it, or choose another --output")
-    seconds = LIFETIME_SECONDS if new.expires is None else parse_seconds(new.expires, "--expires")
+    seconds = new.expires or LIFETIME_SECONDS
     made = tickets.issue(
         new.note,
         seconds=seconds,

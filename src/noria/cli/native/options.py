@@ -53,7 +53,7 @@ class CallOptions:
     time_limit: Annotated[
         str | None,
         typer.Option(
-            metavar="TIME",
+            metavar="DURATION",
             help="Time limit per call, such as 30min.",
             show_default="1h",
             rich_help_panel=_PANEL,
@@ -110,8 +110,8 @@ class CallOptions:
     signal: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME@TIME",
-            help="Send a call this signal before its time limit, such as USR1@60.",
+            metavar="NAME@DURATION",
+            help="Send a call this signal before its time limit, such as USR1@60s.",
             show_default=False,
             rich_help_panel=_PANEL,
         ),

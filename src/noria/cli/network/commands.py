@@ -24,6 +24,7 @@ from noria.cli.network.upgrade.commands import network_app
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.output import CliOutput, json_text
+from noria.cli.shared.quantities import Duration
 from noria.client.providers import saved_network
 from noria.client.providers.saved_network import GroupNetwork
 from noria.node.config import FLEET_SETTINGS
@@ -116,12 +117,12 @@ def up(
     wait_seconds: Annotated[
         float | None,
         typer.Option(
+            "--timeout",
             "--wait",
             "--wait-seconds",
-            metavar="SECONDS",
+            parser=Duration(bare="s", least=1),
             help="Longest wait for --until.",
-            min=1,
-            show_default="180; 900 with enclaves, 2700 with science too",
+            show_default="3min; 15min with enclaves, 45min with science too",
         ),
     ] = None,
     foreground: ForegroundOption = False,

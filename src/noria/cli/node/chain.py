@@ -16,6 +16,7 @@ from noria.cli.network.upgrade.commands import chain_app
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import RpcVariableOption, rpc_url
 from noria.cli.shared.output import CliOutput
+from noria.cli.shared.quantities import Duration
 from noria.cli.shared.render import fields
 from noria.client.providers.endpoint import Endpoint
 from noria.light.checkpoints import format_checkpoint, parse_checkpoint
@@ -37,19 +38,20 @@ PROGRESS_SECONDS: Final = 2.0
 @command(
     app,
     "verify",
-    examples=["noria chain verify --data-dir ./node", "noria chain verify --dir ./noria-network --block 12"],
+    examples=["noria chain verify --dir ./node", "noria chain verify --dir ./noria-network --block 12"],
 )
 async def verify(
     block: Annotated[
         int | None,
         typer.Option(min=1, help="Stop at this height and re-execute only this block's certificate."),
     ] = None,
-    data_dir: Annotated[
-        Path | None, typer.Option(help="Data folder of a node. The node may be running.")
-    ] = None,
     folder: Annotated[
         Path | None,
-        typer.Option("--dir", help="Folder of a local network. Its first node is verified."),
+        typer.Option(
+            "--dir",
+            "--data-dir",
+            help="Folder of a node, which may be running, or of a local network, for its first node.",
+        ),
     ] = None,
     programs: Annotated[
         Path | None,
@@ -61,10 +63,8 @@ async def verify(
     Checks every root and signature, and re-executes the unit in each block's work certificate.
     A false certificate leaves its block valid, so it is reported, and fails the command only with --block.
     """
-    if data_dir is not None and folder is not None:
-        raise BadArgument("--data-dir and --dir cannot be combined: pass only one")
     configure_logging("error")
-    data_dir = data_dir or _first_node(folder)
+    data_dir = _node_folder(folder)
     from noria.operate.network.verification import verify_stored
 
     totals = await verify_stored(data_dir, block, [programs] if programs else [], printer())
@@ -75,14 +75,20 @@ async def verify(
     app,
     "compact",
     examples=[
-        "noria chain compact --data-dir ./node",
-        "noria chain compact --data-dir ./node --keep-blocks-days 20",
+        "noria chain compact --dir ./node",
+        "noria chain compact --dir ./node --keep-blocks 20d",
     ],
 )
 def compact(
-    data_dir: Annotated[Path, typer.Option(help="Data folder of a stopped node.")],
+    data_dir: Annotated[Path, typer.Option("--dir", "--data-dir", help="Data folder of a stopped node.")],
     keep_blocks_days: Annotated[
-        int, typer.Option(help="Also delete blocks older than this many days, at least 10. 0 keeps them.")
+        int,
+        typer.Option(
+            "--keep-blocks",
+            "--keep-blocks-days",
+            parser=Duration(bare="days", unit="days", is_whole=True),
+            help="Also delete blocks older than this, at least 10d. 0 keeps them.",
+        ),
     ] = 0,
     archive: Annotated[
         bool, typer.Option("--archive", help="Delete nothing; only shrink the files.")
@@ -97,10 +103,10 @@ def compact(
     from noria.node.storage.compact import compact_chain
 
     if archive and keep_blocks_days:
-        raise BadArgument("--archive and --keep-blocks-days cannot be combined: pass only one")
+        raise BadArgument("--archive and --keep-blocks cannot be combined: pass only one")
     if keep_blocks_days and not KEEP_DAYS_MIN <= keep_blocks_days <= KEEP_DAYS_MAX:
         raise BadArgument(
-            f"--keep-blocks-days is {keep_blocks_days}: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX},"
+            f"--keep-blocks is {keep_blocks_days} days: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX} days,"
             " or 0 to keep all blocks"
         )
     # Python's handler would wait for the end of a copy. Every stage survives the death of the process.
@@ -139,11 +145,11 @@ def checkpoint(rpc: RpcVariableOption = None) -> CliOutput:
     return CliOutput(text, {"checkpoint": text, "epoch": found.epoch, "root": found.root})
 
 
-def _first_node(folder: Path | None) -> Path:
+def _node_folder(folder: Path | None) -> Path:
+    if folder is not None and not has_network(folder):
+        return folder
     if folder is None and not has_network(DEFAULT_FOLDER):
-        raise BadArgument(
-            "no chain to verify: pass --data-dir FOLDER for a node, or --dir FOLDER for a network"
-        )
+        raise BadArgument("no chain to verify: pass the folder of a node or a network with --dir")
     network = load_network((folder or DEFAULT_FOLDER).absolute())
     return network.node_folder(network.nodes[0])
 

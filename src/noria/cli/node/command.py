@@ -27,6 +27,7 @@ from noria.cli.shared.node_options import (
     SpecOption,
     load_settings,
 )
+from noria.cli.shared.quantities import Duration, Size
 from noria.node.config import NodeConfig
 from noria.operate.miner.settings import relay_settings
 
@@ -38,7 +39,7 @@ app = typer.Typer()
     examples=[
         "noria node --spec chain.json --bootstrap /ip4/192.0.2.1/tcp/30400",
         "noria node --config node.toml",
-        "noria node --data-dir ./node --rpc-port 0",
+        "noria node --dir ./node --rpc-port 0",
     ],
 )
 def node(
@@ -90,12 +91,23 @@ def node(
         ),
     ] = None,
     job_storage_mb: Annotated[
-        int | None, typer.Option(help="Storage for requesters' uploads, in MiB.", show_default="4096")
+        int | None,
+        typer.Option(
+            "--job-storage",
+            "--job-storage-mb",
+            parser=Size(bare="MiB", unit="MiB"),
+            help="Storage for requesters' uploads.",
+            show_default="4GiB",
+        ),
     ] = None,
     work_storage_mb: Annotated[
         int | None,
         typer.Option(
-            help="Storage for credited work, in MiB; 0 is no limit.", show_default="8192 on a public network"
+            "--work-storage",
+            "--work-storage-mb",
+            parser=Size(bare="MiB", unit="MiB"),
+            help="Storage for credited work; 0 is no limit.",
+            show_default="8GiB on a public network",
         ),
     ] = None,
     models: Annotated[
@@ -136,7 +148,14 @@ def node(
         typer.Option("--archive/--no-archive", help="Keep every state and block.", show_default="no"),
     ] = None,
     keep_blocks_days: Annotated[
-        int | None, typer.Option(help="Days to keep blocks, at least 10; 0 keeps all.", show_default="20")
+        int | None,
+        typer.Option(
+            "--keep-blocks",
+            "--keep-blocks-days",
+            parser=Duration(bare="days", unit="days", is_whole=True),
+            help="How long to keep blocks, at least 10d; 0 keeps all.",
+            show_default="20d",
+        ),
     ] = None,
     log_json: Annotated[
         bool | None,

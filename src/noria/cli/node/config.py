@@ -10,8 +10,8 @@ import msgspec
 import typer
 
 from noria.cli.shared.command import command
-from noria.cli.shared.node_options import ConfigOption, DataDirOption, load_settings
-from noria.cli.shared.output import CliOutput
+from noria.cli.shared.node_options import ConfigOption, load_settings
+from noria.cli.shared.output import CliOutput, warn
 from noria.primitives.errors import BadArgument
 
 app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)
@@ -22,20 +22,25 @@ app = typer.Typer(help="Inspect a node's settings.", no_args_is_help=True)
 )
 def show(
     config: ConfigOption = None,
-    data_dir: DataDirOption = None,
+    # This released flag never reads a miner's settings, so it is no plain alias of --dir.
+    data_dir: Annotated[Path | None, typer.Option(hidden=True)] = None,
     folder: Annotated[
         Path | None,
-        typer.Option("--dir", help="Instead of --config: a miner's, member's or founder's folder."),
+        typer.Option("--dir", help="A node's, miner's, member's or founder's folder."),
     ] = None,
 ) -> CliOutput:
     """Print every setting of a node's next start, with its value and its source."""
-    if folder is None:
-        _, settings = load_settings(config, {"data_dir": data_dir})
-    elif config is not None or data_dir is not None:
-        raise BadArgument("--dir names the node: remove --config, NORIA_CONFIG and --data-dir")
-    else:
-        from noria.operate.network.group.settings import folder_settings
+    from noria.operate.network.group.settings import folder_settings, has_miner
 
+    if folder is not None and data_dir is not None:
+        raise BadArgument("the folder is named twice: pass only --dir")
+    if folder is None or not has_miner(folder):
+        if folder is not None and config is None:
+            warn(f"{folder} contains no miner, so these are the settings of `noria node`")
+        _, settings = load_settings(config, {"data_dir": folder or data_dir})
+    elif config is not None:
+        raise BadArgument("a miner's folder has its own settings: remove --config and NORIA_CONFIG")
+    else:
         settings = folder_settings(folder.absolute())
     text = "\n".join(f"{each.name:<22} {_text(each.value):<40} {each.origin}" for each in settings)
     document = {each.name: {"value": each.value, "origin": each.origin} for each in settings}

@@ -12,6 +12,7 @@ import typer
 import uvloop
 
 from noria.cli.shared.command import command
+from noria.cli.shared.quantities import Amount, Duration, Size
 from noria.cli.shared.server_options import AllowedHostOption, HostOption, LogLevelOption
 from noria.execution.accounts import DEV_MNEMONIC
 from noria.execution.dev.rules import CODE_BYTES_MAX, DevRules
@@ -49,7 +50,7 @@ class DevOptions:
             "--block-time",
             "--blockTime",
             "-b",
-            metavar="SECONDS",
+            parser=Duration(bare="s"),
             help="Produce blocks at this interval. By default, a block is produced as soon as a transaction "
             "is pending.",
         ),
@@ -86,7 +87,11 @@ class DevOptions:
     ] = False
     data_dir: Annotated[
         Path | None,
-        typer.Option(help="Store the chain in this folder. By default, the chain is deleted on exit."),
+        typer.Option(
+            "--dir",
+            "--data-dir",
+            help="Store the chain in this folder. By default, the chain is deleted on exit.",
+        ),
     ] = None
     accounts: Annotated[
         int,
@@ -143,17 +148,20 @@ class DevOptions:
         ),
     ] = None
     timeout: Annotated[
-        int,
+        float,
         _fork_option(
-            min=1,
-            max=3_600_000,
-            metavar="MILLISECONDS",
-            help="Longest wait for an answer of the forked node, with retries.",
+            parser=Duration(bare="ms", least=0.001, most=3600),
+            help="Longest wait for the forked node, with retries. A bare number means ms.",
+            show_default="20s",
         ),
-    ] = 20_000
+    ] = 20.0
     balance: Annotated[
         int | None,
-        typer.Option(min=0, max=2**128, metavar="NOR", help="Balance of each account.", show_default="10000"),
+        typer.Option(
+            parser=Amount(bare="NOR", most=2**128 * NOR),
+            help="Balance of each account.",
+            show_default="10000 NOR",
+        ),
     ] = None
     timestamp: Annotated[
         int | None,
@@ -175,11 +183,9 @@ class DevOptions:
     code_size_limit: Annotated[
         int | None,
         _rule_option(
-            min=1,
-            max=2**30,
-            metavar="BYTES",
+            parser=Size(bare="bytes", least=1, most=2**30),
             help="Size of the largest contract.",
-            show_default="24576",
+            show_default="24KiB",
         ),
     ] = None
     disable_code_size_limit: Annotated[
@@ -203,19 +209,14 @@ class DevOptions:
         _rule_option(
             "--base-fee",
             "--block-base-fee-per-gas",
-            min=0,
-            max=2**62,
-            metavar="WEI",
+            parser=Amount(bare="wei", most=2**62),
             help="Base fee of the first block. Zero stays zero.",
         ),
     ] = None
     gas_price: Annotated[
         int | None,
         _rule_option(
-            min=0,
-            max=2**62,
-            metavar="WEI",
-            help="Gas price to suggest, unless the base fee is higher.",
+            parser=Amount(bare="wei", most=2**62), help="Gas price to suggest, unless the base fee is higher."
         ),
     ] = None
     no_priority_fee: Annotated[
@@ -263,7 +264,7 @@ class DevOptions:
             ),
             (self.disable_block_gas_limit and self.gas_limit, "--disable-block-gas-limit and --gas-limit"),
             (self.state and (self.load_state or self.dump_state), "--state and --load-state or --dump-state"),
-            (self.data_dir and (self.state or self.load_state), "--data-dir and --state or --load-state"),
+            (self.data_dir and (self.state or self.load_state), "--dir and --state or --load-state"),
             (len(self.fork_url or ()) > 1, "two values of --fork-url"),
         ):
             if clash:
@@ -299,8 +300,8 @@ class DevOptions:
             fork_cache=not self.no_fork_cache,
             fork_transaction_hash=bytes.fromhex(transaction[2:]) if transaction else None,
             fork_headers=dict(map(_header, self.fork_header or ())),
-            fork_wait_seconds=self.timeout / 1_000,
-            balance=None if self.balance is None else self.balance * NOR,
+            fork_wait_seconds=self.timeout,
+            balance=self.balance,
             timestamp=self.timestamp,
             hardfork=self.hardfork and self.hardfork.lower().replace("latest", "osaka"),
             rules=DevRules(
@@ -316,8 +317,8 @@ class DevOptions:
     app,
     examples=[
         "noria dev",
-        "noria dev --port 0 --block-time 2",
-        "noria dev --data-dir ./chain --accounts 3",
+        "noria dev --port 0 --block-time 2s",
+        "noria dev --dir ./chain --accounts 3",
         "noria dev --chain-id 31337",
         "noria dev --oracle --source rain.json --source damage.py:price",
         "noria dev --fork-url http://127.0.0.1:8545 --fork-block-number 12 --port 8546",

@@ -18,9 +18,11 @@ from noria.node.doctor import check_reachability, run_checks
 app = typer.Typer()
 
 
-@command(app, examples=["noria doctor", "noria doctor --data-dir ./chain --port 8545 --json"])
+@command(app, examples=["noria doctor", "noria doctor --dir ./chain --port 8545 --json"])
 def doctor(
-    data_dir: Annotated[Path | None, typer.Option(help="Data folder to check.")] = None,
+    data_dir: Annotated[
+        Path | None, typer.Option("--dir", "--data-dir", help="Data folder to check.")
+    ] = None,
     host: Annotated[str, typer.Option(help="Listening address to check.")] = "127.0.0.1",
     port: Annotated[
         list[int] | None,

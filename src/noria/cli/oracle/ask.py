@@ -16,6 +16,7 @@ from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.output import CliOutput, interruptible, note
+from noria.cli.shared.quantities import Duration
 from noria.oracle.client.requests import await_answer, request_number, send_request, show_answer
 from noria.oracle.client.trust import require_panel
 from noria.oracle.descriptions import published_document
@@ -46,9 +47,17 @@ async def ask(
     whole: InputOption = None,
     fields: ComputationOptions,
     max_price: Annotated[str, typer.Option(help="Refuse a dearer request.", metavar="AMOUNT")] = "1 NOR",
-    wait: Annotated[
-        int, typer.Option(min=0, max=86_400, help="Seconds to wait; 0 prints the request's number.")
+    wait_seconds: Annotated[
+        float,
+        typer.Option(
+            "--timeout",
+            "--wait",
+            parser=Duration(bare="s", most=86_400),
+            help="Longest wait for the answer.",
+            show_default="10min",
+        ),
     ] = 600,
+    no_wait: Annotated[bool, typer.Option("--no-wait", help="Only print the request's number.")] = False,
     checks: CheckOptions,
     keys: KeyOptions,
     node: NodeOption = None,
@@ -65,9 +74,9 @@ async def ask(
     async with paying_account(await keys.key(create=True), node) as account:
         await require_panel(account.access)
         sent = await send_request(account, source, args, limit)
-        if wait == 0:
+        if no_wait or wait_seconds == 0:
             return CliOutput(str(request_number(sent)), {"id": request_number(sent)})
-        answer = await await_answer(account, sent, wait)
+        answer = await await_answer(account, sent, wait_seconds)
     shown = show_answer(source, answer)
     if answer.error:
         raise OperationError(f"the panel answered with {shown}: see `noria oracle explain {answer.id}`")

@@ -9,7 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.shared.node_access import amount_option
-from noria.cli.shared.quantities import parse_basis_points, parse_seconds
+from noria.cli.shared.quantities import WHOLE_SECONDS, parse_basis_points
 from noria.oracle.client.names import is_address
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.file import read_source
@@ -35,14 +35,16 @@ class Timing:
     """When a feed is read and reported, as the user wrote it."""
 
     every: Annotated[
-        str | None,
+        int | None,
         typer.Option(
-            "--every", help="Time between readings.", metavar="TIME", show_default="10s; panel: 1min"
+            "--every", parser=WHOLE_SECONDS, help="Time between readings.", show_default="10s; panel: 1min"
         ),
     ] = None
     heartbeat: Annotated[
-        str | None,
-        typer.Option("--heartbeat", help="Report at least this often.", metavar="TIME", show_default="1h"),
+        int | None,
+        typer.Option(
+            "--heartbeat", parser=WHOLE_SECONDS, help="Report at least this often.", show_default="1h"
+        ),
     ] = None
     deviation: Annotated[
         str | None,
@@ -51,18 +53,21 @@ class Timing:
         ),
     ] = None
     max_age: Annotated[
-        str | None,
+        int | None,
         typer.Option(
-            "--max-age", help="Reads of an older value revert.", metavar="TIME", show_default="2 heartbeats"
+            "--max-age",
+            parser=WHOLE_SECONDS,
+            help="Reads of an older value revert.",
+            show_default="2 heartbeats",
         ),
     ] = None
 
 
 def feed_terms(decimals: int, timing: Timing, spread: str = "5%", *, panel: bool = False) -> FeedTerms:
     """Return the terms that the options give. A time that is left out adapts to the others."""
-    period = 0 if timing.every is None else parse_seconds(timing.every, "--every")
-    beat = 0 if timing.heartbeat is None else parse_seconds(timing.heartbeat, "--heartbeat")
-    age = 0 if timing.max_age is None else parse_seconds(timing.max_age, "--max-age")
+    period = timing.every or 0
+    beat = timing.heartbeat or 0
+    age = timing.max_age or 0
     beat = beat or max(min(HEARTBEAT_SECONDS, age // 2) if age else HEARTBEAT_SECONDS, period, 1)
     with bad_argument(InvalidTerms):
         return FeedTerms(

@@ -30,7 +30,7 @@ app = typer.Typer()
 async def fund(
     *,
     who: Annotated[str, typer.Argument(help="A panel's feed, a contract that asks, or `me`.", metavar="WHO")],
-    amount: Annotated[str, typer.Argument(help='With its unit, in quotes: "1 NOR".', metavar="AMOUNT")],
+    amount: Annotated[str, typer.Argument(help="With its unit, such as 1 NOR.", metavar="AMOUNT")],
     force: Annotated[
         bool, typer.Option("--no-contract", "--force", help="Accept an address without a contract.")
     ] = False,

@@ -18,7 +18,7 @@ from noria.cli.run.files import RunFiles
 from noria.cli.run.program import run_program
 from noria.cli.shared.command import command
 from noria.cli.shared.errors import show_warning
-from noria.cli.shared.quantities import parse_fuel
+from noria.cli.shared.quantities import Duration, parse_fuel
 from noria.primitives.errors import BadArgument
 from noria.primitives.types import FUEL_MAX
 
@@ -45,7 +45,13 @@ def run(
     ] = DEFAULT_FUEL,
     seconds: Annotated[
         float,
-        typer.Option(min=0.1, max=86_400 * 7, help="Wall-clock limit per run or call, in seconds."),
+        typer.Option(
+            "--time-limit",
+            "--seconds",
+            parser=Duration(bare="s", least=0.1, most=86_400 * 7),
+            help="Wall-clock limit per run or call.",
+            show_default="1h",
+        ),
     ] = WALL_SECONDS,
     workers: Annotated[
         int,

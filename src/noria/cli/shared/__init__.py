@@ -10,8 +10,8 @@ do each of those in one way, so that the commands stay short and behave alike.
 - `node_access` connects to a node, and `paid_chain` names the chain on which a command is about to pay.
 - `keys` selects the signing account, `secrets` reads passwords and key files, and `confirmation` asks before
   a step that cannot be undone.
-- `quantities` parses durations, percentages and fuel. `node_options`, `child_options` and `server_options`
-  declare options that several folders take.
+- `quantities` parses durations, sizes, percentages and fuel, and `words` joins a number to its unit.
+- `node_options`, `child_options` and `server_options` declare options that several folders take.
 
 Invariants:
 

@@ -19,7 +19,10 @@ ConfigOption = Annotated[
     typer.Option("--config", envvar="NORIA_CONFIG", help="Configuration file (TOML)."),
 ]
 DataDirOption = Annotated[
-    Path | None, typer.Option(help="The node's data folder; created if missing.", show_default="noria-data")
+    Path | None,
+    typer.Option(
+        "--dir", "--data-dir", help="The node's data folder; created if missing.", show_default="noria-data"
+    ),
 ]
 ExternalOption = Annotated[
     list[str] | None,

@@ -1,20 +1,131 @@
-"""Reads values, durations, percentages and fuel as people type them. What has two readings is refused."""
+"""Reads durations, sizes, percentages and fuel as people type them. What has two readings is refused.
+
+`Duration`, `Size` and `Amount` are the types of options: ``typer.Option(parser=Duration())``. Typer passes
+them an option's default too, which is a number already. A new option sets no ``bare`` unit, which exists only
+for the options that a release has read as plain numbers.
+"""
 
 from __future__ import annotations
 
+import math
 import re
 from contextlib import suppress
+from dataclasses import dataclass
 from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Final
 
-from noria.primitives.errors import BadArgument
+from noria.primitives.amounts import DECIMALS, Unit, format_amount, parse_amount
+from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.sizes import BYTE_UNITS, quantity
-from noria.primitives.times import duration_seconds
+from noria.primitives.times import TIME_UNITS, duration_seconds, format_duration
 from noria.primitives.types import FUEL_MAX
 
 _DECIMAL: Final = r"[0-9]{1,80}(?:\.[0-9]{1,80})?|\.[0-9]{1,80}"
 _GROUPED: Final = r"[1-9][0-9]{0,2}(?:(?:,[0-9]{3}){1,26}\.[0-9]{1,80}|(?:,[0-9]{3}){2,26})"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Duration:
+    """The type of an option such as ``--deadline 10min``. A call raises `ValueError` for any other text.
+
+    Attributes
+    ----------
+    bare
+        The unit of a number without one. By default, such a number is refused.
+    unit
+        The unit of the result, of `least` and of `most`.
+    is_whole
+        Whether the result must be an integer.
+    """
+
+    bare: str | None = None
+    unit: str = "seconds"
+    least: float = 0
+    most: float = math.inf
+    is_whole: bool = False
+
+    def __call__(self, text: str | float) -> float:
+        """Return the duration in `unit`."""
+        if not isinstance(text, str):
+            return text
+        number = self._seconds(text) / TIME_UNITS[self.unit]
+        if math.isnan(number):
+            raise ValueError(f"{text[:40]!r} is not a duration like 10s, 5min, 2h or 1d")
+        if self.is_whole and not number.is_integer():
+            raise ValueError(f"{text[:40]!r} is not a duration in whole {self.unit}: round it")
+        if number < self.least:
+            raise ValueError(f"{text[:40]!r} is too short: give at least {self._format(self.least)}")
+        if number > self.most:
+            raise ValueError(f"{text[:40]!r} is too long: give at most {self._format(self.most)}")
+        return int(number) if self.is_whole else number
+
+    def _seconds(self, text: str) -> float:
+        if self.bare is not None:
+            with suppress(ValueError):
+                return float(text) * TIME_UNITS[self.bare]
+        # A bare number has several readings, and so has 1M.
+        return duration_seconds(text) if text.islower() else math.nan
+
+    def _format(self, number: float) -> str:
+        seconds = float(number) * TIME_UNITS[self.unit]
+        return f"{seconds:g} s" if seconds < 1 else format_duration(seconds)
+
+
+WHOLE_SECONDS: Final = Duration(least=1, is_whole=True)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Size:
+    """The type of an option such as ``--job-storage 4GiB``. Its attributes are those of `Duration`."""
+
+    bare: str | None = None
+    unit: str = "bytes"
+    least: int = 0
+    most: int = 2**60
+
+    def __call__(self, text: str | int) -> int:
+        """Return the size in `unit`, rounded down."""
+        if not isinstance(text, str):
+            return text
+        number = self._bytes(text) / BYTE_UNITS[self.unit.lower()]
+        if math.isnan(number):
+            raise ValueError(f"{text[:40]!r} is not a size like 512MiB or 64GiB")
+        # Zero often means "no limit", so a small size must not be rounded to it.
+        if number < self.least or 0 < number < 1:
+            raise ValueError(f"{text[:40]!r} is too small: give at least {self._format(self.least or 1)}")
+        if number > self.most:
+            raise ValueError(f"{text[:40]!r} is too large: give at most {self._format(self.most)}")
+        return int(number)
+
+    def _bytes(self, text: str) -> float:
+        if self.bare is not None:
+            with suppress(ValueError):
+                return float(text) * int(BYTE_UNITS[self.bare.lower()])
+        return quantity(text, BYTE_UNITS, malformed=math.nan)
+
+    def _format(self, number: int) -> str:
+        size = number * BYTE_UNITS[self.unit.lower()]
+        unit = next(each for each in ("TiB", "GiB", "MiB", "B") if size % BYTE_UNITS[each.lower()] == 0)
+        return f"{size // BYTE_UNITS[unit.lower()]} {unit}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Amount:
+    """The type of an option for money that also takes a bare number, as anvil's options do."""
+
+    bare: Unit
+    most: int
+
+    def __call__(self, text: str) -> int:
+        """Return the amount in wei."""
+        try:
+            wei: int = int(text) * 10 ** DECIMALS[self.bare]
+        except ValueError:
+            wei = parse_amount(text, default_unit=self.bare)
+        if not 0 <= wei <= self.most:
+            raise ValueError(f"{text[:40]!r} is out of range: give 0 to {format_amount(self.most)}")
+        return wei
 
 
 def parse_value(text: str, decimals: int) -> int:
@@ -33,23 +144,15 @@ def parse_value(text: str, decimals: int) -> int:
 
 
 def parse_seconds(text: str, option: str) -> int:
-    """Return a duration such as ``90s`` or ``1.5 h`` in seconds."""
-    seconds = duration_seconds(text)
-    # A bare number has several readings, and so has 1M.
-    has_plain_unit = text.islower()
-    if not (has_plain_unit and seconds >= 1 and seconds.is_integer()):
-        raise BadArgument(
-            f"{option}: {text[:40]!r} is not a duration in whole seconds, like 10s, 5min, 2h or 1d"
-        )
-    return int(seconds)
+    """Return a duration that is only a part of an option's value, in whole seconds."""
+    with bad_argument(ValueError, prefix=f"{option}: "):
+        return int(WHOLE_SECONDS(text))
 
 
 def parse_memory(text: str) -> int:
     """Return the value of ``--memory``, such as ``64 GiB``, in bytes."""
-    size = quantity(text, BYTE_UNITS)
-    if not 256 << 20 <= size <= 2**50:
-        raise BadArgument(f"--memory: {text[:40]!r} is not a size of at least 256 MiB, like 64GiB")
-    return int(size)
+    with bad_argument(ValueError, prefix="--memory: "):
+        return Size(least=256 << 20, most=2**50)(text)
 
 
 def parse_basis_points(text: str, option: str) -> int:

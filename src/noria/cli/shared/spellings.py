@@ -12,6 +12,8 @@ from typing import Any, Final, get_args
 
 from typer.core import TyperArgument, TyperOption
 
+from noria.cli.shared.words import prepare_words
+
 _VALUE_NAMES: Final = {int: "N", float: "NUMBER", Path: "PATH"}
 
 
@@ -44,7 +46,11 @@ def respell(command: Any) -> None:
     # Typer adds `--help` and the options for completion later.
     get_params = command.get_params
     command.get_params = lambda ctx: [_plain(each) for each in get_params(ctx)]
-    if isinstance(children := getattr(command, "commands", None), dict):
+    children = getattr(command, "commands", None)
+    if children is None:
+        parse_args = command.parse_args
+        command.parse_args = lambda ctx, args: parse_args(ctx, prepare_words(command.get_params(ctx), args))
+    elif isinstance(children, dict):
         for child in children.values():
             respell(child)
 
@@ -63,6 +69,8 @@ def _value_name(option: TyperOption) -> str:
     described = option.type_descriptor
     if option.is_flag or option.count:
         return ""
+    if (parser := described.parameter_info.parser) is not None:
+        return type(parser).__name__.upper()
     if described.choices:
         return "|".join(str(getattr(choice, "value", choice)) for choice in described.choices)
     kind: Any = next(iter(get_args(described.annotation)), described.annotation)

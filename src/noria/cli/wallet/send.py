@@ -15,6 +15,7 @@ from noria.cli.shared.command import command
 from noria.cli.shared.keys import KeyOptions, private_key_of
 from noria.cli.shared.node_access import RpcVariableOption, address_option, amount_option, rpc_url
 from noria.cli.shared.output import json_text, note
+from noria.cli.shared.quantities import Duration
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption
 from noria.client.providers.endpoint import Endpoint, parse_quantity
 from noria.client.providers.endpoint_sending import Payment, await_receipt, send_signed, send_unlocked
@@ -33,9 +34,9 @@ app = typer.Typer()
 @command(
     app,
     examples=[
-        f'noria send --to {_RECEIVER} --value "1.5 NOR"',
-        f'noria send --to {_RECEIVER} --value "20 gwei" --private-key-file key.txt --node {DEFAULT_URL}',
-        f'noria send --to {_RECEIVER} --value "1 NOR" --child shop',
+        f'noria send --to {_RECEIVER} --amount "1.5 NOR"',
+        f'noria send --to {_RECEIVER} --amount "20 gwei" --private-key-file key.txt --node {DEFAULT_URL}',
+        f'noria send --to {_RECEIVER} --amount "1 NOR" --child shop',
     ],
 )
 def send(
@@ -45,7 +46,10 @@ def send(
     value: Annotated[
         str,
         typer.Option(
-            "--value", metavar="AMOUNT", help='Amount with its unit: "1.5 NOR", "20 gwei", "7 wei".'
+            "--amount",
+            "--value",
+            metavar="AMOUNT",
+            help='Amount with its unit: "1.5 NOR", "20 gwei", "7 wei".',
         ),
     ] = "0 NOR",
     sender: Annotated[
@@ -67,13 +71,14 @@ def send(
     wait_seconds: Annotated[
         float,
         typer.Option(
+            "--timeout",
             "--wait",
-            metavar="SECONDS",
-            min=0,
-            max=86_400,
-            help="Seconds to wait for inclusion; 0 returns at once.",
+            parser=Duration(bare="s", most=86_400),
+            help="Longest wait for inclusion.",
+            show_default="2min",
         ),
     ] = 120.0,
+    no_wait: Annotated[bool, typer.Option("--no-wait", help="Only print the transaction's hash.")] = False,
     json_output: Annotated[bool, typer.Option("--json", help="Print the receipt as JSON.")] = False,
     keystore: KeystoreOption = None,
     password_file: PasswordFileOption = None,
@@ -111,7 +116,7 @@ def send(
             transaction_hash = send_signed(node, signer, payment)
         else:
             transaction_hash = send_unlocked(node, signer, payment)
-    if wait_seconds == 0:
+    if no_wait or wait_seconds == 0:
         print(transaction_hash)
         return
     receipt = await_receipt(node, transaction_hash, wait_seconds, note)

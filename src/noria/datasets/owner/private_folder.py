@@ -162,9 +162,7 @@ def create_folder(
             "data and the sample as .csv.gz, which pandas reads, or remove [enclave] to use your own sandbox"
         )
     if parent.resolve().is_relative_to(data.resolve()):
-        raise DataError(
-            f"{parent} lies inside the data, which scripts read: name another place with --folder"
-        )
+        raise DataError(f"{parent} lies inside the data, which scripts read: name another place with --dir")
     parent.mkdir(0o700, parents=True, exist_ok=True)
     path = parent / rules.name
     partial = parent / f".{rules.name}.partial"
@@ -174,7 +172,7 @@ def create_folder(
         shutil.rmtree(partial, ignore_errors=True)
         old = PrivateFolder.open(path) if (path / _SECRETS).exists() else None
         if old is None and os.path.lexists(path):
-            raise DataError(f"{path} exists and is no data set: choose another name, or another --folder")
+            raise DataError(f"{path} exists and is no data set: choose another name, or another --dir")
         try:
             partial.mkdir(0o700)
             salt = old.salt if old else os.urandom(32)
@@ -210,7 +208,7 @@ def create_folder(
 
 def _write(root: Path, name: str, content: bytes | Path) -> None:
     if clash := taken_for(root, name):
-        raise DataError(f"{root.parent} cannot hold {name}: {clash}; rename one, or choose another --folder")
+        raise DataError(f"{root.parent} cannot hold {name}: {clash}; rename one, or choose another --dir")
     for step in reversed(Path(name).parents):
         if not (root / step).exists():
             (root / step).mkdir(0o700)

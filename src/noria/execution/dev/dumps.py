@@ -116,9 +116,7 @@ def _decompressed(data: bytes) -> bytes:
     stream = zlib.decompressobj(zlib.MAX_WBITS | 16)
     text = stream.decompress(data, DUMP_BYTES_MAX + 1)
     if len(text) > DUMP_BYTES_MAX:
-        raise InvalidDump(
-            f"the dump has more than {DUMP_BYTES_MAX} bytes: keep so large a chain with --data-dir"
-        )
+        raise InvalidDump(f"the dump has more than {DUMP_BYTES_MAX} bytes: keep so large a chain with --dir")
     if not stream.eof:
         raise ValueError("the data is cut off")
     return text

@@ -128,7 +128,7 @@ async def running(
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with (folder / "lock").open("a+") as lock:
         if holder := lock_as_owner(lock):
-            raise CannotHost(f"process {holder} uses {folder}; stop it, or choose another with --state")
+            raise CannotHost(f"process {holder} uses {folder}; stop it, or choose another with --dir")
         # The second worker starts only for the trials of `check_draws`, which run side by side.
         runner = Runner(2)
         try:

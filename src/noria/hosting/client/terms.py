@@ -42,10 +42,10 @@ class Terms:
         """Return the miners, or nothing for all."""
         if self.miners is None:
             return []
-        with bad_argument(ValueError, prefix="--miners: "):
+        with bad_argument(ValueError, prefix="--hosts: "):
             found = sorted({parse_address(each.strip()) for each in self.miners.split(",")})
         if not 3 <= len(found) <= ALLOWED_MAX:
-            raise BadArgument(f"--miners needs 3 to {ALLOWED_MAX} different miners, not {len(found)}")
+            raise BadArgument(f"--hosts needs 3 to {ALLOWED_MAX} different miners, not {len(found)}")
         return found
 
     async def check(self, lease: Lease) -> tuple[int, int, int, list[Address]]:

@@ -37,9 +37,7 @@ if TYPE_CHECKING:
     from noria.node.dev.oracle import StandIn, StandInConfig
 
 BLOCK_TIME_MAX_SECONDS: Final = 86_400
-_FORK_WITH_FOLDER: Final = (
-    "a fork cannot be stored: omit --data-dir, and save its changes with anvil_dumpState"
-)
+_FORK_WITH_FOLDER: Final = "a fork cannot be stored: omit --dir, and save its changes with anvil_dumpState"
 _FORK_WITH_ORACLE: Final = "the stand-in for the panel needs a chain of its own: omit --oracle to fork"
 
 _log = structlog.get_logger(__name__)

@@ -63,7 +63,7 @@ def compact_chain(data_dir: Path, retention: Retention | None, progress: Progres
     """
     folder = NodeFolder(data_dir)
     if not folder.blocks.is_file() or not folder.engine.is_dir():
-        raise CannotCompact(f"{data_dir} holds no chain: give a node's folder with --data-dir")
+        raise CannotCompact(f"{data_dir} holds no chain: give a node's folder with --dir")
     with ExitStack() as stack:
         folder.lock()
         stack.callback(folder.release)

@@ -116,7 +116,7 @@ async def verify_chain(
     """
     folder = NodeFolder(data_dir)
     if not folder.blocks.exists():
-        raise NothingToVerify(f"{data_dir} holds no chain: give a node's folder with --data-dir")
+        raise NothingToVerify(f"{data_dir} holds no chain: give a node's folder with --dir")
     spec = folder.specification(None)
     modules = pinned_programs(spec, [folder.programs, *programs])
     cache = compiled_folder()

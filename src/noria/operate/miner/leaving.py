@@ -223,7 +223,7 @@ def send_command(folder: Path, address: str) -> str:
     """Return the command that moves money from the account in a miner's folder."""
     is_found = folder.resolve() in [known.resolve() for known in known_folders()]
     options = f" --keystore {folder / ACCOUNT} --password-file {folder / PASSWORD} --node NODE"
-    return f"`noria send --from {address}{'' if is_found else options} --to ADDRESS --value AMOUNT`"
+    return f"`noria send --from {address}{'' if is_found else options} --to ADDRESS --amount AMOUNT`"
 
 
 def describe_wait(standing: MinerStanding, command: str = "`noria miner withdraw`") -> str:

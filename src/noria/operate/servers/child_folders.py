@@ -73,7 +73,7 @@ async def check_has_last_blocks(
     if doubt:
         raise OperationError(
             f"retiring from {folder} could undo confirmed payments, because {doubt}: name the operator's "
-            "folder with --data-dir, or add --discard-uncommitted if it is lost or has nothing to commit"
+            "folder with --dir, or add --discard-uncommitted if it is lost or has nothing to commit"
         )
     if last_operator_folder(child) != folder.resolve():
         warning = f"warning: this machine has no record that the operator last ran in {folder}"
@@ -93,7 +93,7 @@ async def check_nothing_uncommitted(access: ParentAccess, child: KnownChild, fol
         if head.number > committed and head.fee_recipient == replica.history.operator:
             raise OperationError(
                 f"{folder} holds an operator's uncommitted blocks, which this command would undo: commit "
-                f"them with `noria child start {child.reference}`, or name another folder with --data-dir"
+                f"them with `noria child start {child.reference}`, or name another folder with --dir"
             )
 
 

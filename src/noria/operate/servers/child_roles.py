@@ -284,7 +284,7 @@ def _check_empty(data_dir: Path | None) -> None:
         data_dir.expanduser().mkdir(parents=True, exist_ok=True)
         if (data_dir.expanduser() / "chain").exists():
             raise BadArgument(
-                f"--data-dir: {data_dir} holds a child's chain: start that child by its number, or give the "
+                f"--dir: {data_dir} holds a child's chain: start that child by its number, or give the "
                 "new one an empty folder"
             )
 

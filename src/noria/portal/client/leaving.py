@@ -81,7 +81,7 @@ async def leave(session: Session, chosen: Sequence[Address] = (), *, allow_refus
             )
             if not decided[token]:
                 problems.append(
-                    f"{danger}, so it stays on the child: withdraw it with --recipient, or insist with --yes"
+                    f"{danger}, so it stays on the child: withdraw it with --to, or insist with --yes"
                 )
         return decided[token]
 

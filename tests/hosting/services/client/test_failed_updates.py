@@ -97,7 +97,7 @@ async def test_a_server_that_ignores_the_probe_is_silent_unless_it_passes_the_ch
         ({"phase": "starting", "restarts": 2}, [BROKEN], None, "stays installed, so nothing serves"),
         ({"phase": "stopped", "stopped_until": 1}, [BROKEN, None], None, "previous code serves again"),
         ({"phase": "stopped"}, [UNHEALTHY], None, "stays installed, so visitors reach it"),
-        (PROMPT, [SILENT, None], None, "serves again as version 3.* --to 2` installs it again"),
+        (PROMPT, [SILENT, None], None, "serves again as version 3.* --version 2` installs it again"),
     ],
 )
 async def test_the_last_words_say_what_serves(before, failures, back, words, monkeypatch):

@@ -14,6 +14,7 @@ from noria.cli.network.reporter_programs import ReporterProgramOption, install_p
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
 from noria.cli.shared.output import CliOutput, interruptible
+from noria.cli.shared.quantities import WHOLE_SECONDS
 from noria.client.providers.saved_network import forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
@@ -208,8 +209,8 @@ def forget() -> CliOutput:
 def invite(
     folder: DirOption = None,
     expires: Annotated[
-        str | None,
-        typer.Option(help="Time until it ends, such as 2h or 7d.", metavar="DURATION", show_default="30d"),
+        int | None,
+        typer.Option(parser=WHOLE_SECONDS, help="Time until it ends, such as 2h or 7d.", show_default="30d"),
     ] = None,
     allowance: Annotated[
         str | None,

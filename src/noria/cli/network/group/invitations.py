@@ -8,7 +8,6 @@ from typing import Final
 from noria.cli.network.output import printer
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import CliOutput, warn
-from noria.cli.shared.quantities import parse_seconds
 from noria.cli.shared.render import table
 from noria.node.group.issued import LIFE_SECONDS, OWN, Issued, IssuedInvitations
 from noria.operate.network.group import inviting
@@ -24,11 +23,11 @@ LIFE_DAYS_MAX: Final = 3_650
 NOTE_CHARACTERS_MAX: Final = 80
 
 
-def issue(folder: Path, member: Member, expires: str | None, allowance: str | None, note: str) -> CliOutput:
+def issue(folder: Path, member: Member, expires: int | None, allowance: str | None, note: str) -> CliOutput:
     """Issue an invitation with the limits of these options."""
-    seconds = LIFE_SECONDS if expires is None else parse_seconds(expires, "--expires")
+    seconds = expires or LIFE_SECONDS
     if seconds > LIFE_DAYS_MAX * 86_400:
-        raise BadArgument(f"--expires {expires!r:.40} is more than {LIFE_DAYS_MAX}d: choose a shorter time")
+        raise BadArgument(f"--expires is more than {LIFE_DAYS_MAX}d: choose a shorter time")
     wei = member.allowance if allowance is None else amount_option(allowance, "--allowance")
     if len(note) > NOTE_CHARACTERS_MAX or not note.isprintable():
         raise BadArgument(f"--note must be one line of at most {NOTE_CHARACTERS_MAX} characters")

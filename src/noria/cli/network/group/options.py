@@ -16,6 +16,7 @@ from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network.output import printer
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.node_options import RelayOption
+from noria.cli.shared.quantities import Duration
 from noria.operate.miner.config import saved_options
 from noria.operate.miner.folder import group_folder
 from noria.operate.miner.options import CORES_MAX
@@ -45,7 +46,12 @@ ScienceOption = Annotated[
 WaitOption = Annotated[
     float,
     typer.Option(
-        "--wait", "--wait-seconds", metavar="SECONDS", min=1, help="Longest wait for the network's start."
+        "--timeout",
+        "--wait",
+        "--wait-seconds",
+        parser=Duration(bare="s", least=1),
+        help="Longest wait for the network's start.",
+        show_default="1h",
     ),
 ]
 

@@ -82,9 +82,9 @@ def upgrade_network(
     return _output(change)
 
 
-@command(chain_app, "upgrade", examples=[f"noria chain upgrade --data-dir ./node --at {_TIME}"])
+@command(chain_app, "upgrade", examples=[f"noria chain upgrade --dir ./node --at {_TIME}"])
 def upgrade_chain(
-    data_dir: Annotated[Path, typer.Option(help="Folder of a stopped node or miner.")],
+    data_dir: Annotated[Path, typer.Option("--dir", "--data-dir", help="Folder of a stopped node or miner.")],
     at: AtOption = None,
     cancel: CancelOption = False,
     yes: YesOption = False,

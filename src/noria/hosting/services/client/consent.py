@@ -61,7 +61,7 @@ async def consenting(
     if len(found) < SEATS:
         rest = listed(reasons) or "the group has no other miners: `noria network invite` adds one"
         if named:
-            rest += ". Name other members with --miners"
+            rest += ". Name other members with --hosts"
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
@@ -94,7 +94,7 @@ async def check_seated(
     if refusals:
         raise NoHosts(
             f"not all hosts can run this version, so nothing has changed: {listed(refusals)}. "
-            "`noria app backup` and `noria app restore --miners` draw other hosts"
+            "`noria app backup` and `noria app restore --hosts` draw other hosts"
         )
     added = AllowList.parse(present.destinations if present else ()).missing(settings.destinations)
     # A silent host may not allow the new destinations, and could then never take over.
@@ -102,7 +102,7 @@ async def check_seated(
         raise NoHosts(
             f"every host must allow {', '.join(map(str, added))}, but these have not consented, so nothing "
             f"has changed: {listed(faults)}. Try again when they run this release with --native-connect, "
-            "or draw other hosts with `noria app backup` and `noria app restore --miners`"
+            "or draw other hosts with `noria app backup` and `noria app restore --hosts`"
         )
     if faults:
         report(f"warning: these hosts may be unable to take over: {listed(faults)}")

@@ -73,7 +73,7 @@ async def choose_earlier(
         failed = f"Versions {', '.join(failures)} have" if failures[1:] else f"Version {failures[0]} has"
         raise OperationError(
             f"the hosts keep no other code that has served, so version {present.number} stays. "
-            f"{failed} failed: `--to NUMBER` tries a failed version again"
+            f"{failed} failed: `--version NUMBER` tries a failed version again"
         )
     return to
 

@@ -428,7 +428,8 @@ class HostedService:
         if failure.is_silent:
             outcome += (
                 f". If version {installed.version} only starts slowly, "
-                f"`noria app rollback {self.name} --to {installed.version}` installs it again and keeps it"
+                f"`noria app rollback {self.name} --version {installed.version}` "
+                "installs it again and keeps it"
             )
         raise OperationError(f"{reason}. {outcome}")
 

@@ -86,11 +86,14 @@ def member_config(
     return config, settings
 
 
+def has_miner(folder: Path) -> bool:
+    """Return whether a folder is a member's or any other miner's."""
+    return load_member(folder) is not None or (folder / KEY).exists() or (folder / CONFIG).exists()
+
+
 def folder_settings(folder: Path) -> list[Setting]:
     """Return the settings that a start without options gives a member's or any other miner's folder."""
     if (member := load_member(folder)) is not None:
         return member_config(folder, member, saved_settings(folder).bootstrap)[1]
-    if not (folder / KEY).exists() and not (folder / CONFIG).exists():
-        raise BadArgument(f"{folder} contains no miner: for any other node, pass its file with --config")
     target = find_target(folder, None, None, None) if has_chain(folder) else None
     return mine_config(folder, MiningOptions(), target)[1]

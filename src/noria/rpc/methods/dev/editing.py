@@ -130,7 +130,7 @@ def _returned_slot(engine: Engine, head: bytes, call: bytes, gas_cap: int) -> tu
 async def dump(context: Context, with_old_states: BoolArg = False) -> str:
     """Return all accounts with the head's number and time, for anvil_loadState."""
     if with_old_states:
-        raise invalid_params("a dump has no old states: use --data-dir to keep a chain's history")
+        raise invalid_params("a dump has no old states: use --dir to keep a chain's history")
     return format_data(await dump_state(dev_chain(context)))
 
 

@@ -85,7 +85,7 @@ async function work(payload) {
           "Run it again",
           [
             copyable(`noria chain verify --block ${Number(payload.number)}`),
-            note("On the node's machine. --data-dir selects its folder."),
+            note("On the node's machine. --dir selects its folder."),
           ],
         ],
       ),
