@@ -1,5 +1,6 @@
 """The suggested price is accepted, a quiet child confirms, and both cost the operator a bounded amount."""
 
+import asyncio
 from dataclasses import replace
 from itertools import count
 from unittest.mock import AsyncMock
@@ -157,6 +158,42 @@ async def test_an_admitted_transaction_waits_visibly_blocks_nobody_and_is_not_ov
         for each in (large, small):
             await node.chain.wait_for_transaction(each, 120)
             assert await rpc("noria_poolStatus", format_data(each)) is None
+
+
+async def test_transactions_that_have_not_run_neither_raise_the_price_nor_keep_others_out(shop):
+    await shop.deposit(CAROL)
+    async with shop.node() as node:
+        pool = node.chain.mempool
+        node.operator.sequencer.hold = "the test takes the round"
+        for key in (ALICE, CAROL):
+            for nonce in range(3):
+                await send(shop, node, key, nonce, pool.min_tip, *SHAPES[0])
+        assert len(pool.next_round()) == 2
+        assert node.operator.price == PRICE // 2
+        assert isinstance(await send(shop, node, CAROL, 3, pool.min_tip, *SHAPES[0]), bytes)
+
+
+async def test_waiting_transactions_outlast_a_restart_and_a_failed_start(shop):
+    saved = shop.folder / "first" / "mempool"
+    async with shop.node() as node:
+        node.operator.sequencer.hold = "paused"
+        waiting = await send(shop, node, ALICE, 0, PRICE // 2, TEXT * 10)
+        gapped = await send(shop, node, ALICE, 2, PRICE)
+        node.chain.mempool.budget.spend(BUDGET_GAS)
+        await node.flush()
+    async with shop.node() as node:
+        assert waiting in node.chain.mempool
+    await shop.parent.advance(300)
+    async with shop.node() as node:
+        await node.chain.wait_for_transaction(waiting, 120)
+        assert gapped in node.chain.mempool
+        stop = asyncio.Event()
+        stop.set()
+        await node.run(stop)
+        assert not saved.exists()
+    saved.write_bytes(b"\x91")
+    async with shop.node() as node:
+        assert len(node.chain.mempool) == 0
 
 
 async def test_admission_refuses_what_no_block_holds(shop):

@@ -22,6 +22,7 @@ from noria.childchain.node.upstream import OperatorRpc, Upstream
 from noria.childchain.operator.backlog import fork_point
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.operator.policy import Policy
+from noria.childchain.operator.saved_mempool import discard_saved_mempool, restore_mempool, save_mempool
 from noria.childchain.operator.service import Operator
 from noria.childchain.operator.signed_blocks import FollowerHead
 from noria.childchain.parent_tables import ParentChanged
@@ -151,16 +152,18 @@ class ChildNode:
         """Work until `stop` is set. Only a failure of this machine's store ends it earlier."""
         work = [stop.wait(), self._follow_parent()]
         if self.operator is not None:
+            discard_saved_mempool(self.config.folder)  # Only now, so that a failed start loses nothing.
             work.append(self.operator.sequencer.run())
         if self.upstream is not None:
             work.append(self.upstream.run())
         await race(*work)
 
     async def flush(self) -> None:
-        """After `run`: refuse transactions and commit all blocks. The caller limits the time."""
+        """After `run`: refuse transactions, save those that wait, and commit. The caller limits the time."""
         if self.operator is not None:
             self.operator.is_stopping = True
             await self.chain.writing(lambda _: None)  # A build outlives its cancelled caller.
+            save_mempool(self.chain.mempool, self.config.folder)
             await self._follow_parent(until=lambda: self.chain.head.hash == self._safe.hash)
 
     async def _follow_parent(self, until: Callable[[], bool] = lambda: False) -> None:
@@ -211,6 +214,8 @@ async def open_child(
         stack.push_async_callback(node.follower.close)
         if node.operator is not None:
             stack.push_async_callback(node.operator.committer.close)
+            # The first step sets the price, which must not refuse what was admitted before.
+            await restore_mempool(node.chain, config.folder)
         await _despite_reorganisations(node.step)
         yield node
 

@@ -15,7 +15,7 @@ After each look at the main chain, `Operator` (``service.py``) sets the price an
 
 ``signed_blocks.py`` passes the backlog to followers. ``loss_budget.py`` bounds the losses on transactions
 that do not pay for their data. ``creation.py`` creates a child, and ``succession.py`` takes one over or gives
-it up.
+it up. ``saved_mempool.py`` keeps waiting transactions across a restart.
 
 Invariants:
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from noria._core import InvalidTransaction, Transaction, check_child_transaction
 from noria.childchain.genesis import wrong_chain_problem, wrong_target_problem
-from noria.childchain.operator.loss_budget import FRAME_GAS, LossBudget, posting_gas
+from noria.childchain.operator.loss_budget import FRAME_GAS, LOW_GAS, LossBudget, posting_gas
 from noria.childchain.operator.policy import GAS_PER_BYTE
 from noria.childchain.rules import BASE_FEE_WEI, MAX_TRANSACTION_BYTES, MAX_WORK
 from noria.execution.chain import TRANSFER_GAS
@@ -65,10 +65,6 @@ class ChildMempool(Mempool):
         if problem and transaction.hash not in self:
             raise RejectedTransaction("underpriced", f"transaction underpriced: {problem}")
         return super().add(transaction, account=account, base_fee=base_fee, now=now)
-
-    def free_gas(self) -> int:
-        """Return the part of the budget that no waiting transaction needs."""
-        return max(self.budget.gas() - sum(self._waiting.values()), 0)
 
     def next_round(self) -> list[Transaction]:
         """Return the best transactions whose worst losses fit into the budget together. The others wait."""
@@ -124,7 +120,12 @@ class ChildMempool(Mempool):
             )
         # Admission reserves nothing, or transactions that never run could use up the budget.
         loss = self._worst_loss(transaction)
-        return self._shortfall(transaction) if loss and loss > self.free_gas() else None
+        return self._shortfall(transaction) if loss and loss > self._admissible_loss() else None
+
+    def _admissible_loss(self) -> int:
+        gas = self.budget.gas()
+        # Waiting transactions have paid nothing and may never run, so they count only after real losses.
+        return gas if gas >= LOW_GAS else gas - sum(self._waiting.values())
 
     def _shortfall(self, transaction: Transaction) -> str:
         """Name the tip that makes no loss, in the words that released clients parse."""

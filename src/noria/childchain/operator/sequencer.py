@@ -197,7 +197,7 @@ class Sequencer:
             count = wanted - max(last.header.number - used.number, 0)
             count = min(count, (self._work_for_transactions() - self._backlog_work) // WORK_PER_BLOCK)
             if not is_free:
-                count = min(count, (pool.free_gas() - SPARE_GAS) // FRAME_GAS)
+                count = min(count, (pool.budget.gas() - SPARE_GAS) // FRAME_GAS)
             if count <= 0:
                 return
             branch = self._branch(last.header, last.anchor)

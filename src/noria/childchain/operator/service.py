@@ -60,7 +60,7 @@ class Operator:
     def price(self) -> int:
         """The suggested tip in wei per gas, with which the mempool admits any transaction at present."""
         pool = self._chain.mempool
-        if pool.parent_gas_price and pool.free_gas() < LOW_GAS:
+        if pool.parent_gas_price and pool.budget.gas() < LOW_GAS:
             return SURE_TIP_FACTOR * pool.parent_gas_price
         return self._usual_tip
 
