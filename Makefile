@@ -174,7 +174,7 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
 conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/indexer ## Run Hardhat, viem, Foundry, Ponder and Aave's oracle, the full Ethereum suites, ten times as many random programs, real libraries, servers and batch systems, and the checks of portability and deployment
-	$(call say,Hardhat$(comma) viem and Foundry on noria dev and on anvil)
+	$(call say,Hardhat$(comma) viem and Foundry on every kind of chain and on anvil)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_contract_tools.py
 	$(call say,Ponder on noria dev and on anvil)
 	@$(BIN)/python -m pytest -q -m conformance tests/conformance/test_indexer.py
