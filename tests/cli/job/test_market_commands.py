@@ -306,7 +306,7 @@ def check_general_commands(user: User, data: Path, miner: str, url: str) -> None
     balance = json_of(noria("wallet", "balance", "--json", environment=bare))
     assert (balance["address"], int(balance["wei"]) > 0) == (miner, True)
     assert f"The node at {url} is connected" in noria("network", "status", environment=bare).stdout
-    sent = noria("send", "--from", miner, "--to", miner, "--wait", "0", environment=bare)
+    sent = noria("send", "--from", miner, "--to", miner, "--no-wait", environment=bare)
     assert (sent.returncode, url in sent.stderr) == (0, True), sent
     assert not (data / "noria" / "wallet").exists()
     assert f"noria wallet balance {miner}" in noria("wallet", "balance", environment=user.environment).stderr

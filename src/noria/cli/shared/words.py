@@ -44,7 +44,7 @@ def prepare_words(parameters: Sequence[Any], words: list[str]) -> list[str]:
 def _join(parameters: Sequence[Any], words: list[str], kinds: Collection[str]) -> tuple[list[str], int]:
     """Return the words with the units of these kinds joined, and the number of arguments among them."""
     options = [each for each in parameters if isinstance(each, TyperOption) and not each.is_flag]
-    kind_of = {flag: each.metavar.partition(" ")[0] for each in options for flag in each.opts}
+    kind_of = {flag: str(each.metavar).partition(" ")[0] for each in options for flag in each.opts}
     names = {each.metavar for each in parameters if isinstance(each, TyperArgument)}
     argument_kind = "AMOUNT" if names & {"AMOUNT", "TRANSACTION"} else None
     joined = []
