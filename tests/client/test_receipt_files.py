@@ -1,6 +1,8 @@
 """Valid receipt files, and each way in which verification fails."""
 
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -8,6 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.client import receipt_payments
+from noria.client.job.receipt_updates import finish_updates
 from noria.client.receipt_files import (
     FILE_BYTES_MAX,
     InvalidReceiptFile,
@@ -15,14 +19,16 @@ from noria.client.receipt_files import (
     verify_receipt,
     verify_receipt_file,
 )
-from noria.market.requester.verification.claim_checks import receipt_commitment
+from noria.market.messages import BatchOffer
+from noria.market.requester.assignment.receipt_ledger import ProofFinder, ReceiptLedger
+from noria.market.requester.verification.claim_checks import Claimant, receipt_commitment
 from noria.market.requester.verification.verified_result import InclusionProof, SignedReceipt, VerifiedResult
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32, Wei
 from noria.work.units.batches import build_batch
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, program_id, unit_id
 from noria.work.units.receipts import Receipt, Status
-from tests.market.requester.fakes import ROOT, key_of
+from tests.market.requester.fakes import DOMAIN, ROOT, key_of
 
 PROGRAM = ProgramId(program_id(b"program"))
 INPUT = BlobId(blob_id(b"input"))
@@ -58,7 +64,7 @@ def signed(k: int) -> SignedReceipt:
     )
 
 
-def data() -> bytes:
+def job_receipt(*replicas: SignedReceipt) -> JobReceipt:
     settled = VerifiedResult(
         unit_id=UNIT,
         program=PROGRAM,
@@ -68,15 +74,15 @@ def data() -> bytes:
         output=OUTPUT,
         fuel=500,
         log=b"",
-        replicas=(signed(0), signed(1)),
+        replicas=replicas,
         own_run=False,
         cost=Wei(1_000),
         seconds=1.0,
     )
-    return JobReceipt("f", settled).encode()
+    return JobReceipt("f", settled)
 
 
-DATA = data()
+DATA = job_receipt(signed(0), signed(1)).encode()
 
 
 def test_a_file_that_holds(tmp_path: Path) -> None:
@@ -157,3 +163,49 @@ def test_any_changed_byte_is_refused_or_says_the_same(position: int, byte: int) 
     except InvalidReceiptFile:
         return
     assert (checked.unit_id, checked.fuel, checked.output_id) == (UNIT, 500, BlobId(blob_id(OUTPUT)))
+
+
+def test_a_saved_file_follows_the_batches_that_the_job_approves(tmp_path: Path) -> None:
+    ledger = ReceiptLedger(Claimant(ROOT, 7, 0, key_of(0).address), DOMAIN, key_of(2))
+    own = replace(signed(0), find_proof=ProofFinder(ledger, 5))
+    receipts = [replace(own.receipt, index=index) for index in range(8)]
+    for receipt in receipts:
+        ledger.receive(receipt)
+        ledger.verified(receipt.index)
+    kept, deleted, replaced = (tmp_path / name for name in "abc")
+    for path in (kept, deleted, replaced):
+        replace(job_receipt(own), input=b"input").save(path)
+    deleted.unlink()
+    job_receipt(signed(1)).save(replaced)
+    other = replaced.read_bytes()
+    assert verify_receipt_file(kept).replicas[0].batch_root is None
+
+    for count in (6, 8):
+        batch = build_batch(receipts[:count]).commitment
+        ledger.consider(BatchOffer(batch.root, 0, count, batch.fuel, batch.weight))
+        finish_updates()
+        assert verify_receipt_file(kept).replicas[0].batch_root == batch.root
+    assert (kept.stat().st_mode & 0o777, deleted.exists(), replaced.read_bytes()) == (0o600, False, other)
+
+    resumed = replace(own, find_proof=lambda: None)
+    job_receipt(resumed).save(kept)
+    assert verify_receipt_file(kept).replicas[0].batch_root == batch.root
+
+
+@pytest.mark.parametrize(
+    ("change", "state"),
+    [
+        ({}, "PAID"),
+        ({"paid": False}, "PENDING"),
+        ({"void": True}, "VOID"),
+        ({"job": 8}, "NOT_FOUND"),
+        ({"fuel": 1}, "NOT_FOUND"),
+    ],
+)
+async def test_only_the_file_s_own_paid_batch_proves_a_payment(change, state, monkeypatch) -> None:
+    async def read_batch(*_):
+        return SimpleNamespace(**{"job": 7, "k": 0, "fuel": 2_500, "paid": True, "void": False} | change)
+
+    monkeypatch.setattr(receipt_payments, "read_batch", read_batch)
+    file = verify_receipt(DATA)
+    assert (await receipt_payments.read_payment(None, file, file.replicas[0])).name == state

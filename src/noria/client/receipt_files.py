@@ -8,19 +8,26 @@ The receipt of a unit with files names their folder, but does not hold them.
 
 from __future__ import annotations
 
+import logging
 import os
+import stat
+import threading
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from noria.client.job.receipt_updates import update_soon
 from noria.client.receipt_enclaves import EnclaveEntry, check_entry, enclave_lines, entry_of
 from noria.market.enclaves.evidence import EnclaveProof
 from noria.market.messages import NATIVE_PROGRAM
+from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
+from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import Error
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import InvalidKey, recover_address
@@ -37,6 +44,10 @@ FILE_BYTES_MAX: Final = 4 << 20
 OUTPUT_BYTES_MAX: Final = 1 << 20
 """Largest output stored in the file. A larger one is represented only by its id."""
 REPLICAS_MAX: Final = 64
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+_WRITING: Final = threading.Lock()
+"""Keeps an update from replacing a file that the program saves at the same time."""
 
 
 class InvalidReceiptFile(Error, ValueError):
@@ -112,6 +123,8 @@ class CheckedReplica:
         Root of the approved batch that contains the receipt, if the file has a proof.
     enclave
         The verified evidence that an enclave ran the unit; None for an ordinary unit.
+    batch_fuel
+        The fuel of that whole batch, or 0.
     """
 
     miner: Address
@@ -121,6 +134,7 @@ class CheckedReplica:
     is_sealed: bool
     batch_root: Hash32 | None
     enclave: EnclaveProof | None = None
+    batch_fuel: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,6 +270,9 @@ class JobReceipt:
 
     def encode(self) -> bytes:
         """Return the receipt as JSON, as `save` writes it."""
+        return _encode(self._document())
+
+    def _document(self) -> _ReceiptFileJson:
         settled = self.settled
         first = settled.replicas[0].receipt if settled.replicas else None
         output = settled.output if len(settled.output) <= OUTPUT_BYTES_MAX and not self.enclaves else None
@@ -264,7 +281,7 @@ class JobReceipt:
         if settled.folder is not None:
             folder = _ReceiptFolderJson(format_data(settled.folder), format_data(program))
             program = folder_program(program, settled.folder)
-        file = _ReceiptFileJson(
+        return _ReceiptFileJson(
             format=FORMAT,
             function=self.function,
             genesis_root=format_data(first.genesis_root if first else ZERO_HASH),
@@ -283,11 +300,26 @@ class JobReceipt:
             input=msgspec.UNSET if self.input is None else format_data(self.input),
             folder=folder or msgspec.UNSET,
         )
-        return msgspec.json.format(msgspec.json.encode(file))
 
     def save(self, path: str | Path) -> None:
-        """Write the receipt to a file, which `verify_receipt_file` and ``noria receipt verify`` check."""
-        data = self.encode() + b"\n"
+        """Write the receipt to a file, which `verify_receipt_file` and ``noria receipt verify`` check.
+
+        The batches that prove the payment come later. The job adds them to the file as it approves them, so
+        leave the file in place until the executor has shut down.
+        """
+        place = Path(path).absolute()
+        with _WRITING:
+            # Watching begins first, so that no batch can fall between the two steps.
+            for signed in self.replicas:
+                if isinstance(finder := signed.find_proof, ProofFinder):
+                    finder.ledger.watch(finder.index, partial(update_soon, partial(_update, place, signed)))
+            file = self._document()
+            # A result from a resume folder has no batches, but the file of its first run has.
+            if (earlier := _read_saved(place)) is not None:
+                _take_batches(file, [*earlier.replicas, *file.replicas])
+            self._write(path, _encode(file) + b"\n")
+
+    def _write(self, path: str | Path, data: bytes) -> None:
         mode = 0o666 if self.input is None else 0o600
         try:
             with open(path, "wb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
@@ -295,6 +327,41 @@ class JobReceipt:
         except OSError as error:
             error.filename = os.fspath(path)  # A failed write does not name its file.
             raise
+
+
+def _encode(file: _ReceiptFileJson) -> bytes:
+    return msgspec.json.format(msgspec.json.encode(file))
+
+
+def _read_saved(path: Path) -> _ReceiptFileJson | None:
+    """Return the receipt in a regular file, if there is one. A link may lead to a stream."""
+    try:
+        found = path.lstat()
+        if not stat.S_ISREG(found.st_mode) or found.st_size > FILE_BYTES_MAX:
+            return None
+        return msgspec.json.decode(as_utf8(path.read_bytes()), type=_ReceiptFileJson)
+    except (OSError, ValueError, msgspec.MsgspecError, RecursionError):
+        return None
+
+
+def _take_batches(file: _ReceiptFileJson, entries: list[_ReceiptReplicaJson]) -> bool:
+    """Replace a file's entries by the last ones with a batch for their receipts. Return whether any fit."""
+    proven = {entry.receipt: entry for entry in entries if entry.batch is not None}
+    file.replicas = [proven.get(entry.receipt, entry) for entry in file.replicas]
+    return any(entry.receipt in proven for entry in file.replicas)
+
+
+def _update(path: Path, signed: SignedReceipt) -> None:
+    """Add a miner's batch to a saved file, unless the user has moved or replaced that."""
+    with _WRITING:
+        file = _read_saved(path)
+        if file is None or not _take_batches(file, [_replica(signed)]):
+            return
+        try:
+            mode = stat.S_IMODE(path.stat().st_mode)
+            write_atomically(path, _encode(file) + b"\n", sync="nothing", mode=mode, shared=True)
+        except OSError as error:
+            LOGGER.warning("the receipt %s lacks the proof of its payment: %s", path, error.strerror)
 
 
 def verify_receipt_file(path: str | Path) -> CheckedFile:
@@ -409,15 +476,18 @@ def _check_replica(raw: _ReceiptReplicaJson) -> CheckedReplica:
     if raw.seal is not None and _hash(raw.seal, "seal") != receipt_commitment(receipt, nonce):
         raise ValueError(f"the commitment of {shown} belongs to another result")
     root: Hash32 | None = None
+    fuel = 0
     if raw.batch is not None and raw.proof is not None:
         root = _hash(raw.batch.root, "root")
         proof = decode_proof(parse_data(raw.proof))
         if proof.receipt != receipt:
             raise ValueError(f"the path of {shown} belongs to another receipt")
         verify(_commitment(raw.batch, receipt, root), proof)
+        fuel = raw.batch.fuel
     price = Wei(int(raw.price)) if raw.price.isdecimal() and len(raw.price) <= 78 else Wei(0)
     enclave = None if raw.enclave is msgspec.UNSET else check_entry(raw.enclave, receipt)
-    return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, raw.seal is not None, root, enclave)
+    is_sealed = raw.seal is not None
+    return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, is_sealed, root, enclave, fuel)
 
 
 def _commitment(batch: _ReceiptBatchJson, receipt: Receipt, root: Hash32) -> BatchCommitment:

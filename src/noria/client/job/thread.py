@@ -25,6 +25,7 @@ from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.guard import guarded
 from noria.client.job.loop import JobLoop
 from noria.client.job.miner_choice import with_choice
+from noria.client.job.receipt_updates import finish_updates
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.runtime_download import download_program, obtain_runtime
 from noria.client.job.settings import JobThreadSettings
@@ -562,6 +563,7 @@ class JobThread:
                 LOGGER.warning("job %s did not close in time; the next job will close it", self.view().job)
             finally:
                 self._end_threads()
+            finish_updates()
 
     async def _shut_down(self, hurry: bool) -> None:
         self._add_new()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,6 +14,7 @@ from noria.market.requester.assignment.channel import (
     IDLE_WAIT_MILLISECONDS,
     MinerChannel,
 )
+from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.errors import MinerLost, UnitCancelled, plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
@@ -264,7 +264,7 @@ class StreamingAssignment:
             input_bytes=len(order.input),
             seal=None,
             price=self.budget.price,
-            find_proof=partial(self.channel.receipts.find_proof, result.index),
+            find_proof=ProofFinder(self.channel.receipts, result.index),
         )
         self._receive(unit, _last_partial(unit, result, output, is_shortened=is_shortened))
         self.channel.receive(signed.receipt)

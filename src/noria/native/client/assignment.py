@@ -8,7 +8,6 @@ import math
 import secrets
 from collections import deque
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +36,7 @@ from noria.market.requester.assignment.channel import (
     IDLE_WAIT_MILLISECONDS,
     MinerChannel,
 )
+from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
@@ -731,7 +731,7 @@ class NativeAssignment:
             input_bytes=work.input_bytes,
             seal=None,
             price=self.budget.price,
-            find_proof=partial(self.channel.receipts.find_proof, result.index),
+            find_proof=ProofFinder(self.channel.receipts, result.index),
         )
 
     def on_output(self, result: Result, output: bytes) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -58,6 +58,7 @@ class ReceiptLedger:
         self._deferred: tuple[int, BatchOffer] | None = None
         """The latest offer that came too early, and the index of the first receipt that it waits for."""
         self._earlier: dict[int, bytes] = {}
+        self._watchers: dict[int, list[Callable[[], None]]] = {}
         self.committed_count = 0
         """Receipts below this index were on chain when the job was adopted, and need no approval."""
 
@@ -192,6 +193,15 @@ class ReceiptLedger:
         self._batches.insert(position, batch)
         for index in range(first, first + count):
             self._held.pop(index, None)
+            for watcher in self._watchers.get(index, ()):
+                watcher()
+
+    def watch(self, index: int, watcher: Callable[[], None]) -> None:
+        """Call `watcher` whenever a receipt enters an approved batch. Any thread may ask for this.
+
+        It can happen more than once, because a miner may join a batch with later receipts.
+        """
+        self._watchers.setdefault(index, []).append(watcher)
 
     @property
     def is_complete(self) -> bool:
@@ -213,3 +223,15 @@ class ReceiptLedger:
         if batch is None:
             return None
         return InclusionProof(batch.commitment, batch.proof(index - batch.commitment.first_index))
+
+
+@dataclass(frozen=True, slots=True)
+class ProofFinder:
+    """The `SignedReceipt.find_proof` of a running job. It leads to the ledger, which can be watched."""
+
+    ledger: ReceiptLedger
+    index: int
+
+    def __call__(self) -> InclusionProof | None:
+        """Return the receipt's latest proof, if it has one."""
+        return self.ledger.find_proof(self.index)

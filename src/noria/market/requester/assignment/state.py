@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from math import ceil
 from typing import Final
 
@@ -30,6 +29,7 @@ from noria.market.requester.assignment.channel import (
 from noria.market.requester.assignment.folders import MinerFolders
 from noria.market.requester.assignment.orders import AssignmentOrders
 from noria.market.requester.assignment.pace import Pace
+from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.assignment.relay_limits import RELAYED_UNITS_MAX
 from noria.market.requester.assignment.replicas import MinerReplicas
 from noria.market.requester.assignment.runtimes import MinerRuntimes
@@ -556,7 +556,7 @@ class AssignmentState:
             input_bytes=replica.state.input_bytes,
             seal=replica.commitment if replica.needs_commitment else None,
             price=self.price,
-            find_proof=partial(self.channel.receipts.find_proof, result.index),
+            find_proof=ProofFinder(self.channel.receipts, result.index),
             has_folder=replica.state.folder is not None,
             has_runtime=replica.state.runtime is not None,
         )
