@@ -82,6 +82,11 @@ def test_a_job_gives_its_result_and_pays_its_miners(user, tmp_path):
     assert (row["result"], len(row["miners"])) == (7777, 2)
     assert ": valid" in output(user, "receipt", "verify", *(tmp_path / "receipts").iterdir())
     wait_for("the payment", lambda: paid_wei() > before, SECONDS)
+    check = ["receipt", "verify", "--paid", *(tmp_path / "receipts").iterdir()]
+    wait_for("its proof", lambda: noria(*check, environment=user.environment).returncode == 0, SECONDS)
+    status = json.loads(output(user, "status", "--json"))
+    assert int(status["balance_wei"]) > 0
+    assert status["applications"] == []
 
 
 def test_a_running_calls_line_reaches_its_future_and_two_terminals_once(user, monkeypatch, capsys):

@@ -47,20 +47,20 @@ def noria(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, "-m", "noria.cli.main", *arguments], check=True, text=True)
 
 
-def wait_for(describe: Callable[[], str], found: Callable[[], Any], limit_seconds: float) -> Any:
-    """Poll until there is a result, showing a status line meanwhile."""
+def wait_for(
+    meaning: str, describe: Callable[[], str], found: Callable[[], Any], limit_seconds: float
+) -> Any:
+    """Poll until there is a result, saying what for. Only a terminal also shows the changing details."""
     end = time.monotonic() + limit_seconds
-    previous = ""
+    if not console.is_terminal:
+        console.print(meaning)
     with console.status("") as status:
         while True:
             result = found()
             if result is not None:
                 return result
-            message = describe()
+            message = f"{meaning} ({describe()})"
             status.update(message)
-            if not console.is_terminal and message != previous:
-                console.print(message)
-            previous = message
             if time.monotonic() > end:
                 raise DemoFailed(f"after {limit_seconds:.0f} s: {message}")
             time.sleep(POLL_SECONDS)
@@ -154,6 +154,7 @@ def run(folder: Path, output: Path) -> None:
     watch = JobWatcher(node, report["job"])
     spent = int(report["spent_wei"])
     wait_for(
+        "waiting for the payments",
         lambda: f"paid so far: {format_amount(watch.paid())} of {format_amount(spent)}",
         lambda: True if watch.paid() == spent else None,
         PAID_SECONDS,
@@ -162,10 +163,8 @@ def run(folder: Path, output: Path) -> None:
 
     heading("Wait for a block earned by this job")
     block = wait_for(
-        lambda: (
-            f"block {watch.height}, epoch {node.call('noria_epoch')}: paid work enters the lottery two "
-            "epochs after it is credited"
-        ),
+        "paid work enters the lottery two epochs after it is credited",
+        lambda: f"block {watch.height}, epoch {node.call('noria_epoch')}",
         watch.first_block,
         BLOCK_SECONDS,
     )
@@ -175,9 +174,8 @@ def run(folder: Path, output: Path) -> None:
         f" unit {certificate['unit']} of job {report['job']}"
     )
     wait_for(
-        lambda: (
-            f"waiting for finality (finalised epoch: {node.call('noria_finality')['finalised']['epoch']})"
-        ),
+        "waiting for finality",
+        lambda: f"finalised epoch: {node.call('noria_finality')['finalised']['epoch']}",
         lambda: node.call("noria_getBlock", hex(block["height"]))["final"] or None,
         BLOCK_SECONDS,
     )
@@ -198,7 +196,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument("--keep", action="store_true", help="leave the network running")
     options = parser.parse_args(arguments)
     if (options.dir / "network.json").exists():
-        noria("network", "down", "--dir", str(options.dir), "--remove")
+        noria("network", "down", "--dir", str(options.dir), "--remove", "--yes")
     try:
         run(options.dir, options.output)
     finally:

@@ -10,7 +10,7 @@ import pytest
 import typer
 
 from noria.cli.main import app
-from tests.cli.command import assert_one_line_error, noria
+from tests.cli.command import assert_one_line_error, noria, noria_here
 
 HELP = """
 import sys
@@ -38,8 +38,29 @@ def test_the_main_help_imports_no_command() -> None:
     assert {name.split(".")[2] for name in done.stderr.split()} == {"main", "shared"}
 
 
-def test_a_mistyped_command_gets_a_suggestion() -> None:
-    assert_one_line_error(noria("docter"), 2, "Did you mean 'doctor'?")
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("docter", "doctor"),
+        ("help job run", "noria job run --help"),
+        ("miner oracle help", "noria miner oracle --help"),
+        ("version", "noria --version"),
+        ("app deploy", "noria deploy"),
+        ("app delete", "close"),
+        ("network stop", "down"),
+        ("wallet transfer", "noria send"),
+        ("balance", "noria wallet balance"),
+    ],
+)
+def test_a_near_miss_gets_a_suggestion(typed: str, meant: str, capsys: Any) -> None:
+    assert_one_line_error(noria_here(capsys, *typed.split()), 2, f"Did you mean '{meant}'?")
+
+
+@pytest.mark.long
+def test_a_shell_completes_the_name_of_an_example() -> None:
+    shell = {"_NORIA_COMPLETE": "complete_bash", "COMP_WORDS": "noria example ray", "COMP_CWORD": "2"}
+    assert noria(environment=shell).stdout.split() == ["raytrace"]
 
 
 @pytest.mark.long

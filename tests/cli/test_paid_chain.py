@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(120)]
 
 PAYING_FOR_A_STORED_JOB = {"job cancel", "job collect", "job dispute"}
 READING = {
-    "app open",
+    *("app open", "status", "receipt verify"),
     *("job disputes", "job list", "job show", "job explain", "price", "web", "court show", "program list"),
     *("model import", "model install", "model list", "wallet balance", "enclave list", "doctor"),
     *("miner status", "miner earnings", "miner oracle status", "chain checkpoint"),

@@ -18,7 +18,10 @@ app = typer.Typer()
 
 @command(app, examples=["noria example", "noria example raytrace", "noria example oracle my-feed"])
 def example(
-    name: Annotated[str | None, typer.Argument(help="The example. Omit it to list them.")] = None,
+    name: Annotated[
+        str | None,
+        typer.Argument(help="The example. Omit it to list them.", autocompletion=lambda: list(CATALOGUE)),
+    ] = None,
     folder: Annotated[Path | None, typer.Argument(help="Where to put it. The default is its name.")] = None,
 ) -> CliOutput:
     """Copy an example into a folder, or list the examples.

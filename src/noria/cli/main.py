@@ -17,6 +17,11 @@ from noria.primitives.error_text import describe
 from noria.primitives.system.limits import raise_open_files
 
 COMMANDS: Final = {
+    "status": Lazy(
+        "status:status",
+        "Show the network in use, your balance, jobs and applications, and this machine's miner.",
+        "Compute",
+    ),
     "job": Lazy("job:app", "Run jobs on miners and manage them.", "Compute"),
     "run": Lazy(
         "run.command:run", "Run a Python script, a WebAssembly program or a model locally.", "Compute"

@@ -1,5 +1,8 @@
 """The commands of a local network find it from any folder, and report a normal start calmly."""
 
+import io
+import json
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +28,9 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("runtime")
-def test_the_last_network_is_found_but_not_deleted_from_another_folder(tmp_path: Path, capsys: Any) -> None:
+def test_the_last_network_is_found_but_not_deleted_from_another_folder(
+    tmp_path: Path, capsys: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     folder = make_network(tmp_path / "far", NetworkPlan(nodes=1, units=1)).folder
     save_pointer(folder, print)
     for words in (["status"], ["logs"], ["partition", "--heal"], ["down"]):
@@ -34,6 +39,23 @@ def test_the_last_network_is_found_but_not_deleted_from_another_folder(tmp_path:
     assert_one_line_error(noria_here(capsys, "network", "status", "--dir", "other"), 1, "holds no network")
     assert_one_line_error(noria_here(capsys, "network", "down", "--remove"), 2, f"--dir {folder}")
     assert folder.is_dir()
+
+    monkeypatch.setattr(sys, "stdin", io.StringIO("n\ny\n"))
+    for stream in (sys.stdin, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    for code, remains in ((1, True), (0, False)):
+        outcome = noria_here(capsys, "network", "down", "--remove", "--dir", folder)
+        assert (outcome.returncode, folder.exists()) == (code, remains), outcome
+        assert f"this deletes {folder}" in outcome.stderr
+        assert "any applications" in outcome.stderr
+
+
+@pytest.mark.long
+def test_the_status_without_a_node_calls_nothing_empty(no_node: str, capsys: Any) -> None:
+    outcome = noria_here(capsys, "status", "--json", "--node", f"http://{no_node}")
+    assert_one_line_error(outcome, 1)
+    shown = json.loads(outcome.stdout)
+    assert [shown[name] for name in ("network", "balance_wei", "jobs", "applications")] == [None] * 4
 
 
 def test_down_without_a_network_does_not_advise_making_one(capsys: Any) -> None:

@@ -62,7 +62,7 @@ WITHOUT_WALLET = {
     *("miner resume", "miner leave-app", "miner key", "miner register", "miner update", "miner unbond"),
     "miner resume-signing",
     *("miner withdraw", "miner wake", "miner status", "miner earnings", "miner exit", "miner ticket"),
-    "miner test-batch",
+    *("miner test-batch", "status"),
     *("miner oracle status", "miner oracle leave", "miner oracle join", "miner bond"),
     *("enclave check", "enclave build", "enclave list", "enclave verify"),
     *("network status", "network down", "network logs", "network kill-node", "network partition"),

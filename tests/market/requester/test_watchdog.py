@@ -100,7 +100,7 @@ def test_local_runs_are_reported_only_if_they_replace_a_miner(is_missing: bool) 
             job.chain.block_seconds = 0.5
             await job.results(job.order(b"one", b"two", b"three"))
         assert sum("this machine also runs the calls" in each for each in missing) == is_missing
-        words = "only 1 of the 2 requested miners took part; this machine ran 3 of 3 units itself"
+        words = "the job had room for 2 miners, but only 1 took part; this machine ran 3 of 3 units itself"
         line = summary(job.runner.view())
         assert words in line if is_missing else "spent; the unspent" in line
 

@@ -8,12 +8,14 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.app.deletion import announce_deletion
 from noria.cli.app.descriptions import dates, money_fields, paid_for
 from noria.cli.app.native import NativeServiceOptions, TwoWordEvery
 from noria.cli.app.options import ForceOption, NameArgument, valid_name
 from noria.cli.app.run import EntryOption, EnvFileOption
 from noria.cli.run.display import show_log
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import CliOutput, interruptible, note
@@ -155,6 +157,7 @@ async def restore(
     offer: TermsOptions,
     node: NodeOption = None,
     keys: KeyOptions,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Replace the code and the state with a backup, on newly drawn hosts.
 
@@ -164,6 +167,7 @@ async def restore(
     with interruptible():
         backup = Backup.load(file, key.address)
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        await announce_deletion(access, name, force=force, yes=yes)
         owned = HostedService(hosted) if backup.update.is_native else hosted
         return _describe(await owned.restore(backup, offer.terms(), show_log, force=force, at_once=at_once))
 

@@ -7,9 +7,11 @@ from typing import Annotated
 
 import typer
 
+from noria.cli.app.deletion import announce_deletion
 from noria.cli.app.descriptions import dates, money_fields, paid_for
 from noria.cli.app.options import ForceOption, NameArgument
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.output import CliOutput, note
@@ -94,6 +96,7 @@ async def close(
     ] = True,
     node: NodeOption = None,
     keys: KeyOptions,
+    yes: YesOption = False,
 ) -> CliOutput:
     """End an application, and take back the rest of its escrow.
 
@@ -101,6 +104,7 @@ async def close(
     """
     key = await keys.key()
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        await announce_deletion(access, name, force=force, yes=yes)
         closing = await close_any(hosted, force=force)
         if closing.seconds_left is not None:
             last = closing.last_block

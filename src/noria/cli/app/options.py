@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+import asyncio
+from typing import Annotated, Final
 
 import typer
 
 from noria.hosting.hub.calls import NAME
-from noria.primitives.errors import BadArgument
+from noria.primitives.errors import BadArgument, Error
+
+COMPLETION_SECONDS: Final = 3.0
 
 
 def valid_name(name: str) -> str:
@@ -19,5 +22,28 @@ def valid_name(name: str) -> str:
     return name
 
 
-NameArgument = Annotated[str, typer.Argument(help="The application.", callback=valid_name)]
+def _own_names() -> list[str]:
+    """Return the wallet's applications for a shell's completion, which has no place for an error."""
+    from noria.client.providers.network_access import open_access
+    from noria.client.wallet import wallet_address
+    from noria.hosting.client.visiting import apps_of
+
+    async def read() -> list[str]:
+        if (owner := wallet_address()) is None:
+            return []
+        access = await open_access(None, lambda _: None)
+        try:
+            return [each.name for each in await apps_of(access, owner) if NAME.fullmatch(each.name)]
+        finally:
+            await access.close()
+
+    try:
+        return asyncio.run(asyncio.wait_for(read(), COMPLETION_SECONDS))
+    except (Error, OSError):
+        return []
+
+
+NameArgument = Annotated[
+    str, typer.Argument(help="The application.", callback=valid_name, autocompletion=_own_names)
+]
 ForceOption = Annotated[bool, typer.Option("--force", help="Continue if no backup can be saved.")]

@@ -12,6 +12,7 @@ from noria.childchain.client.progress import print_step
 from noria.cli.child.node_options import DataDirOption, OwnerOption, RateOption, Serving, Terms
 from noria.cli.shared.child_options import ChildArgument, ParentOption
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput
@@ -164,6 +165,7 @@ def retire(
     ] = False,
     keys: KeyOptions,
     log_level: LogLevelOption = "info",
+    yes: YesOption = False,
 ) -> CliOutput:
     """Resign as a child's operator and recover the bond.
 
@@ -175,6 +177,8 @@ def retire(
     from noria.operate.servers import child_roles, child_server
 
     key = asyncio.run(keys.key())
+    if discards:
+        asyncio.run(announce_step(f"this can undo all payments on {child} that are not committed", yes))
 
     async def resign() -> CliOutput:
         async with connected(parent, pays=True, child=child) as access:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.output import CliOutput
@@ -36,6 +37,7 @@ def collect(
     wait: Annotated[bool, typer.Option("--wait", help="Also wait for the unfinished calls.")] = False,
     forget: ForgetOption = None,
     node: NodeOption = None,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Fetch the results of a detached job into its folder.
 
@@ -50,6 +52,8 @@ def collect(
 
     warnings.showwarning = show_warning
     forgotten = [address_option(each, "--forget") for each in forget or ()]
+    if forget:
+        asyncio.run(announce_step(f"this gives up the calls and results at {', '.join(forget)}", yes))
     return _report(collecting.collect(folder, node, waits=wait, forgotten=forgotten, on_connected=announce))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -15,7 +15,7 @@ from noria.cli.mining import batch, seat, signing, status, ticket
 from noria.cli.mining.account import UNSETTLED, MinerChoice, MinerSigner
 from noria.cli.network.output import note, printer
 from noria.cli.shared.command import JsonOption, command
-from noria.cli.shared.confirmation import confirm
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_access import amount_option
 from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import parse_fuel
@@ -34,7 +34,6 @@ from noria.operate.miner.leaving import (
 )
 from noria.operate.miner.options import CAPACITY_MAX
 from noria.operate.miner.registration import (
-    Agree,
     NotRegistered,
     register_call,
     send_to_registry,
@@ -63,7 +62,6 @@ app.add_typer(batch.app)
 app.add_typer(signing.app)
 
 _CAPACITY_HELP: Final = "Fuel offered per epoch, such as 2e11."
-YesOption = Annotated[bool, typer.Option("--yes", help="Do not ask in a terminal.")]
 
 
 @command(app, examples=["noria miner resume", "noria miner resume --config node.toml"], interrupted=UNSETTLED)
@@ -95,6 +93,7 @@ async def resume(
 async def leave_app(
     name: Annotated[str, typer.Argument(help="The application, as `noria miner status` lists it.")],
     choice: MinerChoice,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Stop hosting one application, for ever.
 
@@ -103,6 +102,7 @@ async def leave_app(
     """
     from noria.operate.miner.hosting import stop_hosting
 
+    await announce_step(f"this miner stops hosting {name} for ever, and later deletes its copy", yes)
     async with choice.paying() as (access, account):
         await stop_hosting(access, account, name)
     return CliOutput(
@@ -212,7 +212,9 @@ async def deposit(
     wei = None if total is None else amount_option(total, "--total")
     miner = signer.miner()
     async with signer.paying() as (access, account):
-        added = await raise_bond(access, account, miner, wei, _asking(yes or json_output), printer())
+        added = await raise_bond(
+            access, account, miner, wei, partial(announce_step, yes=yes or json_output), printer()
+        )
         standing = await standing_of(access, account.address)
     return CliOutput(
         f"added {exact_amount(added) if added else 'nothing'} to the bond; {standing.line}",
@@ -271,7 +273,9 @@ async def unbond(
         raise BadArgument("pass exactly one of --amount AMOUNT and --all")
     wei = None if amount is None else amount_option(amount, "--amount")
     async with signer.paying() as (access, account):
-        standing = await start_unbonding(access, account, wei, _asking(yes or json_output), printer())
+        standing = await start_unbonding(
+            access, account, wei, partial(announce_step, yes=yes or json_output), printer()
+        )
         _print_json(await read_registration(access, account.address))
         if not standing.bond:
             note(await describe_voting(access, standing))
@@ -326,7 +330,9 @@ async def leave(signer: MinerSigner, yes: YesOption = False, json_output: JsonOp
     """
     miner = signer.miner()
     async with signer.paying() as (access, account):
-        left = await leave_registry(access, account, printer(), _asking(yes or json_output))
+        left = await leave_registry(
+            access, account, printer(), partial(announce_step, yes=yes or json_output)
+        )
         if left.standing is not None and not left.is_paid_out:
             note(await describe_voting(access, left.standing))
     address = checksum_address(account.address)
@@ -335,16 +341,6 @@ async def leave(signer: MinerSigner, yes: YesOption = False, json_output: JsonOp
     )
     if left.is_paid_out and not json_output and miner is not None and miner.settings is None:
         note(f"before you delete {miner.path}, move the money: {send_command(miner.path, address)}")
-
-
-def _asking(is_agreed: bool) -> Agree:
-    """Return what announces a step, and asks if a person can see the question. A script goes on."""
-
-    async def agree(text: str) -> None:
-        note(text)
-        await confirm("Go on?", is_agreed or not (sys.stdin and sys.stdin.isatty() and sys.stderr.isatty()))
-
-    return agree
 
 
 def _exit_fields(left: RegistryExit) -> dict[str, object]:

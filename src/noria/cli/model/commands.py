@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from pathlib import Path
 from typing import Annotated
@@ -10,6 +11,7 @@ import typer
 
 from noria.cli.model import serve
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import CliOutput, interruptible
 from noria.inference.models.builtin import BUILT_IN
@@ -96,10 +98,14 @@ async def list_models(node: NodeOption = None) -> CliOutput:
 
 
 @command(app, "remove", examples=["noria model remove smollm2"])
-def remove(model: Annotated[str, typer.Argument(help="The model's name or id.")]) -> CliOutput:
+def remove(
+    model: Annotated[str, typer.Argument(help="The model's name or id.")], yes: YesOption = False
+) -> CliOutput:
     """Delete an installed model, and the download of a built-in one. Files that you imported stay."""
     store = ModelStore()
     found = store.find(model)
+    download = ", and its download" if found.name in BUILT_IN else ""
+    asyncio.run(announce_step(f"this deletes the model {found.name} in {found.folder}{download}", yes))
     with stderr_progress() as progress:
         store.remove(found, progress)
         if found.name in BUILT_IN:

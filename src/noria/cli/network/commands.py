@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Annotated, Final
@@ -23,6 +24,7 @@ from noria.cli.network.reporter_programs import ReporterProgramOption, install_p
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.confirmation import announce_step
 from noria.cli.shared.output import CliOutput, json_text
 from noria.cli.shared.quantities import Duration
 from noria.client.providers import saved_network
@@ -206,7 +208,7 @@ def down(
         bool, typer.Option("--remove", help="Also delete the network's folder and all its data.")
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Delete a member's keys even if they still control money.")
+        bool, typer.Option("--yes", "-y", help="Do not ask, even if a member's keys still control money.")
     ] = False,
     json_output: JsonOption = False,
 ) -> CliOutput:
@@ -218,6 +220,24 @@ def down(
         return operating.down(
             folder, member, remove=remove, is_named=given is not None, is_sure=yes, as_json=json_output
         )
+    folder = _folder_to_stop(given, remove=remove)
+    network = _load(folder)
+    if remove:
+        from noria.operate.network.contents import describe_contents
+
+        contents = asyncio.run(describe_contents(network))
+        asyncio.run(announce_step(f"this deletes {contents}", yes))
+    close_lingering_jobs(network)
+    for name in stop_nodes(network, network.nodes):
+        note(f"{name} did not stop in time and was killed")
+    note(f"all nodes in {folder} have stopped")
+    if remove:
+        delete_network(network)
+        note(f"deleted {network.folder}")
+    return CliOutput("", {"folder": str(network.folder), "removed": remove})
+
+
+def _folder_to_stop(given: Path | None, *, remove: bool) -> Path:
     if (used := _used_group(given)) is not None:
         raise OperationError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
     folder = local_folder(given)
@@ -227,14 +247,7 @@ def down(
         )
     if remove and given is None and folder != DEFAULT_FOLDER:
         raise BadArgument(f"your last network is in another folder: to delete it, add --dir {folder}")
-    network = _load(folder)
-    close_lingering_jobs(network)
-    for name in stop_nodes(network, network.nodes):
-        note(f"{name} did not stop in time and was killed")
-    note(f"all nodes in {folder} have stopped")
-    if remove:
-        delete_network(network)
-    return CliOutput("", {"folder": str(network.folder), "removed": remove})
+    return folder
 
 
 @command(app, "logs", examples=["noria network logs", "noria network logs node-2 --lines 50"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import time
 from collections.abc import Callable
@@ -14,6 +15,7 @@ from noria.cli.network.folder import DEFAULT_FOLDER
 from noria.cli.network.output import printer
 from noria.cli.network.upgrade.commands import chain_app
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_access import RpcVariableOption, rpc_url
 from noria.cli.shared.output import CliOutput
 from noria.cli.shared.quantities import Duration
@@ -93,6 +95,7 @@ def compact(
     archive: Annotated[
         bool, typer.Option("--archive", help="Delete nothing; only shrink the files.")
     ] = False,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Delete a stopped node's old states and shrink its files.
 
@@ -109,6 +112,9 @@ def compact(
             f"--keep-blocks is {keep_blocks_days} days: pass {KEEP_DAYS_MIN} to {KEEP_DAYS_MAX} days,"
             " or 0 to keep all blocks"
         )
+    if not archive:
+        old_blocks = f", and the blocks older than {keep_blocks_days} days" if keep_blocks_days else ""
+        asyncio.run(announce_step(f"this deletes the old states in {data_dir}{old_blocks}", yes))
     # Python's handler would wait for the end of a copy. Every stage survives the death of the process.
     handler = signal.signal(signal.SIGINT, signal.SIG_DFL)
     try:

@@ -4,6 +4,7 @@ Every command has to parse options, find a node and a key, and print for both pe
 do each of those in one way, so that the commands stay short and behave alike.
 
 - `lazy_commands` lists a group's commands without importing them. `command` is the decorator of each one.
+  `suggestions` answers an unknown command.
 - `option_groups` expands a dataclass into options. `spellings` and `help` decide how the help shows them.
 - `output` separates the result from remarks, `render` and `checks` format tables, and `errors` prints a
   failure.

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 import sys
+from typing import Annotated
 
+import typer
+
+from noria.cli.shared.output import note
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system.keyboard import ask_yes_or_no
+
+YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask in a terminal.")]
 
 
 async def confirm(question: str, yes: bool) -> None:
@@ -14,3 +20,10 @@ async def confirm(question: str, yes: bool) -> None:
         raise BadArgument("nothing has changed, because no terminal can confirm this: add --yes")
     if not yes and not await ask_yes_or_no(question):
         raise OperationError("nothing has changed")
+
+
+async def announce_step(text: str, yes: bool) -> None:
+    """Say what a step will delete or cost, and ask if a person can see the question. A script goes on."""
+    note(text)
+    if sys.stdin and sys.stdin.isatty() and sys.stderr.isatty():
+        await confirm("Go on?", yes)

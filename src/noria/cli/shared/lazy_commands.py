@@ -12,6 +12,7 @@ import typer
 from typer.core import MarkupMode, TyperCommand, TyperGroup
 
 from noria.cli.shared.spellings import respell
+from noria.cli.shared.suggestions import add_suggestions
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,7 @@ def lazy_group(table: Mapping[str, Lazy]) -> type[TyperGroup]:
             super().__init__(**settings)
             self.commands = _Commands(table, self.rich_markup_mode)  # type: ignore[assignment]
             respell(self)
+            add_suggestions(self)
 
         def list_commands(self, ctx: Any) -> list[str]:
             return list(table)
@@ -81,6 +83,7 @@ class _Commands(Mapping[str, Any]):
         command = typer.main.get_group(holder).commands[name]
         command.hidden = self.table[name].is_alias
         respell(command)
+        add_suggestions(command)
         return command
 
     def __iter__(self) -> Iterator[str]:

@@ -26,7 +26,7 @@ async def name_chain(node: str | None, url: str, chain: ChainFacts | int, child:
     child
         The name or number of the child chain, if the payment concerns one.
     """
-    note(f"chain: {'' if child is None else f'child {child} of '}{_describe(url, chain)}")
+    note(f"chain: {'' if child is None else f'child {child} of '}{describe_chain(url, chain)}")
     if node or os.environ.get(NODE_VARIABLE) or len(networks := find_networks()) < 2:
         return
     answers = [each for each in await asyncio.gather(*(_ask(each.urls) for each in networks)) if each]
@@ -34,8 +34,8 @@ async def name_chain(node: str | None, url: str, chain: ChainFacts | int, child:
     for _, other in answers:
         if ours and other.genesis_root not in ours:
             warn(
-                f"another chain answers on this machine, {_describe(other.url, other.facts)}: to use that, "
-                f"pass --node {other.url} or set {NODE_VARIABLE}"
+                f"another chain answers on this machine, {describe_chain(other.url, other.facts)}: "
+                f"to use that, pass --node {other.url} or set {NODE_VARIABLE}"
             )
             return
 
@@ -47,7 +47,7 @@ async def _ask(urls: tuple[str, ...]) -> tuple[tuple[str, ...], RpcAccess] | Non
     return None
 
 
-def _describe(url: str, chain: ChainFacts | int) -> str:
+def describe_chain(url: str, chain: ChainFacts | int) -> str:
     """Describe a chain. Its id is not enough: `noria dev` and every local network share one."""
     number = chain if isinstance(chain, int) else chain.chain_id
     names = [f"the network in {folder}" for folder, urls in local_networks().items() if url in urls]

@@ -34,10 +34,16 @@ class LeaseError(Error):
     """The chain does not allow what an owner wants. The message gives the remedy."""
 
 
+class UnknownApp(LeaseError):
+    """No application has this name. That is a usage error, as for an unknown job."""
+
+    exit_code = 2
+
+
 async def find_app(access: ChainAccess, name: str) -> App:
-    """Return an application, or raise `LeaseError`."""
+    """Return an application, or raise `UnknownApp`."""
     if (app := await read_app(access, calls.app_id(name))) is None:
-        raise LeaseError(f"this chain has no application {name}: `noria app list` shows yours")
+        raise UnknownApp(f"this chain has no application {name}: `noria app list` shows yours")
     return app
 
 

@@ -11,7 +11,7 @@ from noria.bindings.access import ChainAccess
 from noria.client.job.setup import requester_transport
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.owner import Owner
-from noria.hosting.hub.views import PAGE, App, read_app, read_name_count, read_named
+from noria.hosting.hub.views import PAGE, App, NoHosting, State, read_app, read_name_count, read_named
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
 from noria.network.config import ProtocolSpec
@@ -51,6 +51,14 @@ async def apps_of(access: ChainAccess, owner: Address) -> list[App]:
     pages = range(0, await read_name_count(access, owner), PAGE)
     ids = [each for first in pages for each in await read_named(access, owner, first)]
     return [found for each in ids if (found := await read_app(access, each))]
+
+
+async def open_apps(access: ChainAccess, owner: Address) -> list[App]:
+    """Return an account's open applications. The zero address stands for all accounts."""
+    try:
+        return [app for app in await apps_of(access, owner) if app.state == State.OPEN]
+    except NoHosting:
+        return []
 
 
 async def read_status(links: Links, app: App) -> AppStatus:

@@ -360,7 +360,7 @@ def shortfalls(view: JobView) -> list[str]:
     lines = []
     reached = sum(assignment.workers > 0 for assignment in view.assignments)
     if view.done and reached < _miners_expected(view):
-        lines.append(f"only {reached} of the {view.miners} requested miners took part")
+        lines.append(f"the job had room for {view.miners} miners, but only {reached} took part")
     if view.substituted:
         lines.append(
             f"this machine ran {view.substituted:,} of {view.done:,} units itself, because fewer than "

@@ -202,15 +202,16 @@ def _reopen(folder: Path, options: LocalOptions) -> Network:
     network = load_network(folder.absolute())
     if network.has_simulated_enclaves:
         require_linux(f"the network in {folder}, which has enclaves,")
-    for option, is_missing in (
-        ("--enclaves", options.enclaves and not network.has_simulated_enclaves),
-        ("--science", options.science and not network.has_science),
-    ):
-        if is_missing:
-            raise BadArgument(
-                f"the network in {folder} was created without {option}: pass another --dir, or delete"
-                f" it with `noria network down --remove --dir {folder}`"
-            )
+    if options.enclaves and not network.has_simulated_enclaves:
+        raise BadArgument(
+            f"the network in {folder} was created without --enclaves: pass another --dir, or delete"
+            f" it with `noria network down --remove --dir {folder}`"
+        )
+    if options.science and not network.has_science:
+        raise BadArgument(
+            f"the network in {folder} was created without --science: pass another --dir, or omit the"
+            " option, because ordinary jobs can use NumPy without it"
+        )
     if network.has_science:
         install_science()
     network.save()  # Clients read the ports from the list of nodes.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from contextlib import suppress
 from typing import Annotated, Final
 
 import typer
@@ -12,10 +13,11 @@ from noria.cli.network.group.options import WAIT_SECONDS, DirOption, MemberOptio
 from noria.cli.network.output import printer, sentences
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
 from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_options import CheckpointOption, FullOption, check_start_options
 from noria.cli.shared.output import CliOutput, interruptible
 from noria.cli.shared.quantities import WHOLE_SECONDS
-from noria.client.providers.saved_network import forget_network, load_network
+from noria.client.providers.saved_network import SavedNetworkError, forget_network, load_network
 from noria.node.group.errors import InvalidInvitation
 from noria.node.group.invitation import Invitation, parse_invitation
 from noria.node.group.messages import NetworkKind
@@ -191,8 +193,14 @@ async def use(
 
 
 @command(app, examples=["noria network forget"])
-def forget() -> CliOutput:
+async def forget(yes: YesOption = False) -> CliOutput:
     """Stop sending this user's jobs to the saved network. The wallet and any node stay as they are."""
+    with suppress(SavedNetworkError):  # A damaged file holds nothing to lose.
+        if (saved := load_network()) is not None:
+            needed = "an invitation" if saved.public is None else "its file"
+            await announce_step(
+                f"this deletes your access to {saved.name}: to return, you need {needed}", yes
+            )
     forget_network()
     return CliOutput("Jobs now go to a network on this machine, unless you pass --node.", {"forgotten": True})
 

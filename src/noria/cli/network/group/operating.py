@@ -11,6 +11,7 @@ from typing import Any
 
 from noria.cli.mining.events import print_event
 from noria.cli.network.output import printer, sentences
+from noria.cli.shared.confirmation import announce_step
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput, json_text, warn
 from noria.operate.miner.config import describe_saved
@@ -94,8 +95,9 @@ def down(
 
 
 def confirm_loss(folder: Path, member: Member) -> None:
-    """Raise `OperationError` unless the folder's keys control no money or the user gives it up."""
+    """Raise `OperationError` unless the user agrees. A script goes on if the keys control no money."""
     if not (text := describe_loss(folder, member)):
+        asyncio.run(announce_step(f"this deletes {folder}, with this machine's keys and data", yes=False))
         return
     if not sys.stdin.isatty():
         raise BadArgument(f"{text}; to give it up, add --yes")

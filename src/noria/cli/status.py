@@ -1,0 +1,100 @@
+"""``noria status``: the network in use, and what the user has there."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+import typer
+
+from noria.cli.shared.command import command
+from noria.cli.shared.node_access import NodeOption, requester_access
+from noria.cli.shared.output import CliOutput, warn
+from noria.cli.shared.paid_chain import describe_chain
+from noria.cli.shared.render import fields
+from noria.client.wallet import wallet_address
+from noria.client.wallet_jobs import AccountJobs
+from noria.operate.overview import UserOverview
+from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import short_amount
+from noria.primitives.errors import Error
+from noria.primitives.text import one_line
+
+app = typer.Typer()
+NAMES_MAX: Final = 8
+
+
+@command(app, examples=["noria status", "noria status --json"])
+async def status(node: NodeOption = None) -> CliOutput:
+    """Show the network in use, your balance, jobs and applications, and this machine's miner.
+
+    It needs no password, and creates no wallet. The exit code is 1 if the network does not answer.
+    """
+    found = UserOverview(wallet_address())
+    network = None
+    failure = None
+    try:
+        async with requester_access(node) as access:
+            await found.read_network(access)
+            network = describe_chain(access.url, access.facts)
+    except Error as error:
+        failure = error
+    await found.read_miners()
+    for problem in found.problems:
+        warn(problem)
+    text = fields((name, one_line(value)) for name, value in _rows(network, found))
+    return CliOutput(text, {"network": network, **_values(found)}, indent=2, failure=failure)
+
+
+def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]:
+    yield "Network", "none answers" if network is None else f"{network}, block {found.block}"
+    if found.wallet is None:
+        yield "Wallet", "none yet: your first job or `noria wallet new` creates it"
+    else:
+        yield "Wallet", checksum_address(found.wallet)
+        yield "Balance", "unknown" if found.balance is None else short_amount(found.balance)
+        yield "Jobs", "unknown" if found.jobs is None else _jobs(found.jobs)
+        names = [f"{each.name} (frozen)" if each.is_frozen else each.name for each in found.apps or ()]
+        yield "Applications", "unknown" if found.apps is None else _listing(names)
+    for miner in found.miners:
+        state = "running" if miner.is_running else "does not answer"
+        yield "Miner", f"in {miner.folder}, {state}: {miner.standing or 'its standing is unknown'}"
+    if not found.miners:
+        yield "Miner", "none of your own on this machine"
+
+
+def _jobs(found: AccountJobs) -> str:
+    text = _listing([f"job {each.job.number} ({each.job.state.name.lower()})" for each in found.jobs])
+    if found.locked:
+        text += f"; {short_amount(found.locked)} locked"
+    if found.unread:
+        text += f"; {found.unread:,} of the chain's jobs are not searched yet"
+    return text
+
+
+def _listing(names: list[str]) -> str:
+    text = ", ".join(names[:NAMES_MAX]) or "none open"
+    return f"{text} and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else text
+
+
+def _values(found: UserOverview) -> dict[str, object]:
+    jobs = found.jobs
+    return {
+        "block": found.block,
+        "address": None if found.wallet is None else checksum_address(found.wallet),
+        "balance_wei": None if found.balance is None else str(found.balance),
+        "locked_wei": None if jobs is None else str(jobs.locked),
+        "jobs": None if jobs is None else [each.job.number for each in jobs.jobs],
+        "unsearched_jobs": None if jobs is None else jobs.unread,
+        "applications": None if found.apps is None else [each.name for each in found.apps],
+        "miners": [
+            {
+                "folder": str(miner.folder),
+                "address": checksum_address(miner.address),
+                "running": miner.is_running,
+                "standing": miner.standing,
+            }
+            for miner in found.miners
+        ],
+        "problems": found.problems,
+    }

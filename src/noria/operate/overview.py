@@ -1,0 +1,95 @@
+"""What a user has on a network and on this machine, as ``noria status`` shows it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, TypeVar
+
+from noria.bindings.access import HistoryAccess
+from noria.bindings.views import UndecodableReturnData
+from noria.client.providers.network_access import RequesterAccess
+from noria.client.wallet_jobs import AccountJobs, find_jobs
+from noria.hosting.client.visiting import open_apps
+from noria.hosting.hub.views import App
+from noria.operate.miner.folder import known_folders
+from noria.operate.miner.local_miner import LocalMiner, is_current
+from noria.operate.miner.registration import standing_of
+from noria.primitives.error_text import describe
+from noria.primitives.errors import Error, OperationError
+from noria.primitives.types import Address, Wei
+
+T = TypeVar("T")
+
+PART_SECONDS: Final = 30.0
+
+
+@dataclass(frozen=True, slots=True)
+class MinerOverview:
+    """One of this machine's miners. What could not be read is None."""
+
+    folder: Path
+    address: Address
+    is_running: bool
+    standing: str | None
+
+
+@dataclass(slots=True)
+class UserOverview:
+    """A user's money, jobs, applications and miners.
+
+    One part's failure does not hide the others. That part stays None, and `problems` gives the reason.
+    """
+
+    wallet: Address | None
+    block: int | None = None
+    balance: Wei | None = None
+    jobs: AccountJobs | None = None
+    apps: list[App] | None = None
+    miners: list[MinerOverview] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+
+    async def read_network(self, access: RequesterAccess) -> None:
+        """Read the head, and all that the wallet has on this chain."""
+        self.block = (await access.head()).number
+        if self.wallet is not None:
+            self.balance = await self._part("the balance", access.balance(self.wallet))
+            self.jobs = await self._part("the jobs", _unfinished_jobs(access, self.wallet))
+            self.apps = await self._part("the applications", open_apps(access, self.wallet))
+
+    async def read_miners(self) -> None:
+        """Read each miner from its own chain, which need not be the user's."""
+        for miner in map(LocalMiner, known_folders()):
+            if (address := miner.address) is not None:
+                url = await self._part(f"the node in {miner.path}", miner.own_url())
+                standing = await self._part("the miner's standing", _standing(miner, address))
+                self.miners.append(MinerOverview(miner.path, address, url is not None, standing))
+
+    async def _part(self, name: str, reading: Awaitable[T]) -> T | None:
+        try:
+            return await asyncio.wait_for(reading, PART_SECONDS)
+        except TimeoutError:
+            self.problems.append(f"cannot read {name} within {PART_SECONDS:.0f} s")
+        except (Error, OSError) as error:
+            self.problems.append(f"cannot read {name}: {describe(error)}")
+        return None
+
+
+async def _unfinished_jobs(access: HistoryAccess, owner: Address) -> AccountJobs:
+    try:
+        return await find_jobs(access, owner, ended=0)
+    except UndecodableReturnData:
+        return AccountJobs([], 0)  # The chain has no market.
+
+
+async def _standing(miner: LocalMiner, address: Address) -> str:
+    access = await miner.connect()
+    try:
+        # An old state may lack the miner's bond.
+        if not await is_current(access):
+            raise OperationError("its node is syncing, or its chain has halted: see `noria miner status`")
+        return (await standing_of(access, address)).summary
+    finally:
+        await access.close()
