@@ -420,6 +420,9 @@ def _miners_expected(view: JobView) -> int:
     """Return how many miners a job should have. Under the lot, a few large ones may hold all tickets."""
     if view.choose == "lot" and not view.is_directed:
         return min(view.miners, view.replicas + 1)
+    # The default has spare miners. A small network that still provides one of them deserves no remark.
+    if len(view.assignments) > view.replicas and view.miners == view.replicas + 2:
+        return min(view.miners, len(view.assignments))
     return view.miners
 
 
