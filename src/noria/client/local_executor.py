@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, T
 
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
-from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.local_backend import LocalBackend
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -389,7 +389,7 @@ class LocalExecutor(Executor):
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
-        self.shutdown(stop_running=is_interrupt(exc_type))
+        leave_block(self.shutdown, self._calls, exc_type)
         return False
 
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Never, ParamSpec, Self, T
 
 # Python refuses this exit hook once the main thread has ended, when another may still create an executor.
 import noria.client.job.exit  # noqa: F401
-from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.options import (
     ExecutorKind,
     check_options,
@@ -458,7 +458,7 @@ class Executor(BudgetFirst, futures.Executor):
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
-        self.shutdown(stop_running=is_interrupt(exc_type))
+        leave_block(self.shutdown, self._job.calls, exc_type)
         return False
 
     # ------------------------------------------------------------ extensions

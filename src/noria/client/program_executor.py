@@ -19,7 +19,7 @@ from functools import partial
 from types import TracebackType
 from typing import Literal, Self, Unpack
 
-from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.labels import call_label, chunk_label
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -287,7 +287,7 @@ class ProgramExecutor:
         frames: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last unit."""
-        self.shutdown(stop_running=is_interrupt(kind))
+        leave_block(self.shutdown, self._job.calls, kind)
         return False
 
     # ------------------------------------------------------------ internals

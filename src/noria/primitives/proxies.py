@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from ipaddress import IPv6Address, IPv6Network, ip_address, ip_network
-from typing import Final
+from typing import Any, Final
 
 _CACHED_MAX: Final = 1_024
+_PROXY_HEADERS: Final = frozenset(
+    (b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip")
+)
 
 
 def check_proxies(proxies: Iterable[str]) -> None:
@@ -20,6 +23,14 @@ def check_proxies(proxies: Iterable[str]) -> None:
 def is_among(address: str, networks: tuple[str, ...]) -> bool:
     """Return whether an IP address is in one of the networks."""
     return any(ip_address(address) in ip_network(network) for network in networks)
+
+
+def shows_proxy(scope: Mapping[str, Any]) -> bool:
+    """Return whether an ASGI request bears the signs of a proxy.
+
+    nginx adds no header by default, but it then speaks HTTP/1.0, which clients have given up.
+    """
+    return scope.get("http_version") == "1.0" or any(name in _PROXY_HEADERS for name, _ in scope["headers"])
 
 
 def forwarded_address(headers: Iterable[tuple[bytes, bytes]]) -> str | None:

@@ -1,9 +1,11 @@
 """Forced payments and calls run once, or say why they did not."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from noria.childchain.client.errors import ChildError, LeftOut
-from noria.childchain.client.forcing import enqueue, force, sign_forced
+from noria.childchain.client.forcing import confirm_repeat, enqueue, force, sign_forced
 from noria.childchain.client.leaving import RESERVE_WEI, leave
 from noria.childchain.rules import MAX_ROOM
 from noria.primitives.hashes import keccak256
@@ -66,6 +68,13 @@ async def test_a_waiting_payment_is_not_repeated_and_another_follows_it(shop, al
         await alice.replica.sync()
     await shop.serve()
     assert await shop.balance(FRIEND) == 3 * NOR
+    await alice.replica.sync()
+    await confirm_repeat(alice, FRIEND, 2 * NOR, b"")
+    assert "has already run" in str(alice.steps[-1])
+    alice.ask = AsyncMock(return_value=False)
+    await confirm_repeat(alice, FRIEND, 5 * NOR, b"")
+    with pytest.raises(ChildError, match="nothing was sent"):
+        await confirm_repeat(alice, FRIEND, 2 * NOR, b"")
 
 
 @pytest.mark.long

@@ -1,6 +1,7 @@
 """``noria dev`` honours or refuses anvil's options, and starts where address space is scarce."""
 
 import json
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -61,11 +62,13 @@ def test_a_stored_chain_keeps_its_rules_outside_its_specification(tmp_path):
 
 @pytest.mark.long
 def test_a_state_file_lasts_from_run_to_run(tmp_path):
-    for before in ("0x0", "0x5"):
+    # Under `nohup`, the node inherits the order to ignore a closed terminal.
+    hang_up = signal.SIGTERM if signal.getsignal(signal.SIGHUP) == signal.SIG_IGN else signal.SIGHUP
+    for before, ending in (("0x0", hang_up), ("0x5", signal.SIGTERM)):
         with noria_dev("--state", tmp_path) as node:
             assert rpc(node.url, "eth_getBalance", STRANGER) == before
             rpc(node.url, "anvil_setBalance", STRANGER, "0x5")
-            assert node.stop()[0] == 0
+            assert node.stop(ending)[0] == 0
     file = tmp_path / "state.json"
     file.write_text(text := json.dumps(json.loads(file.read_text()) | {"transactions": [{}]}))
     assert_one_line_error(noria("dev", "-q", "-p", "0", "--state", file), 1, "would lose")

@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from noria.execution.accounts import Keystore, dev_accounts
+from noria.execution.system_contracts import PORTAL
 from noria.primitives.addresses import checksum_address
-from tests.cli.command import DevProcess, assert_one_line_error, file_with, noria, noria_dev, rpc
+from tests.cli.command import DevProcess, assert_one_line_error, file_with, noria, noria_dev, noria_here, rpc
+from tests.oracle.terminal import Terminal
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_node")]
 
@@ -174,3 +176,37 @@ def test_it_stops_waiting_and_says_so(key_file: Path) -> None:
         )
     assert_one_line_error(outcome, 1, "was sent", "0.2 s")
     assert "waiting for a block" in outcome.stderr
+
+
+@pytest.mark.parametrize(
+    ("to", "data", "danger"),
+    [
+        ("0x" + "00" * 20, "0x", "burn address"),
+        (RECEIVER, f"0xa9059cbb{PORTAL.hex():0>64}{1:064}", "system or burn address"),
+        (RECEIVER, f"0xa9059cbb{RECEIVER[2:]:0>64}{1:064}", "token's own contract"),
+        ("0x" + "ab" * 20, "0x", "may be mistyped"),
+    ],
+    ids=range(4),
+)
+def test_a_likely_mistake_stops_only_a_terminal(node, key_file, capsys, monkeypatch, to, data, danger):
+    command = ("send", "--to", to, "--value", "1 wei", "--data", data, "--private-key-file", key_file)
+    before = balance(node, address(1))
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.stdin", Terminal("n\n"))
+        patch.setattr("sys.stderr", Terminal())
+        assert noria_here(capsys, *command, "--node", node.url).returncode == 1
+    assert balance(node, address(1)) == before
+    outcome = noria_here(capsys, *command, "--node", node.url)
+    assert (outcome.returncode, danger in outcome.stderr) == (0, True)
+
+
+def test_a_pending_payment_is_named_before_another(node, key_file, capsys):
+    command = ("send", "--to", address(0).lower(), "--value", "1 wei", "--private-key-file", key_file)
+    rpc(node.url, "evm_setAutomine", False)
+    try:
+        first, second = (noria_here(capsys, *command, "--node", node.url, "--wait", "0.01") for _ in range(2))
+    finally:
+        rpc(node.url, "evm_mine")
+        rpc(node.url, "evm_setAutomine", True)
+    assert "warning" not in first.stderr
+    assert "warning: an earlier transaction" in second.stderr

@@ -9,6 +9,7 @@ import pytest
 from noria import Executor, LocalExecutor
 from noria.client.dispatch.submissions import Submissions
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.notebook.futures import ShownFuture
 from noria.client.notebook.views import CALLS_MAX, LOG_LINES, executor_html
 from noria.market.requester.status import JobView
 from tests.calls.kernel import running_kernel
@@ -127,3 +128,29 @@ def test_a_kernel_without_widgets_shows_one_bar_that_it_updates(tmp_path):
     assert 'value="1" max="2"' in later[-1][1], "the cancelled call does not count"
     assert Page(output.html).texts == ["spin()", "State", "cancelled"]
     assert output.printed == ""
+
+
+@pytest.mark.parametrize("is_confidential", [False, True])
+def test_a_notebook_keeps_no_data_of_a_confidential_call(is_confidential):
+    calls = Submissions(lambda **_: None, ExecutorFiles(is_confidential=is_confidential))
+    future = calls.name(ShownFuture(), "diagnose('Ada')")
+    future.log = "reading Ada"
+    future.set_exception(KeyError("Ada"))
+    html = future._repr_html_() + executor_html("Executor", calls)
+    assert "KeyError" in html
+    assert html.count("Ada") == (0 if is_confidential else 5)
+
+
+def test_a_failed_block_says_what_it_waits_for(executor, monkeypatch):
+    lines = []
+    future = executor.submit(spin)
+
+    def say(line):
+        lines.append(line)
+        future.stop()
+
+    monkeypatch.setattr("noria.client.dispatch.interrupts.QUIET_SECONDS", 0)
+    monkeypatch.setattr("noria.client.dispatch.interrupts._say", say)
+    with pytest.raises(KeyError), executor:
+        raise KeyError
+    assert "KeyError has ended the `with` block, which still waits for 1 call" in lines[0]

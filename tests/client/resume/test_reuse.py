@@ -446,3 +446,16 @@ def test_what_cannot_resume_is_refused():
                 joblib.Parallel()([joblib.delayed(abs)(1)])
     with native() as executor, pytest.raises(InvalidOption, match="nonce"):
         executor.submit_command(["true"], nonce=b"1")
+
+
+def test_a_function_that_may_be_renamed_is_announced(capsys, monkeypatch):
+    def notices(*functions):
+        monkeypatch.setattr("noria.client.resume.program._RUNNING", {})
+        with sandbox() as executor:
+            for function in functions:
+                executor.submit(function, 1).result()
+        return re.findall(r"all calls of (\S+) will run", capsys.readouterr().err)
+
+    assert notices(scaled) == []
+    assert notices(scaled, abs) == []
+    assert len(notices(draw, str)) == 1

@@ -209,3 +209,10 @@ async def test_allowed_pages_and_other_hosts_need_the_key(serve, honest):
         assert (response.status_code, response.headers.get("access-control-allow-origin")) == expected
     assert response.headers["access-control-expose-headers"] == "x-should-retry"
     assert len(served.completions) == 1
+
+
+async def test_a_proxy_without_a_key_is_reported_once(serve):
+    served = await serve()
+    for headers, count in [({}, 0), ({"via": "1.1 proxy"}, 1), ({"via": "1.1 proxy"}, 1)]:
+        assert (await served.http.get("models", headers=headers)).status_code == 200
+        assert sum("NORIA_API_KEY" in line for line in served.lines) == count

@@ -42,7 +42,7 @@ def test_no_key_is_in_the_clear(tmp_path: Path) -> None:
     with MineFolder(tmp_path / "miner") as folder:
         identity = folder.identity()
     files = [path.read_bytes() for path in (tmp_path / "miner").rglob("*") if path.is_file()]
-    assert len(files) == 4
+    assert len(files) == 5
     for secret in (identity.account.secret, identity.key.secret):
         assert all(secret not in data and secret.hex().encode() not in data for data in files)
 
@@ -127,3 +127,16 @@ def test_damaged_settings_are_named(tmp_path: Path, content: str) -> None:
             folder.settings()
         folder.remember(SavedNetwork("chain", ["a"]))
         assert folder.settings() == SavedNetwork("chain", ["a"])
+
+
+def test_git_ignores_the_keys(tmp_path: Path) -> None:
+    with MineFolder(tmp_path) as folder:
+        folder.identity()
+    assert "*" in (tmp_path / ".gitignore").read_text().splitlines()
+
+
+@pytest.mark.parametrize(("kind", "warns"), [("overlay", True), ("ext4", False)])
+def test_keys_in_a_containers_layer_bring_a_warning(tmp_path, monkeypatch, kind, warns):
+    monkeypatch.setattr("noria.operate.miner.folder.file_system_of", lambda _: kind)
+    with MineFolder(tmp_path) as folder:
+        assert bool(folder.loss_warning()) == warns

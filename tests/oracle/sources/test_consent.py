@@ -13,6 +13,7 @@ from noria.cli.oracle.loading import load_source
 from noria.oracle.client.source import InvalidSource, SourceWarning
 from noria.oracle.sources.checks import averaged
 from noria.oracle.sources.clock import frozen_clock
+from noria.oracle.sources.outside_calls import outside_calls
 from noria.oracle.sources.secrets import exposed_secrets
 from tests.cli.command import assert_one_line_error, noria_dev, noria_here, rpc
 from tests.client.runtime import python_runtime
@@ -144,6 +145,10 @@ def test_a_computation_is_checked_too(tmp_path):
     ("tail", "line", "warns"),
     [
         ("p?app_id=1", "", True),
+        (f"v3/{'9a' * 16}/latest", "", True),
+        ("p", f"MINE = 'ghp_{'a' * 36}'", True),
+        (f"v3/0x{'9a' * 20}", "", False),
+        ("v1/historicalexchangerates/2026", "", False),
         ("p", f"# API_KEY = '{KEY}'", True),
         ("p", "PASSWORD: str = 'hunter'", True),
         ("p", f"HEADERS = {{'Authorization': 'Bearer {KEY}'}}", True),
@@ -180,3 +185,10 @@ def test_a_trial_fetches_only_the_sources_own_url(oracle, site):
 def test_new_does_not_send_a_private_text_on_to_publish(oracle, site):
     made = oracle("new", site.url("/match"), "--path", "$.winner", "--text", "--private")
     assert (made.returncode, "publish" in made.stdout, "gateway" in made.stdout) == (0, False, True)
+
+
+@pytest.mark.parametrize(("argument", "warns"), [("f'https://api.test/{x}'", True), ("x", False)])
+def test_pandas_can_reach_the_network(tmp_path, argument, warns):
+    code = f"import pandas as pd\ndef f(x: str) -> int: return len(pd.read_json({argument}))"
+    (tmp_path / "api.py").write_text(code)
+    assert len(outside_calls(load_source(f"{tmp_path}/api.py:f"))) == warns

@@ -41,13 +41,11 @@ def sign_forced(
     holdings = session.holdings
     key = session.key
     for each in holdings.waiting() if nonce is None else ():
-        known = each.transaction
-        is_equal = (known.sender, known.to, known.value) == (key.address, to, value)
-        if is_equal and json.loads(known.to_json())["input"] == format_data(data):
+        if _is_equal(each.transaction, key.address, to, value, data):
             session.report(
                 Step("continuing", f"the same transaction waits in the inbox as entry {each.index}")
             )
-            return known
+            return each.transaction
     if nonce is not None and not 0 <= nonce < 2**64 - 1:
         raise ChildError(f"the nonce {nonce} is out of range: omit it to use the account's next one")
     gas = _estimate(session, to, value, data) if gas is None else gas
@@ -66,6 +64,29 @@ def sign_forced(
         data=data,
     )
     return decode_transaction(raw)
+
+
+async def confirm_repeat(session: Session, to: Address, value: int, data: bytes) -> None:
+    """Warn, or ask on a terminal, if the last forced transaction was the same and has succeeded.
+
+    The user of an interrupted command has not seen that it ran.
+    """
+    forced = session.holdings.forced()
+    if not forced or not _is_equal(forced[-1].transaction, session.key.address, to, value, data):
+        return
+    ran = session.holdings.committed(forced[-1].transaction.hash)
+    if ran is None or not ran.ok:
+        return
+    doubt = f"the same transaction has already run in block {ran.block_number}, and this one repeats it"
+    if session.ask is None:
+        session.report(Step("warning", doubt))
+    elif not await session.agrees(f"{doubt}. Send anyway?"):
+        raise ChildError("nothing was sent")
+
+
+def _is_equal(known: Transaction, sender: Address, to: Address, value: int, data: bytes) -> bool:
+    is_same_payment = (known.sender, known.to, known.value) == (sender, to, value)
+    return is_same_payment and json.loads(known.to_json())["input"] == format_data(data)
 
 
 async def enqueue(session: Session, transaction: Transaction, room: int | None = None) -> None:

@@ -11,13 +11,11 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.replica.chain import Replica
-from noria.execution.system_contracts import is_reserved
+from noria.client.providers.payment_checks import keyless_danger
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 _DELEGATION: Final = b"\xef\x01\x00"
-_PRECOMPILES: Final = range(0x200)
-_USUAL_BURN_ADDRESS: Final = 0xDEAD
 _JUMPDEST: Final = 0x5B
 _PUSH0: Final = 0x5F
 _PUSH32: Final = 0x7F
@@ -50,14 +48,6 @@ async def confirm_unsafe_recipient(session: Session, danger: str) -> None:
     """Return if the user accepts a danger, or raise `UnsafeRecipient`."""
     if not await session.agrees(f"{danger}. Send anyway?"):
         raise UnsafeRecipient(f"{danger}. Nothing was sent: to insist, add --yes (allow_contract=True)")
-
-
-def keyless_danger(to: Address) -> str | None:
-    """Describe an address that belongs to nobody on any chain."""
-    number = int.from_bytes(to)
-    if is_reserved(to) or number in _PRECOMPILES or number == _USUAL_BURN_ADDRESS:
-        return f"{checksum_address(to)} is a system or burn address, where nobody can spend what arrives"
-    return None
 
 
 async def contract_danger(replica: Replica, label: str, to: Address) -> str | None:

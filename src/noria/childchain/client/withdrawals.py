@@ -17,13 +17,13 @@ from noria.childchain.client.recipients import (
     confirm_unsafe_recipient,
     contract_danger,
     is_contract,
-    keyless_danger,
 )
 from noria.childchain.client.session import Session, final_child, open_replica
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
 from noria.client.providers.node_url import WAIT_SECONDS
+from noria.client.providers.payment_checks import keyless_danger
 from noria.execution.system_contracts import GATEWAY, is_reserved
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address

@@ -56,6 +56,8 @@ async def force(
     key = await keys.key()
     hint = "a forced transaction stays in the inbox; `noria child claim --wait` sees it through"
     async with child_session(child, parent, key, hint) as session:
+        if isinstance(wanted, tuple) and nonce is None:
+            await forcing.confirm_repeat(session, *wanted)
         signed = forcing.sign_forced(session, *wanted, gas, nonce) if isinstance(wanted, tuple) else wanted
         if wait:
             block = (await forcing.force(session, signed, room)).block_number

@@ -88,7 +88,15 @@ def terminal_job(budget: int, options: JobOptions) -> BatchJob:
     return BatchJob(budget, options, TERMINAL, announce)
 
 
+def advise_saving(option: str) -> None:
+    """Tell a user at a terminal that a map cannot be resumed, while starting again is still free."""
+    if sys.stderr.isatty():
+        TERMINAL.note(f"without {option}, this job cannot be resumed: a second run pays for every line again")
+
+
 def _run_script(job: BatchJob, files: Files, input_format: InputFormat) -> None:
+    if files.map_file is not None and files.output is None:
+        advise_saving("--output")
     request = ScriptMap(
         files.path, files.map_file, files.output or print_record, files.function, input_format
     )

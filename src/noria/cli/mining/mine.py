@@ -209,6 +209,8 @@ def _print_banner(
     reporter.report(
         "network", f"joining {target.chain.name}", chain=target.chain.name, peers=list(target.peers)
     )
+    if warning := home.loss_warning():
+        reporter.warn(warning)
     if target.skipped is not None:
         reporter.warn(
             f"{home.path} belongs to another network than the one in {target.skipped}. If its own was "

@@ -13,7 +13,7 @@ from noria.cli.model import serve
 from noria.cli.shared.command import command
 from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.cli.shared.output import CliOutput, interruptible
+from noria.cli.shared.output import CliOutput, interruptible, warn
 from noria.inference.models.builtin import BUILT_IN
 from noria.inference.models.download import discard
 from noria.inference.models.errors import InvalidModelName
@@ -52,8 +52,14 @@ async def import_file(
     or `qwen3`, and a byte-level BPE tokeniser.
     """
     from noria.cli.model.report import report_model
+    from noria.operate.miner.folder import known_folders
 
     _check_name(name)
+    if miners := known_folders():
+        warn(
+            f"any peer can download an installed model from your miner in {miners[0]}: to keep it private, "
+            "import it into a folder that the miner does not use, named in NORIA_MODELS"
+        )
     with interruptible(), stderr_progress() as progress:
         source = read_source(Path(os.path.expanduser(path)))  # noqa: PTH111 - tolerates an unknown user
         model = install_source(source, ModelStore(), name=name, progress=progress)

@@ -17,7 +17,7 @@ from noria.batch.native.record import Ending
 from noria.batch.native.running import NativeCommand, run_lines
 from noria.batch.program import output_fields
 from noria.cli.job.files import Files
-from noria.cli.job.running import print_costs, terminal_job
+from noria.cli.job.running import advise_saving, print_costs, terminal_job
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions
 from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
 from noria.cli.shared.errors import show_warning
@@ -68,6 +68,8 @@ def run_command(
     )
     job = terminal_job(amount_option(NATIVE_BUDGET, "--budget") if budget is None else budget, options)
     job.has_default_budget = budget is None
+    if files.map_file is not None and files.output_dir is None and not is_local:
+        advise_saving("--output-dir")
     if has_input := _has_unread_input():
         show_warning(NO_INPUT)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from noria.attestation.quotes import SIMULATED_NOTICE
+from noria.cli.shared.output import warn
 from noria.execution.dev.contracts import STAND_IN_ROSTER
 from noria.node.dev.node import DevNode
 from noria.primitives.addresses import checksum_address
@@ -14,13 +15,18 @@ from noria.rpc.server import RpcServer
 def print_ready(node: DevNode, server: RpcServer, *, host: str, quiet: bool) -> None:
     """Print the banner, the oracle's sources and the listening address."""
     if not quiet:
-        _print_banner(node, server, host)
+        _print_banner(node, server)
+    if host not in LOCAL_HOSTS:
+        warn(
+            f"any machine that can reach {host} can spend from this chain's accounts, and can make this "
+            "machine call any URL with anvil_reset"
+        )
     for name, source in node.config.oracle.sources if node.config.oracle else ():
         print(f"Source     0x{source.name.hex()}  {name}")
     print(f"Listening on {server.listening}", flush=True)
 
 
-def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
+def _print_banner(node: DevNode, server: RpcServer) -> None:
     """Print the accounts, keys and endpoints."""
     head = node.chain.head
     lines = ["Accounts and genesis balances", ""]
@@ -46,6 +52,4 @@ def _print_banner(node: DevNode, server: RpcServer, host: str) -> None:
     elif not node.fork and node.chain.engine.code(head.hash, STAND_IN_ROSTER):
         lines.append("Oracle     this chain takes requests, but nobody answers them: add --oracle")
     lines.append("")
-    if host not in LOCAL_HOSTS:
-        lines += [f"Warning: any machine that can reach {host} can spend from these accounts", ""]
     print("\n".join(lines))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -12,15 +13,17 @@ import typer
 from noria.cli.shared import render
 from noria.cli.shared.child_options import MAX_FEE, MaxFeeOption
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.keys import KeyOptions, private_key_of
 from noria.cli.shared.node_access import RpcVariableOption, address_option, amount_option, rpc_url
-from noria.cli.shared.output import json_text, note
+from noria.cli.shared.output import json_text, note, warn
 from noria.cli.shared.quantities import Duration
 from noria.cli.shared.secrets import KeystoreOption, PasswordFileOption
 from noria.client.providers.endpoint import Endpoint, parse_quantity
 from noria.client.providers.endpoint_sending import Payment, await_receipt, send_signed, send_unlocked
 from noria.client.providers.local_network import NODE_VARIABLE
 from noria.client.providers.node_url import DEFAULT_URL
+from noria.client.providers.payment_checks import dead_end_danger, repeat_danger, typing_danger
 from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
 from noria.primitives.hexes import parse_data
@@ -91,6 +94,7 @@ def send(
         ),
     ] = None,
     max_fee: MaxFeeOption = MAX_FEE,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask about a likely mistake.")] = False,
 ) -> None:
     """Send a payment or call a contract.
 
@@ -106,12 +110,14 @@ def send(
 
         limit = amount_option(max_fee, "--max-fee")
         key = asyncio.run(keys.key())
+        _heed([dead_end_danger(payment)], yes=yes or json_output)
         node, transaction_hash = asyncio.run(send_on_child(child, rpc, key, payment, limit))
     elif max_fee != MAX_FEE:
         raise BadArgument("--max-fee applies to a child chain: name it with --child")
     else:
         signer, rpc = asyncio.run(_signer_and_node(keys, expected, rpc))
         node = Endpoint(rpc_url(rpc, pays=True))
+        _heed(_dangers(node, signer, payment, to, waits=wait_seconds > 0), yes=yes or json_output)
         if isinstance(signer, PrivateKey):
             transaction_hash = send_signed(node, signer, payment)
         else:
@@ -123,6 +129,24 @@ def send(
     print(json_text(receipt, indent=2) if json_output else _summary(receipt, transaction_hash))
     if receipt.get("status") != "0x1":
         raise OperationError(f"the transaction {transaction_hash} was included in a block but reverted")
+
+
+def _dangers(
+    node: Endpoint, signer: PrivateKey | Address, payment: Payment, typed: str, *, waits: bool
+) -> list[str | None]:
+    dangers = [dead_end_danger(payment) or typing_danger(node, payment, typed)]
+    # A user who does not wait for blocks queues transactions on purpose.
+    if waits:
+        dangers.append(repeat_danger(node, signer.address if isinstance(signer, PrivateKey) else signer))
+    return dangers
+
+
+def _heed(dangers: list[str | None], *, yes: bool) -> None:
+    """Print the dangers, and let a user at a terminal decide. A script goes on."""
+    for danger in filter(None, dangers):
+        warn(danger)
+    if any(dangers) and sys.stdin and sys.stdin.isatty() and sys.stderr.isatty():
+        asyncio.run(confirm("Send anyway?", yes))
 
 
 async def _signer_and_node(

@@ -3,22 +3,54 @@
 from __future__ import annotations
 
 import sys
+import threading
 import weakref
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from noria.client.notebook.futures import ShownFuture
+from noria.primitives.formatting import count_of
+
+if TYPE_CHECKING:
+    from noria.client.dispatch.submissions import Submissions
 
 T = TypeVar("T")
 
 REMEDY: Final = "future.stop() ends it, and executor.shutdown(stop_running=True) ends all calls"
+QUIET_SECONDS: Final = 3.0
+"""A shorter wait needs no explanation, and lets the calls of a failed map stop first."""
 _INTERRUPTED: Final[weakref.WeakSet[Future[Any]]] = weakref.WeakSet()
 
 
-def is_interrupt(kind: type[BaseException] | None) -> bool:
-    """Return whether a ``with`` block ended with an interrupt, and not normally or with an error."""
-    return kind is not None and not issubclass(kind, Exception)
+def leave_block(shutdown: Callable[..., None], calls: Submissions, kind: type[BaseException] | None) -> None:
+    """Shut an executor down at the end of its ``with`` block. Only an interrupt stops the calls.
+
+    Python shows an error only after the wait, so the user would pay for hours without knowing of it.
+    """
+    if kind is None or not issubclass(kind, Exception):
+        shutdown(stop_running=kind is not None)
+        return
+    notice = threading.Timer(QUIET_SECONDS, _explain_wait, (calls, kind))
+    # No thread can start while the interpreter exits.
+    with suppress(RuntimeError):
+        notice.start()
+    try:
+        shutdown(stop_running=False)
+    finally:
+        notice.cancel()
+
+
+def _explain_wait(calls: Submissions, kind: type[Exception]) -> None:
+    left = calls.counter.expected - calls.counter.ended
+    is_detached = calls.run is not None and calls.run.withdraw is not None
+    remedy = "run `noria job cancel`" if is_detached else "press Ctrl-C"
+    if left > 0:
+        _say(
+            f"{kind.__name__} has ended the `with` block, which still waits for {count_of(left, 'call')}: "
+            f"{remedy} to stop the work and any further cost"
+        )
 
 
 def awaited_result(self: ShownFuture[T], timeout: float | None = None) -> T:

@@ -109,6 +109,8 @@ class Submissions:
         except BaseException:
             self.counter.end(1)
             raise
+        if isinstance(future, ShownFuture):
+            future._is_confidential = self.files.is_confidential
         self.counter.end_with(self.graph.adopt(future), 1)
         self.start_bar()
         return future
@@ -117,6 +119,7 @@ class Submissions:
         """Give a future its label, and list it for as long as it exists."""
         if isinstance(future, ShownFuture):
             future.label = label
+            future._is_confidential = self.files.is_confidential
         self._futures[id(future)] = future
         return future
 

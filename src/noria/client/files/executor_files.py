@@ -99,7 +99,7 @@ class ExecutorFiles:
         self._is_native = keeps_tmp
         self._is_fixed = False
         bytes_max = SEALED_FOLDER_BYTES_MAX if is_confidential else bytes_max
-        self._is_confidential = is_confidential
+        self.is_confidential = is_confidential
         self._bytes_max = bytes_max
         self._path_names = PathNames(is_native=keeps_tmp)
         self._base = self._path_names.base
@@ -290,11 +290,11 @@ class ExecutorFiles:
         source = self.source(kind, snapshot, mounts)
         if calls > 1 and source is not None:
             raise NeedsOwnUnit
-        if source is not None and mounts and self._is_confidential:
+        if source is not None and mounts and self.is_confidential:
             self.window_max = min(self.window_max, SEALED_BYTES_MAX // max(source.folder.size, 1))
         inputs = source
         source = source and self._with_places(source, snapshot, renaming)
-        on_scratch = None if self._is_confidential else partial(self._scratch.add, kind)
+        on_scratch = None if self.is_confidential else partial(self._scratch.add, kind)
         review = self.lookups.review_of(kind, source)
         return UnitFiles(
             source,

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from noria.client.files.errors import FileChanged, refusal
+from noria.client.job.warnings import warn_without_raising
+from noria.primitives.internet.credentials import credential_in
 from noria.work.files.manifest import CHUNK_BYTES, Folder
 from noria.work.units.ids import BlobId, blob_id
 
@@ -21,6 +23,8 @@ KNOWN_MAX: Final = 1 << 16
 TICK_NS: Final = 20_000_000
 COARSE_TICK_NS: Final = 2_000_000_000
 """Two writes within a tick may leave the same times. Some file systems store only whole or even seconds."""
+SEARCHED_BYTES: Final = 16 << 10
+"""Tokens lie in small files of settings, and searching all data for them would slow the hashing."""
 PEM_KEY: Final = re.compile(rb"-----BEGIN [A-Z0-9 ]*PRIVATE KEY(?: BLOCK)?-----(?:\s|\\[rn])+[A-Za-z0-9+/]")
 KEY_STORE: Final = (re.compile(rb"\A\s*[{[]"), re.compile(rb'"[cC]rypto"\s*:'), re.compile(rb'"kdf"\s*:'))
 
@@ -117,6 +121,7 @@ def _hash_chunks(
         chunks.append(blob_id(data))
         if not offset:
             refuse_keys(path, data)
+            _warn_of_credential(path, data)
             _note_current_folder(chunks[0], data)
         done += len(data)
         on_read(len(data))
@@ -125,6 +130,15 @@ def _hash_chunks(
     if done != version.size or os.read(descriptor, 1):
         raise refusal(path, "the system makes its content anew for each reader", "pass its content")
     return tuple(chunks)
+
+
+def _warn_of_credential(path: str, start: bytes) -> None:
+    if kind := credential_in(start[:SEARCHED_BYTES]):
+        warn_without_raising(
+            f"{path!r} seems to hold {kind}, and whoever runs a call can read its files: leave the file out, "
+            "and replace the secret if it has reached miners that you do not trust",
+            RuntimeWarning,
+        )
 
 
 def _note_current_folder(chunk: BlobId, data: bytes) -> None:

@@ -18,6 +18,7 @@ class ShownFuture(Future[T]):
     """The call with shortened arguments, such as ``train(0.1)``."""
     is_reused = False
     """Whether the result comes from the folder of ``resume``."""
+    _is_confidential = False
     _is_read = False
     _unread: UnreadError | None = None
 

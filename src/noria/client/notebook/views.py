@@ -74,13 +74,22 @@ def _state(future: Future[Any]) -> str:
     return "finished" if future.exception() is None else "failed"
 
 
+def _is_confidential(future: Future[Any]) -> bool:
+    """Return whether to leave out arguments, messages and logs, because a saved notebook keeps its views."""
+    return bool(_known(future, "_is_confidential"))
+
+
 def _label(future: Future[Any]) -> str:
+    if _is_confidential(future):
+        return "a confidential call"
     return _known(future, "label") or "a call"
 
 
 def _error(future: Future[Any]) -> str:
     error = future.exception()
     assert error is not None
+    if _is_confidential(future):
+        return type(error).__name__
     # The class's own `__str__` may fail on the arguments that a miner has chosen.
     texts = [argument[:LINE_LENGTH] for argument in error.args[:2] if type(argument) is str]
     return ": ".join([type(error).__name__, *texts])
@@ -94,6 +103,8 @@ def _cost(future: Future[Any]) -> str:
 
 
 def _last_lines(future: Future[Any], count: int) -> list[str]:
+    if _is_confidential(future):
+        return []
     log: str = _known(future, "log") or ""
     return log.splitlines()[-count:]
 

@@ -110,7 +110,7 @@ def await_receipt(
         if left <= 0:
             raise OperationError(
                 f"{transaction_hash} was sent but not included within {wait_seconds:g} s; a later block may "
-                "still include it"
+                "still include it, so sending it again can pay twice"
             )
         time.sleep(min(backoff.next_pause(), left))
 

@@ -22,6 +22,8 @@ class ScriptRun:
     ----------
     name
         The script's file, or the id of the cell.
+    functions
+        The digests of the functions that it has used.
     keys
         The keys of the calls that it has made, whatever became of them.
     waiting
@@ -38,6 +40,7 @@ class ScriptRun:
 
     def __init__(self, name: str) -> None:
         self.name = name
+        self.functions: set[bytes] = set()
         self.keys: set[bytes] = set()
         self.waiting: set[bytes] = set()
         self.files: set[Path] = set()

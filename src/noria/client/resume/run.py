@@ -40,6 +40,10 @@ if TYPE_CHECKING:
 CHANGES_MAX: Final = 5
 KEEP: Final = ', or changed="keep" if their results are still right'
 NO_KEEP: Final = '. "keep" could mix them up, because only code or variables tell some of them apart'
+NEW_NAME_NOTICE: Final = (
+    "all calls of {name} will run, because the saved results belong to other functions or bound arguments: "
+    "if you have only renamed it, restore its name to reuse them"
+)
 NUMBERED_PATHS: Final = "paths that an older release could mix up"
 NUMBERED_NOTICE: Final = (
     "calls with absolute or outside paths run again, and so do those that use their results: the release "
@@ -129,6 +133,8 @@ class ResumeSession:
         """By a call's digest: how often it came, and its first fingerprint."""
         self._numbered_counts: Counter[bytes] = Counter()
         self._functions: set[bytes] = set()
+        self._stored_functions = self.tables.paid_functions()
+        self._unused_functions = self._stored_functions - self.script.functions
         self._refusals: dict[bytes, str] = {}
         self._is_interrupted = False
 
@@ -151,6 +157,15 @@ class ResumeSession:
             raise RunChanged(self._change(name, function, fingerprint, former))
         self._functions.add(function)
         self.tables.add_version(function, fingerprint)
+        self._note_new_name(name, function)
+
+    def _note_new_name(self, name: str, function: bytes) -> None:
+        """Say once that a function may be a renamed one: it has no results, while an unused one has."""
+        self.script.functions.add(function)
+        self._unused_functions.discard(function)
+        if self._unused_functions and function not in self._stored_functions:
+            self._unused_functions.clear()
+            self.report.announce(NEW_NAME_NOTICE.format(name=name))
 
     def next_key(self, function: bytes, call: bytes, fingerprint: Fingerprint) -> bytes:
         """Return a key that covers a call's digest, and how often that came before."""

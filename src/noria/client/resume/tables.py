@@ -202,6 +202,13 @@ class ResumeTables:
         parts = {name: digest for name, digest in fingerprint.parts.items() if name != WORKER_IDS}
         return [Fingerprint(parts | {NORIA: digest}) for digest in self.bootstraps]
 
+    def paid_functions(self) -> set[bytes]:
+        """Return the functions that have a result or a prepaid call."""
+        paid = "select 1 from calls where calls.function = versions.function and is_paid = 1"
+        return {
+            function for (function,) in self.query(f"select function from versions where exists ({paid})")
+        }
+
     def has_version(self, fingerprint: Fingerprint) -> bool:
         """Return whether a function has been used with this fingerprint."""
         return bool(self.query("select 1 from versions where fingerprint = ?", fingerprint.digest))

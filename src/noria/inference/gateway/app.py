@@ -21,6 +21,7 @@ from noria.inference.gateway.openai_requests import parse_order, require_model
 from noria.inference.gateway.openai_responses import Reply
 from noria.inference.gateway.settings import HOST, MAX_TOKENS, is_loopback
 from noria.inference.gateway.standing_job import Abilities
+from noria.primitives.proxies import shows_proxy
 
 BODY_BYTES_MAX: Final = 2 << 20
 BODY_SECONDS: Final = 30.0
@@ -76,6 +77,8 @@ class GatewayApp:
         path = scope["path"].removeprefix("/v1").strip("/")
         try:
             self._guard(request.headers)
+            if self._api_key is None and shows_proxy(scope):
+                self._gateway.note_open_proxy()
             if path in ("chat/completions", "completions"):
                 _require_method(request, "POST")
                 await self._complete(request, send, is_chat=path != "completions")

@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, ParamSpec, Self, TypeVar
 
 from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
-from noria.client.dispatch.interrupts import is_interrupt
+from noria.client.dispatch.interrupts import leave_block
 from noria.client.dispatch.options import (
     ExecutorKind,
     check_options,
@@ -480,7 +480,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         exc_tb: TracebackType | None,
     ) -> Literal[False]:
         """Shut down: immediately after an interrupt such as Ctrl-C, otherwise after the last call."""
-        self.shutdown(stop_running=is_interrupt(exc_type))
+        leave_block(self.shutdown, self._backend.calls, exc_type)
         return False
 
     # ------------------------------------------------------------ extensions

@@ -19,9 +19,10 @@ from noria.execution.accounts import Keystore
 from noria.node.storage.bls_keystore import read_keystore, read_password_file, write_keystore
 from noria.operate.miner.log import RotatingLog
 from noria.primitives.disk.file_lock import lock_as_owner
-from noria.primitives.disk.files import PRIVATE, write_atomically
+from noria.primitives.disk.files import PRIVATE, hide_from_git, write_atomically
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import BlsSecretKey, PrivateKey
+from noria.primitives.system.storage import file_system_of
 from noria.primitives.text import as_utf8
 
 DEFAULT_FOLDER: Final = Path("noria-miner")
@@ -37,6 +38,7 @@ NO_BOND: Final = "no-bond"
 LOCK: Final = "lock"
 PID: Final = "node.pid"
 SETTINGS_BYTES_MAX: Final = 1 << 16
+CONTAINER_LAYERS: Final = ("overlay", "fuse.fuse-overlayfs")
 SCRYPT_N, ROUNDS = 4096, 16_384
 """Low key derivation costs, which are safe because the password has 256 random bits."""
 
@@ -133,7 +135,18 @@ class MineFolder:
         OperationError
             If a miner that has run lacks a key.
         """
+        # The default folder lies in the current one, and holds the keys together with their password.
+        hide_from_git(self.path)
         return _identity(self.path)
+
+    def loss_warning(self) -> str | None:
+        """Return a warning if the keys seem to lie in a container's own layer, which is deleted with it."""
+        if file_system_of(self.path) not in CONTAINER_LAYERS:
+            return None
+        return (
+            f"{self.path} seems to be inside a container, whose removal would delete the keys to the bond "
+            "and the earnings: move the folder to a volume"
+        )
 
     def open_log(self) -> TextIO:
         """Open the node's log for appending."""

@@ -65,6 +65,9 @@ async def serve(
     loop = asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, stop.set)
+    # A closed terminal must not lose the dump. `nohup` ignores this signal on purpose.
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
+        loop.add_signal_handler(signal.SIGHUP, stop.set)
     async with DevNode(node_config) as node:
         if load is not None:
             await load_file(node.chain, load, is_replaced=load == dump)

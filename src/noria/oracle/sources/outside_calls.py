@@ -18,6 +18,8 @@ _OUTSIDE: Final = re.compile(
     r"|subprocess\.(run|Popen|check_output|getoutput)|os\.popen"
 )
 """These always fail in the sandbox. A computation cannot import other clients, such as ``httpx``, at all."""
+_READERS: Final = re.compile(r"pandas\.read_\w+|numpy\.(loadtxt|genfromtxt)")
+"""These also read from memory, so they count only in code that holds a URL."""
 
 
 def outside_calls(source: SourceDocument) -> list[SourceDoubt]:
@@ -28,6 +30,12 @@ def outside_calls(source: SourceDocument) -> list[SourceDoubt]:
     try:
         running = code_that_runs(parse_quietly(computation.code), computation.function)
         found = [(line, name) for line, name in _full_names(running) if _OUTSIDE.fullmatch(name)]
+        if _has_url(running):
+            found += [
+                (line, f"{name} with a URL")
+                for line, name in _full_names(running)
+                if _READERS.fullmatch(name)
+            ]
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return []  # The sandbox reports code that does not load.
     if not found:
@@ -39,6 +47,11 @@ def outside_calls(source: SourceDocument) -> list[SourceDoubt]:
     )
     # The function may catch the failure, or never take that branch. A script that publishes it must go on.
     return [SourceDoubt(Concern.SECRET, text, is_guess=True)]
+
+
+def _has_url(module: ast.Module) -> bool:
+    values = (node.value for node in ast.walk(module) if isinstance(node, ast.Constant))
+    return any(isinstance(value, str) and value.startswith(("http://", "https://")) for value in values)
 
 
 def _full_names(module: ast.Module) -> Iterator[tuple[int, str]]:

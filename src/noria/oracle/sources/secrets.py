@@ -9,6 +9,7 @@ from typing import Final
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
 from noria.oracle.sources.urls import decode_arguments
+from noria.primitives.internet.credentials import credential_in
 
 _SECRET: Final = re.compile(
     r"(^|[-_]|api|access)key$|([-_]|api|access|auth)token$|secret|password|authorization|cookie|^app[-_]?id$"
@@ -27,10 +28,12 @@ _CODE_PAIR: Final = re.compile(
 )
 """A name with a literal value. Comments count, because they become public too."""
 _CODE_QUERY_PAIR: Final = re.compile(r"""[?&]([\w-]{1,64})=([^&"'\s{]{6,200})""")
+_PATH_KEY: Final = re.compile(r"/(?:v\d+|(?:api[-_]?)?key)/(?!0x)[\w-]{0,32}?(?=[A-Za-z]*\d)[A-Za-z\d]{16}")
+"""A long random word directly after an API's version, where providers of RPC put their keys."""
 
 
 def exposed_secrets(source: SourceDocument, args: bytes = b"") -> list[SourceDoubt]:
-    """Return a warning for each header, query parameter, argument or constant that is named like a secret."""
+    """Return a warning for each header, query parameter, argument or constant that looks like a secret."""
     pairs = [
         (f"page {number}:", name, value)
         for number, page in enumerate(source.pages, 1)
@@ -47,9 +50,22 @@ def exposed_secrets(source: SourceDocument, args: bytes = b"") -> list[SourceDou
     found = [(place, name) for place, name, value in pairs if _is_secret(name, value)]
     others = [(place, name) for place, name, value in pairs if not _is_secret(name, value)] + in_code
     guessed = [(place, name) for place, name in others if _CREDENTIAL.search(name.lower())]
+    named = {place for place, _ in found + guessed}
+    guessed += [(place, kind) for place, kind in _by_form(source, code) if place not in named]
     return [_warning(*each, is_guess=False) for each in found] + [
         _warning(*each, is_guess=True) for each in guessed
     ]
+
+
+def _by_form(source: SourceDocument, code: str) -> Iterator[tuple[str, str]]:
+    """Yield the place and kind of each secret that its form betrays, whatever its name."""
+    texts = {f"page {number}:": f"{page.url} {page.headers}" for number, page in enumerate(source.pages, 1)}
+    texts |= {f"line {line} of the code:": text for line, text in enumerate(code.split("\n"), 1)}
+    for place, text in texts.items():
+        if kind := credential_in(text.encode(errors="replace")):
+            yield place, kind
+        elif _PATH_KEY.search(text):
+            yield place, "a part of the URL's path"
 
 
 def _is_secret(name: str, value: str) -> bool:

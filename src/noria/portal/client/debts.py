@@ -16,10 +16,10 @@ from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import reach_operator, sign_payment, submit
-from noria.childchain.client.recipients import keyless_danger
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.replica.chain import Replica
+from noria.client.providers.payment_checks import keyless_danger
 from noria.execution.system_contracts import PORTAL
 from noria.portal.diagnosis import UPGRADE
 from noria.portal.status import Debt

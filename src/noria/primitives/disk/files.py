@@ -75,3 +75,9 @@ def sha256_of(path: Path) -> str:
     """Return a file's SHA-256 in hexadecimal."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def hide_from_git(folder: Path) -> None:
+    """Keep ``git add`` from taking a folder with secrets. An existing ``.gitignore`` stays as it is."""
+    with suppress(OSError), (folder / ".gitignore").open("x") as file:
+        file.write("# Noria keeps secrets in this folder.\n*\n")

@@ -11,12 +11,10 @@ from urllib.parse import urlsplit
 from starlette.middleware.trustedhost import TrustedHostMiddleware
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from noria.primitives.proxies import shows_proxy
 from noria.rpc.config import LOCAL_HOSTS
 
 _CACHED_HOSTS_MAX: Final = 64
-_PROXY_HEADERS: Final = frozenset(
-    (b"forwarded", b"via", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto", b"x-real-ip")
-)
 _IP_HOST: Final = re.compile(rb"(?:([0-9.]{7,15})|\[([0-9a-fA-F:.]{2,45})\])(?::[0-9]{1,5})?")
 
 
@@ -100,13 +98,8 @@ def is_from_this_machine(scope: Scope) -> bool:
 
 
 def is_local_client(scope: Scope) -> bool:
-    """Return whether a request comes from this machine, and not through a proxy that shows itself.
-
-    nginx adds no header by default, but it then speaks HTTP/1.0, which clients have given up.
-    """
-    if not is_from_this_machine(scope) or scope.get("http_version") == "1.0":
-        return False
-    return not any(name in _PROXY_HEADERS for name, _ in scope["headers"])
+    """Return whether a request comes from this machine, and not through a proxy that shows itself."""
+    return is_from_this_machine(scope) and not shows_proxy(scope)
 
 
 def is_addressed_directly(scope: Scope) -> bool:

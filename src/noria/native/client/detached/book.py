@@ -30,7 +30,7 @@ from noria.native.client.result import NativeResult
 from noria.native.outputs import split_result, spooled
 from noria.primitives.disk.databases import SharedDatabase
 from noria.primitives.disk.file_lock import try_lock
-from noria.primitives.disk.files import atomic_file, sync_folder
+from noria.primitives.disk.files import atomic_file, hide_from_git, sync_folder
 from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import Address
 from noria.work.capture.large.stored import places_in
@@ -155,6 +155,7 @@ class OrderBook:
             try:
                 self.spools.mkdir(parents=True, exist_ok=True)
                 folder.chmod(0o700)
+                hide_from_git(folder)
                 sync_folder(folder.parent)
                 if not try_lock(stack.enter_context((folder / "lock").open("a"))):
                     raise OrderBookError(f"another executor uses {folder}: shut it down, or end its process")

@@ -1,0 +1,32 @@
+"""A file with an access token is sent with a warning, which does not quote the token."""
+
+import pytest
+
+from noria.client.files.executor_files import ExecutorFiles
+from noria.primitives.internet.credentials import credential_in
+
+
+@pytest.mark.parametrize(
+    "token",
+    [
+        "AKIA" + "A2" * 8,
+        "ghp_" + "a" * 36,
+        "hf_" + "a" * 34,
+        "sk-proj-" + "a" * 48,
+        "postgres://ada:x7Kq92mz@db.test",
+        "noria-ticket-1,/ip4",
+    ],
+)
+def test_a_token_brings_a_warning(tmp_path, token):
+    path = tmp_path / "settings.yaml"
+    path.write_text(f"access: {token}\n")
+    with pytest.warns(RuntimeWarning, match=r"settings\.yaml' seems to hold") as caught:
+        ExecutorFiles().call(None, [path])
+    assert token not in str(caught[0].message)
+
+
+@pytest.mark.parametrize(
+    "text", [b"AKIA" + b"LV" * 8, b"xAKIA" + b"A2" * 8, b"db://me:${PASSWORD}@db", b"http://a.test:80/b@c"]
+)
+def test_similar_data_is_no_token(text):
+    assert credential_in(text) is None
