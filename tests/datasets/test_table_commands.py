@@ -1,6 +1,7 @@
 """An owner offers tables, approves and revokes them, and reads what is left, through the commands."""
 
 import json
+import os
 import sys
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import pytest
 
 from noria.datasets.errors import DataError
 from noria.datasets.listing import TableOffer, read_listing
-from noria.datasets.owner.private_folder import create_folder, find_folders, parent_of
+from noria.datasets.owner.private_folder import NO_NUMBER_NOTICE, create_folder, find_folders, parent_of
 from noria.datasets.owner.rules import read_rules
 from tests.datasets.chain import OWNER
 from tests.datasets.clinics import Clinic
@@ -34,6 +35,9 @@ SERVE = ("serve", "cardio", "--once", "--private-key-file", "key")
         *(("questions = 4", f"questions = {bad}", "from 1 to 1000") for bad in (0, 1001, 4.0, "true")),
         ("questions = 4", "questions = 4\nsmallest_group = 5", "must follow the other rules"),
         ("review = true", "result_bytes = 15", "raise result_bytes"),
+        (TABLES, TABLES + 'decimal = ";"', "mark before a fraction"),
+        *((TABLES, f"{TABLES}values.age.x = {bad}", "each cell a number") for bad in ("nan", "true", '"2"')),
+        (TABLES, TABLES + 'values.age."*" = "limit"', "without a limit"),
         (TABLES, "tables = true", "must be a table"),
     ],
 )
@@ -70,6 +74,7 @@ async def test_an_owner_offers_tables_and_sees_what_they_spend(hospital: Hospita
     assert json.loads(await hospital.ok("list", "--json"))["sets"][0]["tables"]["left"] == 3
     await hospital.refuses("asks for a table", "release", "cardio", "1", "--withhold", code=2)
 
+    assert "lifts the earlier limit of --runs 2" in (await hospital.run(*approve, "--for", ANN)).stderr
     await hospital.ok(*approve, "--for", BOB)
     assert f"tables for {BOB}" in await hospital.ok("revoke", "cardio", "--tables", "--for", ANN)
     assert "Still in force: none" in await hospital.ok("revoke", "cardio", "--tables")
@@ -127,3 +132,47 @@ async def test_an_edit_of_the_private_folder_cannot_add_tables(hospital: Hospita
     for words in (approve, SERVE):
         done = await hospital.run(*words)
         assert (done.returncode, "a published budget never changes" in done.stderr) == (1, True), done
+
+
+@pytest.mark.long
+async def test_unreadable_numbers_warn_the_owner_and_stop_no_command(hospital: Hospital) -> None:
+    Path("rules.toml").write_text(HEAD + TABLES)
+    Path("patients.csv").write_text("name,age\nEve,90+\nIda,51\nUte,62\n")
+    done = await hospital.run(*PUBLISH)
+    assert (done.returncode, "'age' has values above a limit" in done.stderr) == (0, True), done
+
+    (hospital.folder.path / NO_NUMBER_NOTICE).unlink()  # Release 0.5.0 wrote none.
+    done = await hospital.run("approve", "cardio", "--tables", "--for", ANN)
+    assert (done.returncode, "misread values of 'age'" in done.stderr) == (0, True), done
+    assert "row 2" not in done.stderr
+    assert "from row 2 on" in (await hospital.run("rules", "cardio", "--dismiss-notice")).stderr
+    assert "misread" not in (await hospital.run("rules", "cardio")).stderr
+
+    (hospital.folder.path / "rules.toml").write_text(HEAD + TABLES + 'values.age.">*" = "limit"')
+    assert "have changed since `publish`" in (await hospital.run(*SERVE)).stderr
+
+
+@pytest.mark.long
+async def test_one_odd_cell_reaches_researchers_only_through_the_rules(hospital: Hospital) -> None:
+    Path("rules.toml").write_text(HEAD + TABLES + 'values.age.">*" = 95')
+    Path("patients.csv").write_text("name,age\nP0,90+\n" + "".join(f"P{n},{n}\n" for n in range(20, 80)))
+    await hospital.ok("publish", "patients.csv", "--yes", "--private-key-file", "key")
+    listing = read_listing(Path("cardio.dataset"))
+    assert listing.note == hospital.folder.listing().note
+    assert all(line.split(b",")[1].isdigit() for line in listing.sample["patients.csv"].splitlines()[1:])
+    Path("age.toml").write_text("mean = { age = [0, 100] }")
+    assert "90+: 95" in (await hospital.run("try", "cardio.dataset", "--table", "age.toml")).stderr
+
+
+@pytest.mark.long
+async def test_records_that_change_during_the_question_are_not_published(hospital, monkeypatch) -> None:
+    async def edit(*_):
+        Path("patients.csv").write_text("name,town\nEve,Bern\nBob,BERN\n")
+
+    Path("rules.toml").write_text(HEAD + TABLES)
+    Path("patients.csv").write_text("name,town\nEve,Bern\nBob,bern\n")
+    os.utime("patients.csv", (1, 1))
+    Path("invented.csv").write_text("name,town\nAnn,Bern\nZoe,Bern\n")
+    monkeypatch.setattr("noria.cli.data.offer.confirm", edit)
+    assert "patients.csv has changed meanwhile" in (await hospital.run(*PUBLISH)).stderr
+    assert find_folders(None) == []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeAlias
 
 import msgspec
 
@@ -29,7 +29,12 @@ FILE_BYTES_MAX: Final = 32 << 20
 BUDGET_MIN: Final = 0.1
 BUDGET_MAX: Final = 10.0
 QUESTIONS_MAX: Final = 1000
+BELOW: Final = "<*"
+ABOVE: Final = ">*"
+OTHER_TEXT: Final = "*"
+"""These three keys of `TableOffer.values` each stand for a whole kind of cells."""
 
+CellMeaning: TypeAlias = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)] | Literal["missing", "limit"]
 _Hash = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
@@ -37,12 +42,18 @@ class BadListing(DataError):
     """A ``.dataset`` file is malformed or unsafe, or differs from the chain."""
 
 
-class TableOffer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The tables that a data set offers: the file with the people, and the epsilon for all `questions`."""
+class TableOffer(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The tables that a data set offers: the file with the people, and the epsilon for all `questions`.
+
+    The owner may declare the file's `decimal` mark, and for each column the `values` of cells such as <5.
+    Their defaults are not encoded, because they would change the hash in published notes.
+    """
 
     file: str
     budget: Annotated[float, msgspec.Meta(ge=BUDGET_MIN, le=BUDGET_MAX)]
     questions: Annotated[int, msgspec.Meta(ge=1, le=QUESTIONS_MAX)]
+    decimal: Literal["", ".", ","] = ""
+    values: dict[str, dict[str, CellMeaning]] = {}
 
     def __post_init__(self) -> None:
         # A reader decodes 2 as 2.0, so the owner must hash it in that form too.

@@ -110,7 +110,7 @@ def publish(folder, content, sample=None, person="id"):
     data, sample = (each.encode() if isinstance(each, str) else each for each in (content, sample or content))
     (path := folder / "records.csv").write_bytes(data)
     columns = read_columns(path.name, sample)
-    assert check_records(path, columns, person) == []
+    assert check_records(path, columns, person).warnings == []
     check_sample_rows(sample, columns)
     return path, columns
 
@@ -194,7 +194,7 @@ def test_a_formula_with_a_saved_value_is_counted(tmp_path):
 )
 def test_what_only_the_owner_can_judge_gets_one_warning(content, warning, tmp_path):
     (path := tmp_path / "records.csv").write_text(content)
-    (found,) = check_records(path, read_columns(path.name, CSV.encode()), "id")
+    (found,) = check_records(path, read_columns(path.name, CSV.encode()), "id").warnings
     assert warning in found
 
 
@@ -230,10 +230,6 @@ REFUSED = {
     "full-width digits": (lambda: CSV + "Q,20,1,Bern,\uff11\uff0e\uff15\n", "row 62 writes 'cost'"),
     "another unit": (lambda: CSV + "Q,20 months,1,Bern,5\n", "row 62 writes 'age'"),
     "an accountant's minus": (lambda: CSV + "Q,20,1,Bern,(5.00)\n", "row 62 writes 'cost'"),
-    "a point among whole numbers": (
-        lambda: CSV.replace(",", ";") + "Q;1.234;1;Bern;5\n",
-        "row 62 writes 'age'",
-    ),
     "text for numbers": (lambda: costs("EUR{}".format), "most values of 'cost' are no numbers"),
     "two sheets": (lambda: workbook(FRAME, FRAME), "several sheets"),
     "two tables": (lambda: database("one", "two"), "holds 2 tables"),
@@ -266,8 +262,8 @@ def test_a_sample_that_researchers_could_not_try_is_refused(tmp_path):
         publish(tmp_path, CSV, CSV.encode("cp1252"))
 
 
-def test_damaged_cells_and_equal_rows_are_accepted(tmp_path):
-    content = "age,sex\n" + "30,F\n" * 5 + "<5,F\nunknown,5'11\"\n,M\n"
+def test_missing_cells_and_equal_rows_are_accepted(tmp_path):
+    content = "age,sex\n" + "30,F\n" * 5 + "NA,F\n?,5'11\"\n,M\n"
     path, sample = publish(tmp_path, content, "age,sex\n20,F\n40,M\n", person=None)
     question = parse_question({"by": {"age": [0, 99], "sex": ["F"]}})
     assert exact_integers(question, path, sample) == [5, 0, 1, 2]

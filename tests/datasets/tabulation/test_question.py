@@ -85,7 +85,7 @@ def test_any_values_are_refused_or_survive_their_canonical_text(arguments):
 
 def test_the_sample_decides_on_columns_and_decimal_marks():
     sample = read_columns("a.csv", SAMPLE)
-    assert sample.check(parse_question({"mean": {"sbp": [0, 1]}}), 32)["sbp"].parse("1,5") == 1.5
+    assert sample.check(parse_question({"mean": {"sbp": [0, 1]}}), 32)["sbp"].form.parse("1,5") == 1.5
     for arguments, words in (
         ({"by": {"Sex": ["F"]}}, "no column 'Sex'"),
         ({"by": {"x": ["1"]}}, "has it twice"),

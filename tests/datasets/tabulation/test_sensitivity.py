@@ -66,7 +66,9 @@ def generated_file(chance):
             at = chance.choice([0, chance.randrange(len(each) - len(end))])
             lines[index] = each[:at] + chance.choice(BREAKING) + each[at:]
     numbers = (f"1{decimal}5", "20")
-    sample = SampleColumns({"age": numbers, "sex": ("F", "M"), "sbp": numbers})
+    meanings = chance.choice([{}, {"<*": "limit", "*": 1e12, "": 3.0, "0": "missing"}])
+    texts = {"age": numbers, "sex": ("F", "M"), "sbp": numbers}
+    sample = SampleColumns(texts, chance.choice(["", decimal]), {"age": meanings})
     return sample, b"" if separator == "JSON" else line(columns), lines
 
 

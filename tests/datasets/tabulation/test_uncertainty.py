@@ -5,10 +5,11 @@ import io
 import math
 from itertools import product
 
+import numpy as np
 import pytest
 
 from noria import DataError, NoisyTable, pool_tables
-from noria.datasets.tabulation.estimates import read_answer
+from noria.datasets.tabulation.estimates import estimate_cells, noise_margins, read_answer
 from noria.datasets.tabulation.margins import margin
 from noria.datasets.tabulation.noise import make_noise
 from noria.datasets.tabulation.question import BadTableAnswer, parse_question
@@ -82,6 +83,18 @@ def test_the_interval_of_a_mean_covers_real_noise(people, value, epsilons):
         sum(not cell.count_low <= people * len(epsilons) <= cell.count_high for cell in cells) <= MISSES_MAX
     )
     assert all(cell.count_low > 0 for cell in shown)
+
+
+@pytest.mark.parametrize("people", [1, 15, 25, 30, 40, 60])
+def test_the_means_that_are_shown_of_a_small_cell_are_covered(people):
+    margins = noise_margins(MEANS, [0.5])
+    chance = np.random.default_rng(people)
+    counts = np.arange(margins.presence + 1, 150_000)
+    weights = np.exp(-abs(counts - 1000 * people) / 4000)
+    shown = chance.choice(counts, DRAWS, p=weights / weights.sum())
+    sums = chance.laplace(1000 * people, 4000, DRAWS).astype(int)
+    cells = estimate_cells(MEANS, np.column_stack([shown, sums]).ravel().tolist(), margins)
+    assert sum(cell.mean_high < 200 for cell in cells) <= 70
 
 
 @pytest.mark.long

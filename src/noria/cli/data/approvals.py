@@ -19,9 +19,10 @@ from noria.cli.shared.output import CliOutput, interruptible, json_text, note, w
 from noria.cli.shared.quantities import parse_fuel
 from noria.datasets.arguments import describe_arguments, describe_choices, parse_choices
 from noria.datasets.errors import DataError
-from noria.datasets.owner.approvals import find_script, matching_scripts
+from noria.datasets.owner.approvals import find_script, matching_scripts, replacement_warnings
 from noria.datasets.owner.costs import fuel_limit
-from noria.datasets.owner.database import ANYBODY, Approval, account_names
+from noria.datasets.owner.database import ANYBODY, Approval, Database, account_names
+from noria.datasets.owner.notices import number_notices
 from noria.datasets.owner.offer import published
 from noria.datasets.owner.private_folder import PrivateFolder, find_folders
 from noria.datasets.owner.rules import Rules
@@ -102,7 +103,7 @@ async def approve(
             print(f"{number:4} | {line}")
         _try_on_sample(folder, new, argument or [])
         with closing(folder.database()) as database:
-            _summarise(new, database.rules_in_force(folder.rules), new.script in database.script_names())
+            _summarise(new, database.rules_in_force(folder.rules), database)
             await confirm("Approve it?", yes)
             database.approve(new, decision.author())
             approvals = database.approvals()
@@ -127,6 +128,9 @@ async def _approve_tables(
             await fuel_limit(
                 access, replace(folder.rules, enclave=None), entry.price, None
             )  # Checks the price.
+        with interruptible():
+            for warning in number_notices(folder) + replacement_warnings(new, database.approvals()):
+                warn(warning)
         database.approve(new, decision.author())
         approvals = database.approvals()
     text = (
@@ -160,7 +164,8 @@ def _show_trial(question: dict[str, Any], outcome: Outcome) -> None:
     print(f"on the sample {call} uses {outcome.fuel:,} fuel, and {ending}", flush=True)
 
 
-def _summarise(new: Approval, rules: Rules, is_known: bool) -> None:
+def _summarise(new: Approval, rules: Rules, database: Database) -> None:
+    is_known = new.script in database.script_names()
     size = rules.result_bytes
     length = count_of(size, "byte") if size % 1024 else f"{size >> 10} KiB"
     questions = count_questions(new.choices)
@@ -172,6 +177,8 @@ def _summarise(new: Approval, rules: Rules, is_known: bool) -> None:
     print(rules.describe_review(), flush=True)
     if unchecked := rules.warning():
         warn(unchecked)
+    for warning in replacement_warnings(new, database.approvals()):
+        warn(warning)
 
 
 @command(app, "script", examples=["noria data script cardio risk.py", "noria data script cardio 3f9a1c07"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from asyncio import to_thread
 from pathlib import Path
 from typing import Annotated
@@ -19,7 +20,7 @@ from noria.cli.shared.output import CliOutput, note, warn
 from noria.datasets.hub.views import Published, read_fee
 from noria.datasets.listing import write_listing
 from noria.datasets.owner.costs import covered_fuel
-from noria.datasets.owner.notices import guess_warning, sample_notice
+from noria.datasets.owner.notices import guess_warning, number_notices, sample_notice
 from noria.datasets.owner.offer import close_offer, covers_costs, publish_offer, published, set_price
 from noria.datasets.owner.private_folder import check_simulation, check_tables, create_folder, parent_of
 from noria.datasets.owner.rules import Rules, read_rules
@@ -88,7 +89,8 @@ async def publish(
             warn(f"{wanted.name} keeps its price: `noria data price` changes it")
         in_force = folder.rules_in_force()
         notice = None if known else sample_notice(folder)  # `open_folder` has shown it otherwise.
-        for warning in filter(None, (in_force.warning(), guess_warning(folder, in_force), notice)):
+        numbers = await to_thread(number_notices, folder)
+        for warning in filter(None, (in_force.warning(), guess_warning(folder, in_force), notice, *numbers)):
             warn(warning)
         with writing(output):
             write_listing(output, listing)
@@ -148,16 +150,30 @@ async def _approved_sample(
     """Return the sample of a new data set, if the rules that were checked before its question still hold."""
     if not await covered_fuel(access, wanted, wanted.price):
         raise OperationError(f"the price does not cover the gas of an answer: raise it in {rules}")
-    files = await chosen_sample(data, sample, parent, wanted.name, yes, wanted.person)
+    files = await chosen_sample(data, sample, parent, wanted, yes)
     if wanted.tables:
-        note("checking the records for tables, which takes about 10 s for each 100 MB of CSV")
-        if doubts := await to_thread(check_tables, wanted, list_files(data), files):
-            for doubt in doubts:
-                warn(doubt)
-            await confirm("Publish these records anyway? They can never be corrected", yes)
+        await _approve_records(data, files, wanted, yes)
     if read_rules(rules)[0] != wanted:
         raise OperationError(f"{rules} has changed meanwhile, so nothing was published: run this again")
     return files
+
+
+async def _approve_records(data: Path, sample: dict[str, bytes], rules: Rules, yes: bool) -> None:
+    """Check the records for tables, and let the owner judge the findings."""
+
+    def versions() -> dict[str, int]:
+        return {name: file.stat().st_mtime_ns for name, file in list_files(data).items()}
+
+    note("checking the records for tables, which takes about 10 s for each 100 MB of CSV")
+    checked = versions()
+    findings = await to_thread(check_tables, rules, list_files(data), sample)
+    for warning in findings.warnings:
+        warn(warning)
+    # Release 0.5.0 published despite misreadings, so they stop no command that has no terminal.
+    if findings.doubts or (findings.misreadings and sys.stdin.isatty()):
+        await confirm("Publish anyway? Neither the records nor these rules can ever be corrected", yes)
+    if versions() != checked:
+        raise OperationError(f"{data} has changed meanwhile, so nothing was published: run this again")
 
 
 async def _terms(access: ChainAccess, entry: Published) -> str:

@@ -12,7 +12,7 @@ from noria.cli.data.sample import PersonOption, declared_person
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput, interruptible, note, warn
 from noria.datasets.errors import DataError
-from noria.datasets.owner.notices import dismiss_sample_notice, guess_warning
+from noria.datasets.owner.notices import dismiss_notices, guess_warning, number_notices
 from noria.datasets.owner.rules import SMALLEST_GROUP_MAX
 from noria.datasets.person import check_person
 from noria.datasets.sample import list_files
@@ -40,7 +40,7 @@ async def rules(
     review: Annotated[bool, typer.Option("--review", help="Hold every result for review.")] = False,
     person: PersonOption = None,
     dismiss_notice: Annotated[
-        bool, typer.Option("--dismiss-notice", help="End the notice about an earlier release's sample.")
+        bool, typer.Option("--dismiss-notice", help="End the notices about an earlier release's data set.")
     ] = False,
     decision: DecisionOptions,
     options: OwnerOptions,
@@ -60,9 +60,11 @@ async def rules(
             new = database.tighten(folder.rules, review, smallest_group, decision.author(), declared)
         if guess := guess_warning(folder, new):
             warn(guess)
+        for notice in number_notices(folder, in_detail=True):
+            warn(notice)
     if dismiss_notice:
         with writing(folder.path):
-            dismiss_sample_notice(folder)
+            dismiss_notices(folder)
     if new.person != old.person:
         note("a service of release 0.4.0 or earlier ignores the person: if one is running, restart it")
     if new != old:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import typer
 
@@ -12,6 +13,7 @@ from noria.cli.shared.command import command
 from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.output import CliOutput, note, warn
 from noria.datasets.owner.private_folder import earlier_sample
+from noria.datasets.owner.rules import Rules
 from noria.datasets.person import DeclaredPerson
 from noria.datasets.sample import check_sample, list_files
 from noria.datasets.samples.invention import ROWS, ROWS_MAX, ROWS_MIN, InventedSample, invent_sample
@@ -54,6 +56,10 @@ def sample(
     ] = None,
     rows: Annotated[int, typer.Option(min=ROWS_MIN, max=ROWS_MAX, help="Records in each table.")] = ROWS,
     person: PersonOption = None,
+    decimal: Annotated[
+        Literal[".", ","] | None,
+        typer.Option(help="The decimal mark, if a number such as 1.234 leaves it open."),
+    ] = None,
 ) -> CliOutput:
     """Invent a public sample in the form of your data.
 
@@ -67,7 +73,7 @@ def sample(
     if output.resolve().is_relative_to(data.resolve()):
         raise BadArgument(f"{output} would become part of the data: name an --output outside {data}")
     declared = declared_person(person)
-    invented = _invent(data, rows, declared)
+    invented = _invent(data, rows, declared, dict.fromkeys(list_files(data), decimal or ""))
     with writing(output):
         invented.write(output, as_folder=data.is_dir())
     remember_origin(data, output, declared)
@@ -78,12 +84,12 @@ def sample(
 
 
 async def chosen_sample(
-    data: Path, given: Path | None, parent: Path, name: str, yes: bool, person: DeclaredPerson
+    data: Path, given: Path | None, parent: Path, rules: Rules, yes: bool
 ) -> dict[str, bytes]:
-    """Return the owner's sample, else the one from an earlier try to publish `name`, else a new one."""
+    """Return the owner's sample, else the one from an earlier try to publish, else a new one."""
     if given:
-        return checked_sample(data, given, person)
-    return earlier_sample(parent, name) or await agreed_sample(data, yes, person)
+        return checked_sample(data, given, rules.person)
+    return earlier_sample(parent, rules.name) or await agreed_sample(data, yes, rules)
 
 
 def checked_sample(data: Path, given: Path, person: DeclaredPerson) -> dict[str, bytes]:
@@ -103,17 +109,21 @@ def checked_sample(data: Path, given: Path, person: DeclaredPerson) -> dict[str,
     return files
 
 
-async def agreed_sample(data: Path, yes: bool, person: DeclaredPerson) -> dict[str, bytes]:
+async def agreed_sample(data: Path, yes: bool, rules: Rules) -> dict[str, bytes]:
     """Invent a sample, and return its files once the owner has seen it."""
-    invented = _invent(data, ROWS, person)
+    decimals = {rules.tables.file: rules.tables.decimal} if rules.tables else {}
+    # With tables, researchers learn of one person's odd cell only what the rules say.
+    invented = _invent(data, ROWS, rules.person, decimals, placeholders=rules.tables is None)
     typer.echo("\n".join(preview(invented)), err=True)
     await confirm("Everybody who gets the .dataset file can read this invented sample. Publish it?", yes)
     return invented.files
 
 
-def _invent(data: Path, rows: int, person: DeclaredPerson) -> InventedSample:
+def _invent(
+    data: Path, rows: int, person: DeclaredPerson, decimals: Mapping[str, str], *, placeholders: bool = True
+) -> InventedSample:
     _announce(data)
-    invented = invent_sample(data, rows, person=person)
+    invented = invent_sample(data, rows, person=person, decimals=decimals, placeholders=placeholders)
     for warning in invented.warnings:
         warn(warning)
     return invented

@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from noria._core import Cells
 from noria.datasets.client.inquiry import DataSet
 from noria.datasets.errors import DataError
 from noria.datasets.listing import TableOffer
-from noria.datasets.tables.forms import NumberForm
-from noria.datasets.tabulation.columns import SampleColumns, read_columns
+from noria.datasets.tabulation.columns import SampleColumns, offered_columns
 from noria.datasets.tabulation.counting import exact_integers
 from noria.datasets.tabulation.labels import REST
+from noria.datasets.tabulation.numbers import KINDS, NumberReader
 from noria.datasets.tabulation.question import (
     TABLE_SCRIPT,
     BadQuestion,
@@ -82,8 +83,8 @@ class TableInquiry:
     ) -> NoisyTable:
         listing = data_set.listing
         offer = table_offer(data_set)
-        sample = read_columns(offer.file, listing.sample[offer.file])
-        forms = sample.check(self.question, listing.result_bytes)
+        sample = offered_columns(offer, listing.sample[offer.file])
+        readers = sample.check(self.question, listing.result_bytes)
         with tempfile.TemporaryDirectory() as folder:
             path = Path(folder, Path(offer.file).name)
             path.write_bytes(listing.sample[offer.file])
@@ -93,8 +94,11 @@ class TableInquiry:
                     raise BadQuestion(f"{unseen}: {remedy}")
                 warn(data_set.prefix + unseen)
             integers = exact_integers(self.question, path, sample)
-            for doubt in _doubt_ranges(self.question, path, sample, forms):
+            for doubt in _doubt_ranges(self.question, path, sample):
                 warn(data_set.prefix + doubt)
+        for column, reader in readers.items():
+            for remark in _describe_reading(column, reader, sample.texts[column]):
+                warn(data_set.prefix + remark)
         epsilons = {f"0x{listing.set.hex()}": offer.epsilon}
         return NoisyTable(self.question, tuple(integers), epsilons, is_sample=True)
 
@@ -145,17 +149,36 @@ def _unseen_texts(question: TableQuestion, path: Path, sample: SampleColumns) ->
             )
 
 
+def _describe_reading(column: str, reader: NumberReader, texts: tuple[str, ...]) -> Iterator[str]:
+    """Say what becomes of a column's cells that are no numbers, as far as the rules and the sample show."""
+    if reader.meanings:
+        rules = (
+            f"{KINDS.get(key, repr(key)):.60}: {'the limit' if meaning == 'limit' else meaning}"
+            for key, meaning in reader.meanings.items()
+        )
+        yield f"the owner's rules say how cells of {column!r:.40} count ({'; '.join(rules):.1000})"
+    values = reader.read(Cells([texts]), 0)
+    dropped = [
+        text
+        for text, value in zip(map(str.strip, texts), values, strict=True)
+        if value is None
+        and not reader.is_left_out_on_purpose(text)
+        and reader.kind_of(text) not in reader.meanings
+    ]
+    if dropped:
+        yield f"the sample's {column!r:.40} has {_some(dropped)}, and such cells count as missing"
+
+
 def _some(texts: list[str]) -> str:
     return ", ".join(f"{text!r:.40}" for text in texts[:10]) + (" and more" if len(texts) > 10 else "")
 
 
-def _doubt_ranges(
-    question: TableQuestion, path: Path, sample: SampleColumns, forms: Mapping[str, NumberForm]
-) -> Iterator[str]:
+def _doubt_ranges(question: TableQuestion, path: Path, sample: SampleColumns) -> Iterator[str]:
     """Describe the ranges that fit the sample badly. Such a question spends the budget on a wrong table."""
 
     def numbers(column: str) -> list[float]:
-        return [number for number in map(forms[column].parse, sample.texts[column]) if number is not None]
+        values = sample.readers[column].read(Cells([sample.texts[column]]), 0)
+        return [number for number in values if number is not None]
 
     for grouping in question.by:
         if not grouping.edges:

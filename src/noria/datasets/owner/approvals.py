@@ -38,6 +38,27 @@ def find_script(database: Database, text: str) -> bytes:
     raise DataError(f"no script {text!r:.60} was approved: {f'name one of {known}' if known else 'none was'}")
 
 
+def replacement_warnings(new: Approval, in_force: Iterable[Approval]) -> list[str]:
+    """Say where a new approval leaves its accounts more rights than the owner may expect."""
+    warnings = []
+    for old in in_force:
+        if set(old.accounts).isdisjoint(new.accounts):
+            continue
+        if old.script != new.script:
+            if old.name == new.name:
+                warnings.append(
+                    f"an earlier version of {old.name} stays approved: `noria data revoke` with its hash, "
+                    f"{old.script.hex()[:8]}, ends that"
+                )
+        elif old.runs is not None and new.runs is None:
+            warnings.append(
+                f"this lifts the earlier limit of --runs {old.runs}: repeat that option to keep it"
+            )
+        elif old.runs is not None and old.used:
+            warnings.append(f"the runs count from zero again, after {old.used} under the earlier approval")
+    return list(dict.fromkeys(warnings))
+
+
 def mixed_list_warnings(approvals: Iterable[Approval]) -> list[str]:
     """Warn of lists such as ``06380,65937``, which earlier releases approved. This quotes no value."""
     return [

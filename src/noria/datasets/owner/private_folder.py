@@ -23,8 +23,8 @@ from noria.datasets.owner.database import Database
 from noria.datasets.owner.rules import Rules, read_rules
 from noria.datasets.running import data_hash, read_folder
 from noria.datasets.sample import list_files
-from noria.datasets.tabulation.columns import read_columns
-from noria.datasets.tabulation.fitness import check_records, check_sample_rows
+from noria.datasets.tabulation.columns import offered_columns
+from noria.datasets.tabulation.fitness import RecordFindings, check_records, check_sample_rows
 from noria.primitives.disk.file_lock import try_lock
 from noria.primitives.disk.files import PRIVATE, atomic_file, sync_folder
 from noria.primitives.types import Address, Hash32
@@ -35,6 +35,8 @@ _SECRETS = "secrets.json"
 _RULES = "rules.toml"
 NO_SAMPLE_NOTICE = "no-sample-notice"
 """An empty file. Folders from releases up to 0.4.0, whose samples could show records, lack it."""
+NO_NUMBER_NOTICE = "no-number-notice"
+"""An empty file. Folders from release 0.5.0, which did not report unreadable numbers, lack it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,20 +113,20 @@ def check_simulation(rules: Rules, chain: bytes, node: str | None) -> None:
         )
 
 
-def check_tables(rules: Rules, files: dict[str, Path], sample: dict[str, bytes]) -> list[str]:
-    """Return warnings about the file of any tables, or raise `DataError` if it is missing or unfit."""
+def check_tables(rules: Rules, files: dict[str, Path], sample: dict[str, bytes]) -> RecordFindings:
+    """Return findings about the file of any tables, or raise `DataError` if it is missing or unfit."""
     if rules.tables is None:
-        return []
+        return RecordFindings([], [])
     name = rules.tables.file
     if name not in files or name not in sample:
         names = ", ".join(sorted(files.keys() & sample.keys())[:10])
         raise DataError(
             f"the data or its sample lacks the file {name!r:.80} of [tables]: name one of {names}"
         )
-    columns = read_columns(name, sample[name])
-    warnings = check_records(files[name], columns, rules.person or None)
+    columns = offered_columns(rules.tables, sample[name])
+    findings = check_records(files[name], columns, rules.person or None)
     check_sample_rows(sample[name], columns)
-    return warnings
+    return findings
 
 
 def parent_of(chain: bytes | None) -> Path:
@@ -184,6 +186,8 @@ def create_folder(
             if old is None:
                 _write(partial, _RULES, text)
                 _write(partial, NO_SAMPLE_NOTICE, b"")
+                if rules.tables:
+                    _write(partial, NO_NUMBER_NOTICE, b"")
                 secrets = [value.hex() for value in (chain, owner, digest, new_key(), salt)]
                 _write(partial, _SECRETS, json.dumps(secrets).encode())
                 partial.rename(path)

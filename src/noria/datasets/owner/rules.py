@@ -9,9 +9,19 @@ from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from noria.datasets.envelopes import RESULT_BYTES_MAX
 from noria.datasets.errors import DataError
-from noria.datasets.listing import BUDGET_MAX, BUDGET_MIN, NAME, QUESTIONS_MAX, TableOffer
+from noria.datasets.listing import (
+    BUDGET_MAX,
+    BUDGET_MIN,
+    NAME,
+    OTHER_TEXT,
+    QUESTIONS_MAX,
+    CellMeaning,
+    TableOffer,
+)
 from noria.datasets.person import DeclaredPerson
 from noria.datasets.tabulation.question import INTEGER_BYTES
 from noria.market.enclaves.rule import FILE_BYTES_MAX, EnclaveRule
@@ -179,7 +189,23 @@ def _tables(table: object) -> TableOffer | None:
             f"[tables] needs the number of questions that share the budget, from 1 to {QUESTIONS_MAX} "
             "without quotes: write questions = 4"
         )
-    return TableOffer(file, budget, questions)
+    decimal = table.get("decimal", "")
+    if decimal not in ("", ".", ","):
+        raise ValueError('decimal must be the mark before a fraction: write decimal = "," or decimal = "."')
+    return TableOffer(file, budget, questions, decimal, _values(table.get("values", {})))
+
+
+def _values(table: object) -> dict[str, dict[str, CellMeaning]]:
+    try:
+        values = msgspec.convert(table, dict[str, dict[str, CellMeaning]])
+    except msgspec.ValidationError:
+        raise ValueError(
+            '[tables.values] must follow the keys of [tables], and give each cell a number, "limit" or '
+            '"missing": write lines such as crp."<5" = 2.5'
+        ) from None
+    if any(meanings.get(OTHER_TEXT) == "limit" for meanings in values.values()):
+        raise ValueError(f'"{OTHER_TEXT}" stands for texts without a limit: give it a number or "missing"')
+    return values
 
 
 def _person(value: object) -> DeclaredPerson:

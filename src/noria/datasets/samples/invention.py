@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import tempfile
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -12,11 +13,12 @@ from noria.client.files.spellings import taken_for
 from noria.datasets.errors import BadSample, DataError
 from noria.datasets.person import DeclaredPerson, check_person, describe_table
 from noria.datasets.sample import check_sample, list_files
-from noria.datasets.samples.excerpt import TableExcerpt, placed_blocks
-from noria.datasets.samples.people import PersonGrouping, doubt_headers
+from noria.datasets.samples.excerpt import TableExcerpt, placed_blocks, spread
+from noria.datasets.samples.people import GROUP, PersonGrouping, doubt_headers
 from noria.datasets.samples.values import ColumnInventor, count_digits
 from noria.datasets.samples.writing import InventedTable, can_write, write_file
 from noria.datasets.tables.formats import refuse_unreadable
+from noria.datasets.tables.forms import form_of, shown_mark
 from noria.datasets.tables.reading import read_tables
 from noria.datasets.tables.table import UnknownFormat
 
@@ -56,12 +58,21 @@ class InventedSample:
 
 
 def invent_sample(
-    data: Path, rows: int = ROWS, seed: int | None = None, *, person: DeclaredPerson = None
+    data: Path,
+    rows: int = ROWS,
+    seed: int | None = None,
+    *,
+    person: DeclaredPerson = None,
+    decimals: Mapping[str, str] | None = None,
+    placeholders: bool = True,
 ) -> InventedSample:
     """Invent `rows` records for each table of a file or folder.
 
     The sample is drawn once, and is not searched for rows that resemble records by chance. To draw again
     after such a find would avoid the records, and the gaps would show them.
+
+    `decimals` has the declared decimal marks by file name. Without `placeholders`, the sample does not show
+    whether a column of numbers or dates has rare strings.
 
     Raises
     ------
@@ -82,7 +93,7 @@ def invent_sample(
     inventor = _TableInventor(people, rows, random.SystemRandom() if seed is None else random.Random(seed))
     tables: dict[str, list[InventedTable]] = {name: [] for name in files}
     for name, excerpt in sources:
-        tables[name].append(inventor.invent(excerpt))
+        tables[name].append(inventor.invent(excerpt, (decimals or {}).get(name, ""), placeholders))
         warnings += _doubts(name, excerpt)
         if excerpt in people:
             warnings += people[excerpt].warnings(describe_table(name, excerpt.table))
@@ -120,17 +131,22 @@ class _TableInventor:
         self._random = generator
         self._numbers: dict[str, list[str] | None] = {}
 
-    def invent(self, excerpt: TableExcerpt) -> InventedTable:
+    def invent(self, excerpt: TableExcerpt, decimal: str, placeholders: bool) -> InventedTable:
+        if not decimal and excerpt.table.layout.separator:
+            # A whole group must prove the mark, so that one odd cell does not change the other columns.
+            decimal = shown_mark(zip(excerpt.columns, excerpt.forms, strict=True), GROUP)
         columns = []
         for index, name in enumerate(excerpt.table.columns if excerpt.places else ()):
             people = self._people[excerpt]
             form = excerpt.forms[index]
+            if decimal and form.kind == "number":
+                form = form_of(spread(excerpt.columns[index]), decimal)
             inventor = ColumnInventor(people.holdings(index), form, people.shared(index), self._random)
             numbers = None
             if people.has_numbers(index):
                 numbers = self._numbers.get(name) or inventor.invent_numbers(self._rows, self._digits(name))
                 self._numbers[name] = numbers
-            columns.append(inventor.invent(self._rows, numbers))
+            columns.append(inventor.invent(self._rows, numbers, placeholders=placeholders))
         rows = list(map(list, zip(*(column.cells for column in columns), strict=True)))
         return InventedTable(excerpt.table, rows, columns, excerpt.share)
 

@@ -93,7 +93,9 @@ class ColumnInventor:
             alphabets = _alphabets(self._rare)
             self._draw = lambda: "".join(map(generator.choice, alphabets))
 
-    def invent(self, rows: int, numbers: list[str] | None = None) -> InventedColumn:
+    def invent(
+        self, rows: int, numbers: list[str] | None = None, *, placeholders: bool = True
+    ) -> InventedColumn:
         """Return the column. A column of people takes their `numbers`, one for each row."""
         known = self._shared | self._blanks
         drawn = self._random.choices([None, *known], [self._draws, *known.values()], k=rows)
@@ -105,7 +107,7 @@ class ColumnInventor:
         categories = (
             sorted(self._shared, key=self._shared.__getitem__, reverse=True) if has_categories else []
         )
-        placeholder = [PLACEHOLDER_TEXT] if self._has_placeholder else []
+        placeholder = [PLACEHOLDER_TEXT] if placeholders and self._has_placeholder else []
         # Half of the rows stay as drawn, so that frequent values remain frequent.
         required = [*self._blanks, *placeholder, *categories][: rows // 2]
         for row, cell in zip(self._random.sample(range(rows), len(required)), required, strict=True):

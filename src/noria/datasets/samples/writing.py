@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import math
 import zipfile
 from contextlib import suppress
 from dataclasses import dataclass
@@ -113,9 +114,14 @@ def _workbook(tables: list[InventedTable]) -> bytes:
             sheet.append([name or None for name in table.columns])
         for row in invented.rows:
             sheet.append(_typed(table, row))
-        for cell in (cell for row in sheet.iter_rows() for cell in row if cell.data_type == "f"):
-            # openpyxl would save a string that begins with "=" as a formula.
-            cell.data_type = "s"
+        for cell in (cell for row in sheet.iter_rows() for cell in row):
+            if cell.data_type == "f":
+                # openpyxl would save a string that begins with "=" as a formula.
+                cell.data_type = "s"
+            elif isinstance(cell.value, float):
+                # It would also save 12.0 as 12, which a script then reads as an integer.
+                cell.value = repr(cell.value)
+                cell.data_type = "n"
     book.save(stream := io.BytesIO())
     return stream.getvalue()
 
@@ -128,5 +134,7 @@ def _typed(table: StreamedTable, row: list[str]) -> list[object]:
 def _value(cell: str) -> object:
     for read in (int, float, datetime.fromisoformat, {"True": True, "False": False, "": None}.__getitem__):
         with suppress(ValueError, KeyError):
-            return read(cell)
+            value = read(cell)
+            # Neither a workbook nor JSON has a number for NaN or infinity.
+            return cell if isinstance(value, float) and not math.isfinite(value) else value
     return cell

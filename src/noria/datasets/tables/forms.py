@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import cache
 from itertools import islice
@@ -93,6 +93,15 @@ class NumberForm(CellForm):
         sign = found["sign"].replace("−", "-")
         return float(f"{sign}{whole}.{found['fraction'] or 0}{found['exponent'] or ''}")
 
+    def with_other_mark(self) -> NumberForm:
+        """Return the form that takes the point for the comma, and the reverse."""
+        thousands = self.decimal if self.thousands in ("", ".", ",") else self.thousands
+        return replace(self, decimal=other_mark(self.decimal), thousands=thousands)
+
+    def proves_mark(self, text: str) -> bool:
+        """Return whether a cell is a number only with this decimal mark, as 1.5 is, and 1.500 is not."""
+        return self.parse(text) is not None and self.with_other_mark().parse(text) is None
+
     def count_decimals(self, text: str) -> int:
         """Return how many decimals a cell is written with."""
         found = _number(self.decimal, self.thousands).fullmatch(text)
@@ -167,12 +176,28 @@ class DateForm(CellForm):
         return f"dates like {self.write(datetime(1999, 12, 31, 23, 59, 59))}"
 
 
-def form_of(cells: Iterable[str]) -> CellForm:
-    """Return the form of most of these cells."""
+def other_mark(decimal: str) -> str:
+    """Return the comma for the point, and the point for the comma."""
+    return "," if decimal == "." else "."
+
+
+def shown_mark(columns: Iterable[tuple[Sequence[str], CellForm]], cells_min: int = 1) -> str:
+    """Return the decimal mark that `cells_min` cells of a column prove; empty if there is none, or two."""
+    marks = set()
+    for cells, form in columns:
+        if isinstance(form, NumberForm) and (form.most or form.thousands):
+            proofs = list(islice(filter(form.proves_mark, cells), cells_min))
+            if len(proofs) == cells_min:
+                marks.add(form.decimal)
+    return marks.pop() if len(marks) == 1 else ""
+
+
+def form_of(cells: Iterable[str], decimal: str = "") -> CellForm:
+    """Return the form of most of these cells. The file's `decimal` mark decides if both marks fit."""
     texts = list(islice((text for text in dict.fromkeys(cells) if not is_missing(text)), CELLS_MAX))
     if not texts:
         return CellForm("empty")
-    return _date_form(texts) or _number_form(texts) or CellForm("text")
+    return _date_form(texts) or _number_form(texts, decimal) or CellForm("text")
 
 
 def shape_of(text: str) -> str:
@@ -193,10 +218,10 @@ def _number(decimal: str, thousands: str) -> re.Pattern[str]:
     )
 
 
-def _number_form(texts: list[str]) -> NumberForm | None:
+def _number_form(texts: list[str], preferred: str) -> NumberForm | None:
     best: list[re.Match[str]] = []
     decimal, thousands = _MARKS[0]
-    for marks in _MARKS:
+    for marks in sorted(_MARKS, key=lambda marks: marks[0] != preferred):
         matches = list(filter(None, map(_number(*marks).fullmatch, texts)))
         if len(matches) > len(best):
             best = matches

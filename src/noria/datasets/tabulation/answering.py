@@ -21,7 +21,7 @@ from noria.datasets.owner.database import Database, Entry, NotAllowed
 from noria.datasets.owner.private_folder import PrivateFolder
 from noria.datasets.tabulation.audit import BudgetAudit
 from noria.datasets.tabulation.budget import TableBudget
-from noria.datasets.tabulation.columns import read_columns
+from noria.datasets.tabulation.columns import offered_columns
 from noria.datasets.tabulation.counting import exact_integers
 from noria.datasets.tabulation.noise import make_noise
 from noria.datasets.tabulation.question import BadQuestion, TableQuestion, encode_answer, parse_question
@@ -55,7 +55,7 @@ class Tabulator:
         self._offer = offer
         self._clock = clock
         self._result_bytes = folder.rules.result_bytes
-        self._columns = read_columns(offer.file, (folder.path / "sample" / offer.file).read_bytes())
+        self._columns = offered_columns(offer, (folder.path / "sample" / offer.file).read_bytes())
         self._budget = TableBudget(database, offer)
         self._audit = BudgetAudit(folder, database, access, self._budget)
         self._subject: Entry | None = None

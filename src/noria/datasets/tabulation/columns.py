@@ -5,13 +5,16 @@ from __future__ import annotations
 import tempfile
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
 from noria.datasets.errors import DataError
-from noria.datasets.tables.forms import NumberForm, form_of
+from noria.datasets.listing import CellMeaning, TableOffer
+from noria.datasets.tables.forms import form_of, shown_mark
 from noria.datasets.tables.reading import read_tables
+from noria.datasets.tabulation.numbers import NumberReader, choose_reader
 from noria.datasets.tabulation.question import BadQuestion, TableQuestion
 from noria.datasets.tabulation.rows import plain
 
@@ -19,24 +22,36 @@ TEXT_BYTES_MAX: Final = 64 << 20
 """The most text of an unpacked sample, with eight bytes for each cell, as `publish` allows it."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class SampleColumns:
     """The columns of the public sample, each with its different strings in their order and as written.
 
-    A column whose name occurs twice has no entry.
+    A column whose name occurs twice has no entry. `decimal` and `values` are those of the `TableOffer`.
     """
 
     texts: Mapping[str, tuple[str, ...]]
+    decimal: str = ""
+    values: Mapping[str, Mapping[str, CellMeaning]] = field(default_factory=dict)
 
-    def check(self, question: TableQuestion, result_bytes: int) -> dict[str, NumberForm]:
-        """Return how each column with edges or a mean writes its numbers, or raise `BadQuestion`."""
+    @cached_property
+    def readers(self) -> dict[str, NumberReader]:
+        """The reader of each column that can have edges or a mean."""
+        shown = shown_mark((texts, form_of(texts)) for texts in self.texts.values())
+        return {
+            column: reader
+            for column, texts in self.texts.items()
+            if (reader := choose_reader(texts, self.values.get(column, {}), self.decimal, shown))
+        }
+
+    def check(self, question: TableQuestion, result_bytes: int) -> dict[str, NumberReader]:
+        """Return the reader of each column with edges or a mean, or raise `BadQuestion`."""
         question.check_size(result_bytes)
         for grouping in question.by:
             self._texts_of(grouping.column)
         numeric = [grouping.column for grouping in question.by if grouping.edges]
         if question.mean:
             numeric.append(question.mean.column)
-        return {column: self._number_form(column) for column in numeric}
+        return {column: self._reader(column) for column in numeric}
 
     def _texts_of(self, column: str) -> tuple[str, ...]:
         if column not in self.texts:
@@ -44,14 +59,23 @@ class SampleColumns:
             raise BadQuestion(f"the sample has no column {column!a:.40}, or has it twice: use one of {names}")
         return self.texts[column]
 
-    def _number_form(self, column: str) -> NumberForm:
-        form = form_of(self._texts_of(column))
-        if not isinstance(form, NumberForm):
+    def _reader(self, column: str) -> NumberReader:
+        if column not in self.readers:
+            form = form_of(self._texts_of(column))
             raise BadQuestion(
                 f"the sample's column {column!a:.40} holds {form.describe()}, and edges and means need "
                 "numbers: group by its texts, or use another column"
             )
-        return form
+        return self.readers[column]
+
+
+def offered_columns(offer: TableOffer, content: bytes) -> SampleColumns:
+    """Read the sample's file for tables, with the owner's declarations, or raise `DataError`."""
+    texts = read_columns(offer.file, content).texts
+    values = {plain(column): offer.values[column] for column in sorted(offer.values)}
+    if unknown := values.keys() - texts.keys():
+        raise DataError(f"the sample has no column {min(unknown)!a:.40}: correct it in [tables.values]")
+    return SampleColumns(texts, offer.decimal, values)
 
 
 def read_columns(name: str, content: bytes) -> SampleColumns:

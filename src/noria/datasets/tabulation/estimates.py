@@ -8,10 +8,15 @@ count's interval is its margin. The true scaled mean u = S / C lies within ±1, 
 Y is symmetric with one peak, so |Y - uX| ≤ t + 1 is at least as likely as |Y - X| ≤ t. The 1 is for a uX
 between two integers. The mean's margin is therefore that of twice as many draws, divided by the noisy count.
 This is Fieller's construction for a ratio. It holds for cells of any size.
+
+But a mean is shown only above a threshold, which a smaller cell passes only with a large X. Among the shown
+means of such a cell, that margin would miss too often. X is log-concave, so at most 5 % of these counts pass
+the threshold by more than the count's margin. Up to there, the interval is therefore the whole range.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise, product
@@ -78,6 +83,11 @@ class NoiseMargins:
     ratio: int
     presence: int
 
+    @property
+    def informative(self) -> int:
+        """The count above which a mean's interval is narrower than its range."""
+        return self.presence + self.count
+
 
 def noise_margins(question: TableQuestion, epsilons: Sequence[float]) -> NoiseMargins:
     """Return the margins for the sum of one answer at each epsilon."""
@@ -112,7 +122,8 @@ def estimate_cells(
         high = (centre + margins.count) // weight
         mean: tuple[float, ...] = ()
         if question.mean and count > (0 if is_exact else margins.presence):
-            mean = _mean(question.mean, total / count, margins.ratio / count)
+            error = margins.ratio / count if count > margins.informative else math.inf
+            mean = _mean(question.mean, total / count, error)
         named = dict(zip(columns, levels, strict=True))
         cells.append(TableCell(named, round(count / weight), low, high, *mean))
     return tuple(cells)

@@ -6,40 +6,48 @@ at which Noria can say that a table would be wrong.
 
 from __future__ import annotations
 
-import math
 import re
 import sqlite3
 import tempfile
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from unicodedata import normalize
 
 from noria._core import Cells
-from noria.datasets.tables.forms import NumberForm, form_of, is_missing
+from noria.datasets.tables.forms import is_missing
 from noria.datasets.tabulation.columns import SampleColumns
 from noria.datasets.tabulation.doubts import MiscountDetector
+from noria.datasets.tabulation.number_checks import Misreading, NumberColumnCheck, check_decimal_mark
 from noria.datasets.tabulation.rows import RecordRows, UnfitRecords, open_rows, plain
 
-_NUMBER_LIKE: Final = re.compile(r"[-+−(\s€$£¥'.,]*\d[\d.,'’\s]*(?:[eE][-+]?\d\d?)?[-)%‰€$£¥\s]*")
-"""A number with any marks, also as accountants write negative ones."""
 _SUMMARY: Final = re.compile(
     r"(?:grand |sub-?)?(?:totals?|totaal|totale|sum|summe|somme|gesamt|insgesamt|mean|average)\W*",
     re.IGNORECASE,
 )
 _PADDED_QUOTES: Final = re.compile(r'\s+".*"\s*')
 _WHOLE_NUMBER: Final = re.compile(r"0*(\d+?)(?:[.,]0+)?")
-_TERMS_MIN: Final = 3
-"""With fewer terms, a value too often equals the sum of the others by chance."""
 
 
-def check_records(path: Path, sample: SampleColumns, person: str | None) -> list[str]:
+@dataclass(frozen=True, slots=True)
+class RecordFindings:
+    """What the owner should judge: `doubts` need a look at the records, and `misreadings` a rule."""
+
+    doubts: list[str]
+    misreadings: list[Misreading]
+
+    @property
+    def warnings(self) -> list[str]:
+        """The messages of both."""
+        return self.doubts + [each.message for each in self.misreadings]
+
+
+def check_records(path: Path, sample: SampleColumns, person: str | None) -> RecordFindings:
     """Raise `UnfitRecords` unless a file holds one table, with one row for each person and clear numbers.
 
     `person` is the column that identifies a person, or None if each row is another person. The people are
-    sorted in a temporary file, so the memory does not grow with their number. The result is the warnings
-    that the owner should judge before publishing.
+    sorted in a temporary file, so the memory does not grow with their number.
     """
     with open_rows(path, list(sample.texts)) as rows, closing(sqlite3.connect("")) as people:
         try:
@@ -62,9 +70,13 @@ def check_sample_rows(content: bytes, sample: SampleColumns) -> None:
 
 def _check_rows(
     rows: RecordRows, sample: SampleColumns, person: str | None, people: sqlite3.Connection
-) -> list[str]:
+) -> RecordFindings:
     _refuse_padded_quotes(sample)
-    columns = _number_columns(sample, rows, person)
+    columns = [
+        NumberColumnCheck(name, rows.positions[name], reader)
+        for name, reader in sample.readers.items()
+        if name != plain(person or "")
+    ]
     identifying = None if person is None else _person_position(rows, person)
     labelling = min(rows.positions.values(), default=0) if identifying is None else identifying
     doubts = MiscountDetector(sample, rows, labelling)
@@ -94,9 +106,11 @@ def _check_rows(
             f"the rows {repeated[0]:,} and {repeated[1]:,} have the same person, and the noise hides "
             "only one row: keep one row for each person"
         )
+    findings = RecordFindings(doubts.warnings, list(check_decimal_mark(columns, sample, rows.separator)))
     for column in columns:
-        column.finish(last_row)
-    return doubts.warnings + [warning for column in columns if (warning := column.warning())]
+        findings.doubts.extend(column.finish(last_row))
+        findings.misreadings.extend(column.misreadings())
+    return findings
 
 
 def _refuse_padded_quotes(sample: SampleColumns) -> None:
@@ -137,121 +151,3 @@ def _refuse_summaries(
                 f"row {first_row + row:,} is labelled as a total or a mean: remove it, or give the table a "
                 "column that identifies each person, and declare that"
             )
-
-
-@dataclass(slots=True)
-class _NumberColumn:
-    """The running totals that check one numeric column of the records. `terms` counts its non-zero numbers.
-
-    `needs_whole` is set where the sample has only whole numbers, and so leaves open what a point means.
-    """
-
-    name: str
-    position: int
-    form: NumberForm
-    needs_whole: bool = False
-    numbers: int = 0
-    others: int = 0
-    total: float = 0.0
-    terms: int = 0
-    lowest: float = math.inf
-    highest: float = 0.0
-    highest_row: int = 0
-    last: float | None = None
-
-    def add(self, cells: Cells, filled: list[int], first_row: int) -> None:
-        """Refuse a number that the sample's form does not read, since tables would take it as missing."""
-        values = cells.numbers(self.position, self.form)
-        numbers = [value for value in values if value is not None]
-        if len(numbers) < len(filled):
-            texts = cells.column(self.position)
-            for row in filled:
-                if values[row] is None and not is_missing(texts[row]):
-                    self.others += 1
-                    text = normalize("NFKC", texts[row])  # Full-width digits become plain ones.
-                    if _NUMBER_LIKE.fullmatch(text) or self.form.parse(text) is not None:
-                        raise self._other_form(first_row + row)
-        if self.needs_whole and not all(map(float.is_integer, numbers)):
-            raise self._other_form(
-                first_row + next(n for n, value in enumerate(values) if value and value % 1)
-            )
-        self.numbers += len(numbers)
-        self.total += sum(numbers)
-        self.terms += len(numbers) - numbers.count(0.0)
-        self.lowest = min(self.lowest, min(numbers, default=math.inf))
-        if (highest := max(numbers, default=0.0)) > self.highest:
-            self.highest = highest
-            self.highest_row = first_row + values.index(highest)
-        self.last = values[filled[-1]] if filled else self.last
-
-    def _other_form(self, row: int) -> UnfitRecords:
-        return UnfitRecords(
-            f"row {row:,} writes {self.name!a:.40} with other marks or another unit than the sample, "
-            f"which has {self.form.describe()}: write the column's numbers in one way in both"
-        )
-
-    def finish(self, last_row: int) -> None:
-        """Refuse a column that is mostly text, and a last row that holds the column's sum."""
-        if self.others > self.numbers:
-            raise UnfitRecords(
-                f"most values of {self.name!a:.40} are no numbers, but the sample has "
-                f"{self.form.describe()}: write the column in one way in both"
-            )
-        if self.last and self._is_sum(self.last):
-            raise UnfitRecords(
-                f"row {last_row:,} holds the sum of {self.name!a:.40}: remove it, or move it up if it is a "
-                "person's row"
-            )
-
-    def warning(self) -> str | None:
-        """Return a warning if the column has no number, or if any row holds its sum."""
-        if not self.numbers:
-            return f"no record has a value of {self.name!a:.40}, but the sample has: check the column"
-        if self._is_sum(self.highest):
-            return (
-                f"row {self.highest_row:,} holds the sum of {self.name!a:.40}: remove it unless it is a "
-                "person's row"
-            )
-        return None
-
-    def _is_sum(self, value: float) -> bool:
-        # With negative terms, a sum can be as small as any one value.
-        is_telling = self.terms > _TERMS_MIN and self.lowest >= 0
-        # A value that is the sum of all others makes up half of the column's total.
-        return is_telling and math.isclose(2 * value, self.total, rel_tol=1e-6)
-
-
-def _number_columns(sample: SampleColumns, rows: RecordRows, person: str | None) -> list[_NumberColumn]:
-    """Return the sample's columns of numbers, unless one can be read in two ways."""
-    forms = {name: form_of(texts) for name, texts in sample.texts.items() if name != plain(person or "")}
-    columns = [
-        _NumberColumn(name, rows.positions[name], form)
-        for name, form in forms.items()
-        if isinstance(form, NumberForm)
-    ]
-    # In a format with typed values, and in a comma-separated file, 1.234 is a fraction, unless some column
-    # has a decimal comma. With another separator, such as a semicolon, the point may mark thousands.
-    has_points = rows.separator in ("", ",") and all(each.form.decimal == "." for each in columns)
-    for column in columns:
-        form = column.form
-        if not rows.separator and form.thousands == ".":
-            raise UnfitRecords(f"it stores numbers of {column.name!a:.40} as text: store them as numbers")
-        # `form_of` first tries a decimal point, without and then with commas for thousands, and chooses other
-        # marks only if they read more of the cells. So the sample has proved a decimal comma or another
-        # thousands mark, and such a column needs no test. The first two forms also win a tie, and may be a
-        # wrong guess: 1,234 is always tested, and 1.234 is tested unless `has_points` settles its meaning.
-        if form.decimal == "," or form.thousands not in ("", ",") or (has_points and not form.thousands):
-            continue
-        # `most` is the highest number of decimals in the sample's column.
-        column.needs_whole = not form.most and not form.thousands
-        cells = Cells([sample.texts[column.name]])
-        ours = cells.numbers(0, form)
-        theirs = cells.numbers(0, replace(form, decimal=",", thousands="."))
-        # The other convention reads at least as many of the sample's cells, and gives other numbers.
-        if ours != theirs and theirs.count(None) <= ours.count(None):
-            raise UnfitRecords(
-                f"a number such as 1{form.thousands or '.'}234 in {column.name!a:.40} may be a thousand or "
-                "a fraction: save the data and the sample with commas between cells, decimal points, and "
-                "no thousands marks"
-            )
-    return columns

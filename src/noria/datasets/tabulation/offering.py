@@ -92,6 +92,11 @@ def announce_tables(rules: Rules, parent: Path | None) -> list[str]:
         "after all of them, a reader who knows every other record guesses at best "
         f"{guess:.{0 if guess < 99 else 3}f} % of the time whether somebody is included; a coin gets 50 %",
     ]
+    if offer.values:
+        lines.append(
+            "researchers can read [tables.values]: list only what your codebook allows, and no text that "
+            "could show that a certain person is included"
+        )
     # With `enclave`, scripts run in a miner's trusted hardware. With `review`, their results wait until the
     # owner releases them. Tables obey neither rule, which the owner might not expect.
     if rules.enclave or rules.review:

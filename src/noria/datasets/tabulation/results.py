@@ -90,6 +90,7 @@ class NoisyTable:
             lines += [
                 f"It moves a mean of 100 people by up to {error:.3g}, and that of more people by less.",
                 f"An answer has a mean only from a count of about {margins.presence / WEIGHT:,.0f}.",
+                f"Up to about {margins.informative / WEIGHT:,.0f}, its interval is the whole range.",
                 f"Values are clipped to [{mean.low}, {mean.high}]. People without one are not counted.",
             ]
         lines.append("The intervals cover the noise only, and no sampling error.")

@@ -1,0 +1,211 @@
+"""Compare how tables would read a file's numbers with what all its records show.
+
+The findings go only to the owner, and quote no record. They never change how a cell is read: only the owner's
+declarations in the rules do.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from noria._core import Cells
+from noria.datasets.listing import OTHER_TEXT
+from noria.datasets.tabulation.columns import SampleColumns
+from noria.datasets.tabulation.numbers import KINDS, NumberReader
+from noria.datasets.tabulation.rows import UnfitRecords
+from noria.primitives.formatting import count_of
+
+_TERMS_MIN: Final = 3
+"""With fewer terms, a value too often equals the sum of the others by chance."""
+_CODES: Final = frozenset((-9999.0, -999.0, -99.0, -9.0, 99.0, 999.0, 9999.0, 99999.0))
+"""The usual numbers for a missing answer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Misreading:
+    """A column whose cells tables may drop or misread. The `message` names the rule that settles it."""
+
+    column: str
+    message: str
+
+
+@dataclass(slots=True)
+class NumberColumnCheck:
+    """The running totals that check one numeric column of the records.
+
+    Attributes
+    ----------
+    terms
+        How many of its numbers are not zero.
+    unreadable, first_rows
+        For each of `KINDS` that the rules leave open, the number of cells and the row of the first.
+    proves_mark, ambiguous_row
+        Whether some cell is a number only with the reader's decimal mark, and the first row that has another
+        number with the other mark.
+    code_rows, ordinary
+        The first row of each of `_CODES`, and the least and the greatest of all other numbers.
+    """
+
+    name: str
+    position: int
+    reader: NumberReader
+    numbers: int = 0
+    total: float = 0.0
+    terms: int = 0
+    lowest: float = math.inf
+    highest: float = 0.0
+    highest_row: int = 0
+    last: float | None = None
+    unreadable: Counter[str] = field(default_factory=Counter)
+    first_rows: dict[str, int] = field(default_factory=dict)
+    proves_mark: bool = False
+    ambiguous_row: int = 0
+    has_fractions: bool = False
+    code_rows: dict[float, int] = field(default_factory=dict)
+    ordinary: tuple[float, ...] = ()
+
+    def add(self, cells: Cells, filled: list[int], first_row: int) -> None:
+        """Look at a block. Refuse a number in another form, since tables would take it as missing."""
+        values = self.reader.read(cells, self.position)
+        numbers = [value for value in values if value is not None]
+        if len(numbers) < len(filled):
+            texts = cells.column(self.position)
+            gaps = [row for row in filled if values[row] is None]
+            first_rows = {texts[row]: first_row + row for row in reversed(gaps)}
+            for text, count in Counter(texts[row] for row in gaps).items():
+                if not self.reader.is_left_out_on_purpose(text.strip()):
+                    self._note_unreadable(text.strip(), count, first_rows[text])
+        self._compare_marks(cells, values, first_row)
+        different = set(numbers)
+        for code in different & _CODES:
+            self.code_rows.setdefault(code, first_row + values.index(code))
+        if ordinary := [*(different - _CODES), *self.ordinary]:
+            self.ordinary = min(ordinary), max(ordinary)
+        self.has_fractions = self.has_fractions or not all(map(float.is_integer, different))
+        self.numbers += len(numbers)
+        self.total += sum(numbers)
+        self.terms += len(numbers) - numbers.count(0.0)
+        self.lowest = min(self.lowest, min(different, default=math.inf))
+        if (highest := max(different, default=0.0)) > self.highest:
+            self.highest = highest
+            self.highest_row = first_row + values.index(highest)
+        self.last = values[filled[-1]] if filled else self.last
+
+    def _note_unreadable(self, text: str, count: int, row: int) -> None:
+        form = self.reader.form
+        if self.reader.has_other_form(text):
+            raise UnfitRecords(
+                f"row {row:,} writes {self.name!a:.40} with other marks or another unit than the sample, "
+                f"which has {form.describe()}: write the column's numbers in one way in both, or declare "
+                "decimal in [tables], or the cell in [tables.values]"
+            )
+        if (kind := self.reader.kind_of(text)) not in self.reader.meanings:
+            self.unreadable[kind] += count
+            self.first_rows.setdefault(kind, row)
+
+    def _compare_marks(self, cells: Cells, values: list[float | None], first_row: int) -> None:
+        if self.proves_mark and self.ambiguous_row:
+            return
+        others = self.reader.with_other_mark().read(cells, self.position)
+        if others == values:
+            return
+        for row, (ours, theirs) in enumerate(zip(values, others, strict=True), first_row):
+            if ours is None or ours == theirs:
+                continue
+            if theirs is None:
+                self.proves_mark = True
+            elif not self.ambiguous_row:
+                self.ambiguous_row = row
+
+    def finish(self, last_row: int) -> list[str]:
+        """Refuse a column that is mostly text, or whose sum is its last row. Return lesser doubts."""
+        if self.reader.is_boolean:
+            return []  # Questions can still group by its texts.
+        if self.unreadable.total() > self.numbers:
+            raise UnfitRecords(
+                f"most values of {self.name!a:.40} are no numbers, but the sample has "
+                f"{self.reader.form.describe()}. {'; '.join(self._describe_unreadable())}"
+            )
+        holds_sum = f"holds the sum of {self.name!a:.40}: remove it"
+        if self.last and self._is_sum(self.last):
+            raise UnfitRecords(f"row {last_row:,} {holds_sum}, or move it up if it is a person's row")
+        if not self.numbers:
+            return [f"no record has a value of {self.name!a:.40}, but the sample has: check the column"]
+        if self._is_sum(self.highest):
+            return [f"row {self.highest_row:,} {holds_sum} unless it is a person's row"]
+        return []
+
+    def _is_sum(self, value: float) -> bool:
+        # With negative terms, a sum can be as small as any one value.
+        is_telling = self.terms > _TERMS_MIN and self.lowest >= 0
+        # A value that is the sum of all others makes up half of the column's total.
+        return is_telling and math.isclose(2 * value, self.total, rel_tol=1e-6)
+
+    def misreadings(self) -> list[Misreading]:
+        """Return each kind of cell that the rules should explain."""
+        return [
+            Misreading(self.name, text) for text in (*self._describe_unreadable(), *self._describe_codes())
+        ]
+
+    def _describe_unreadable(self) -> Iterator[str]:
+        for kind, count in self.unreadable.items():
+            meaning = "missing" if kind == OTHER_TEXT else "limit"
+            yield (
+                f"{self.name!a:.40} has {KINDS[kind]}, in {count_of(count, 'row')} from row "
+                f"{self.first_rows[kind]:,} on, and tables count them as missing: say what they mean, for "
+                f"example with {self._rule(kind, meaning)}"
+            )
+
+    def _describe_codes(self) -> Iterator[str]:
+        for code, row in self.code_rows.items():
+            if not self.ordinary or code in self.reader.meanings.values():
+                continue
+            low, high = self.ordinary
+            # Only a wide gap to all other values tells a code from a measurement, such as an age of 99.
+            if code < 0 <= low or code > 2 * abs(high) or code < -2 * abs(low):
+                yield (
+                    f"row {row:,} may have a code for a missing {self.name!a:.40}, which a mean takes for a "
+                    f"number: if so, put it in place of CODE in {self._rule('CODE', 'missing')}"
+                )
+
+    def _rule(self, key: str, meaning: str) -> str:
+        return f'the line {self.name!r:.80}."{key}" = "{meaning}" below [tables.values]'
+
+
+def check_decimal_mark(
+    columns: Sequence[NumberColumnCheck], sample: SampleColumns, separator: str
+) -> Iterator[Misreading]:
+    """Find the columns in which tables may read a cell such as 1.234 against the file's one decimal mark."""
+    for column in columns:
+        if not column.ambiguous_row:
+            continue
+        form = column.reader.form
+        if not separator and form.thousands == ".":
+            raise UnfitRecords(f"it stores numbers of {column.name!a:.40} as text: store them as numbers")
+        # Typed numbers always come with a point, which says nothing about the texts in another column.
+        witnesses = columns if separator else [column]
+        marks = {each.reader.form.decimal for each in witnesses if each.proves_mark}
+        if sample.decimal and (separator or form.thousands or form.decimal == ","):
+            marks = {sample.decimal}
+        elif not marks and separator in ("", ",") and not form.thousands:
+            marks = {"."}  # Programs that write 1.234 for a thousand put no commas between cells.
+        if marks == {form.decimal}:
+            continue
+        if sample.decimal:
+            raise UnfitRecords(
+                f"the sample writes {column.name!a:.40} with another decimal mark than the rule decimal: "
+                "correct the rule, or use one mark in all of the data and the sample"
+            )
+        problem = f"{column.name!a:.40} in row {column.ambiguous_row:,} may be a thousand or a fraction"
+        remedy = 'write decimal = "," or decimal = "." below [tables]'
+        # Where the sample suggests a mark, or all numbers are whole, release 0.5.0 published such a file.
+        is_whole = not (form.most or form.thousands or column.has_fractions)
+        if not is_whole and not any(map(form.proves_mark, sample.texts[column.name])):
+            raise UnfitRecords(f"{problem}: {remedy}")
+        yield Misreading(
+            column.name, f'{problem}, and tables take "{form.decimal}" for the decimal mark: {remedy}'
+        )
