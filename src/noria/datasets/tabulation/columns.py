@@ -88,7 +88,7 @@ def read_columns(name: str, content: bytes) -> SampleColumns:
         path.write_bytes(content)
         for table in read_tables(name, path):
             if header and table.columns:
-                raise DataError(f"the sample's file {name!a:.80} holds several tables, and must hold one")
+                raise DataError(f"the sample's file {name!a:.80} holds several tables: keep only one")
             for block in table.blocks:
                 for index, cells in enumerate(block):
                     size += sum(map(len, cells)) + 8 * len(cells)
