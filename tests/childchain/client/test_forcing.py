@@ -11,6 +11,8 @@ from noria.childchain.rules import MAX_ROOM
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import NOR
 from tests.childchain.client.shop import FRIEND, pool_code
+from tests.rpc.estimates import NUMBER, TIME, exceeds, requires
+from tests.rpc.evm import init_code
 
 pytestmark = pytest.mark.slow
 
@@ -60,6 +62,20 @@ async def test_leaving_takes_more_room_after_a_transaction_was_left_out(alice, p
     await enqueue(alice, sign_forced(alice, pool, 0, sell(NOR)), room=10_000)
     assert len((await leave(alice)).claims) == 1
     assert alice.holdings.forced()[-1].room == MAX_ROOM
+
+
+async def test_a_forced_call_is_estimated_in_a_new_block_at_the_present_time(shop, alice):
+    deployed_in = shop.replica.safe.number + 1
+    opens = shop.parent.now() + 500
+    lock = requires(exceeds(NUMBER, deployed_in)) + requires(exceeds(TIME, opens))
+    await shop.serve(alice.sign(0, b"", data=init_code(bytes.fromhex(lock))))
+    await alice.replica.sync()
+    assert alice.replica.safe.number == deployed_in
+    with pytest.raises(ChildError, match="the call fails"):
+        sign_forced(alice, alice.contract(0), 0, b"")
+    await shop.parent.advance(600)
+    await alice.replica.sync()
+    assert (await force(alice, sign_forced(alice, alice.contract(0), 0, b""))).ok
 
 
 async def test_a_waiting_payment_is_not_repeated_and_another_follows_it(shop, alice):

@@ -198,7 +198,9 @@ def _estimate(session: Session, to: Address, value: int, data: bytes) -> int:
     # A call without a price would also see a base fee of zero.
     request["gasPrice"] = hex(BASE_FEE_WEI)
     funded = {sender: {"balance": hex(max(value, session.holdings.spendable()) + MAX_GAS * BASE_FEE_WEI)}}
-    state, block = BlockMoment.of(replica.safe).after(1, 1).overrides(replica.safe)
+    # A quiet child's last block can be old, and the call cannot run before the main chain's present.
+    present = BlockMoment(replica.safe.number, max(replica.safe.timestamp, replica.history.head.timestamp))
+    state, block = present.after(1, 1).overrides(replica.safe)
     gas, result = replica.engine.estimate_gas(
         replica.safe.hash,
         json.dumps(request).encode(),
