@@ -8,12 +8,13 @@ from unittest.mock import AsyncMock
 import pytest
 from eth_account import Account
 
-from noria.childchain.operator import mempool, service
+from noria.childchain.operator import mempool, saved_mempool, service
 from noria.childchain.operator.loss_budget import BUDGET_GAS, REFILL_GAS_PER_SECOND, SPARE_GAS, LossBudget
 from noria.childchain.operator.policy import EMPTY_BLOCKS
 from noria.childchain.rules import MAX_TRANSACTION_BYTES, MAX_WORK
 from noria.client.providers.rpc_access import RpcAccess
 from noria.portal.relayer.account import RelayerAccount, relayer_key
+from noria.primitives.concurrency.background import race
 from noria.primitives.hexes import format_data
 from noria.primitives.types import GWEI, NOR
 from tests.childchain.operator.shop import ALICE, BOB, CAROL, OWNER, POLICY, balance, serving, settle
@@ -187,13 +188,40 @@ async def test_waiting_transactions_outlast_a_restart_and_a_failed_start(shop):
     async with shop.node() as node:
         await node.chain.wait_for_transaction(waiting, 120)
         assert gapped in node.chain.mempool
-        stop = asyncio.Event()
-        stop.set()
-        await node.run(stop)
-        assert not saved.exists()
     saved.write_bytes(b"\x91")
     async with shop.node() as node:
         assert len(node.chain.mempool) == 0
+
+
+async def test_a_waiting_transaction_outlasts_a_failed_write_and_a_crash(shop, monkeypatch):
+    async def save(*arguments):
+        is_saved = await save_mempool(*arguments)
+        attempts.put_nowait(is_saved)
+        return is_saved
+
+    async def replace_while_writes_fail():
+        assert await attempts.get()
+        obstacle.mkdir()
+        replacement = await send(shop, node, ALICE, 1, 2 * PRICE)
+        assert not await attempts.get()
+        obstacle.rmdir()
+        while not await attempts.get():
+            pass
+        return replacement
+
+    attempts = asyncio.Queue()
+    obstacle = shop.folder / "first" / "mempool.partial"
+    save_mempool = saved_mempool.save_mempool
+    monkeypatch.setattr(saved_mempool, "save_mempool", save)
+    monkeypatch.setattr(saved_mempool, "SAVE_SECONDS", 0.01)
+    async with asyncio.timeout(120), shop.node() as node:
+        await send(shop, node, ALICE, 1, PRICE)
+        waiting = await race(node.run(asyncio.Event()), replace_while_writes_fail())
+    async with shop.node() as node:
+        await include(shop, node, ALICE, 0, PRICE)
+        await node.chain.wait_for_transaction(waiting, 120)
+        assert await save_mempool(node.chain, obstacle.parent)
+        assert not obstacle.with_name("mempool").exists()
 
 
 async def test_admission_refuses_what_no_block_holds(shop):

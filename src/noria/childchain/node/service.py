@@ -22,7 +22,7 @@ from noria.childchain.node.upstream import OperatorRpc, Upstream
 from noria.childchain.operator.backlog import fork_point
 from noria.childchain.operator.execution import ChildExecution
 from noria.childchain.operator.policy import Policy
-from noria.childchain.operator.saved_mempool import discard_saved_mempool, restore_mempool, save_mempool
+from noria.childchain.operator.saved_mempool import keep_mempool_saved, restore_mempool, save_mempool
 from noria.childchain.operator.service import Operator
 from noria.childchain.operator.signed_blocks import FollowerHead
 from noria.childchain.parent_tables import ParentChanged
@@ -152,7 +152,7 @@ class ChildNode:
         """Work until `stop` is set. Only a failure of this machine's store ends it earlier."""
         work = [stop.wait(), self._follow_parent()]
         if self.operator is not None:
-            discard_saved_mempool(self.config.folder)  # Only now, so that a failed start loses nothing.
+            work.append(keep_mempool_saved(self.chain, self.config.folder))
             work.append(self.operator.sequencer.run())
         if self.upstream is not None:
             work.append(self.upstream.run())
@@ -163,7 +163,7 @@ class ChildNode:
         if self.operator is not None:
             self.operator.is_stopping = True
             await self.chain.writing(lambda _: None)  # A build outlives its cancelled caller.
-            save_mempool(self.chain.mempool, self.config.folder)
+            await save_mempool(self.chain, self.config.folder)
             await self._follow_parent(until=lambda: self.chain.head.hash == self._safe.hash)
 
     async def _follow_parent(self, until: Callable[[], bool] = lambda: False) -> None:
