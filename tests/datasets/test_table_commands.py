@@ -176,3 +176,17 @@ async def test_records_that_change_during_the_question_are_not_published(hospita
     monkeypatch.setattr("noria.cli.data.offer.confirm", edit)
     assert "patients.csv has changed meanwhile" in (await hospital.run(*PUBLISH)).stderr
     assert find_folders(None) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", ["", 'decimal = ","'])
+async def test_researchers_hear_of_a_guessed_decimal_mark(rule: str, hospital: Hospital) -> None:
+    Path("rules.toml").write_text(HEAD + TABLES + rule)
+    rows = "".join(f"P{n};{n:,}\n" for n in range(500, 2001, 25))
+    Path("patients.csv").write_text("name;cost\n" + rows.replace(",", "."))
+    Path("invented.csv").write_text("name;cost\nAnn;1.234\nZoe;611\n" + ("" if rule else "Ida;7.25\n"))
+    await hospital.ok(*PUBLISH)
+    Path("cost.toml").write_text("mean = { cost = [0, 3000] }")
+    done = await hospital.run("try", "cardio.dataset", "--table", "cost.toml")
+    assert ("'1.234' in 'cost' means 1.234, and not 1234" in done.stderr) == (not rule), done
+    assert "<5 counts as missing" in done.stdout + done.stderr

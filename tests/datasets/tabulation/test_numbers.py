@@ -62,8 +62,9 @@ def test_a_mean_follows_the_file_and_the_rules(cells, options, mean, tmp_path):
     assert study.cells(mean={"x": [0, 20 * mean]})[0].mean == pytest.approx(mean, rel=0.005)
 
 
-def test_an_invented_sample_does_not_settle_the_mark(tmp_path):
-    (warning,) = Study(tmp_path, THOUSANDS).warnings
+@pytest.mark.parametrize("typos", [[], ["1.25"]])
+def test_neither_an_invented_sample_nor_a_typo_settles_the_mark(typos, tmp_path):
+    (warning,) = Study(tmp_path, THOUSANDS + typos).warnings
     assert "'x' in row 22 may be a thousand or a fraction" in warning
 
 
@@ -91,9 +92,28 @@ def test_each_kind_of_unreadable_cell_is_reported_until_it_is_declared(tmp_path)
 
 
 @pytest.mark.parametrize("meaning", ["missing", 0.0])
-def test_the_rule_for_texts_does_not_swallow_a_number_in_another_form(meaning, tmp_path):
+@pytest.mark.parametrize("cell", ["(5)", "–5"])
+def test_the_rule_for_texts_does_not_swallow_a_number_in_another_form(cell, meaning, tmp_path):
     with pytest.raises(DataError, match="row 32 writes 'x' with other marks"):
-        Study(tmp_path, [*NUMBERS, "(5)"], meanings={"*": meaning})
+        Study(tmp_path, [*NUMBERS, cell], meanings={"*": meaning})
+
+
+@pytest.mark.parametrize("cell", ["<0,5", "<5%", "\uff1c5", "=<5", "<LOD", ">1 000", "1,5+"])
+def test_the_rule_for_texts_does_not_swallow_a_limit_in_another_form(cell, tmp_path):
+    (warning,) = Study(tmp_path, [*NUMBERS, cell], meanings={"*": 0.0}).warnings
+    assert "a limit" in warning
+    with pytest.raises(DataError, match="row 32 of 'x' should count as its limit"):
+        Study(tmp_path, [*NUMBERS, cell], meanings={"<*": "limit", ">*": "limit", "*": "missing"})
+
+
+@pytest.mark.parametrize("meanings", [{}, {"<*": "limit", ">*": 95.0, "*": "missing"}])
+@pytest.mark.parametrize("cell", ["< 5", "≥90", "5-10", "n.d.", "−5", "inf", "TRUE"])
+def test_one_odd_cell_changes_neither_the_sample_nor_other_people(cell, meanings, tmp_path):
+    others = [str(n) for n in range(13, 75)]
+    before = Study(tmp_path, [*others, "40"], meanings=meanings)
+    after = Study(tmp_path, [*others, cell], meanings=meanings)
+    assert after.columns == before.columns
+    assert after.counts([13, 75]) == [62, 1]
 
 
 def test_a_rule_for_an_unknown_column_is_refused():

@@ -27,6 +27,7 @@ from noria.datasets.tabulation.question import (
     parse_question,
 )
 from noria.datasets.tabulation.results import NoisyTable
+from noria.datasets.tabulation.rows import open_rows
 from noria.datasets.wording import COMMAND, Wording
 from noria.primitives.text import as_utf8
 from noria.primitives.types import Hash32
@@ -94,7 +95,7 @@ class TableInquiry:
                     raise BadQuestion(f"{unseen}: {remedy}")
                 warn(data_set.prefix + unseen)
             integers = exact_integers(self.question, path, sample)
-            for doubt in _doubt_ranges(self.question, path, sample):
+            for doubt in (*_doubt_marks(readers, path, sample), *_doubt_ranges(self.question, path, sample)):
                 warn(data_set.prefix + doubt)
         for column, reader in readers.items():
             for remark in _describe_reading(column, reader, sample.texts[column]):
@@ -161,9 +162,7 @@ def _describe_reading(column: str, reader: NumberReader, texts: tuple[str, ...])
     dropped = [
         text
         for text, value in zip(map(str.strip, texts), values, strict=True)
-        if value is None
-        and not reader.is_left_out_on_purpose(text)
-        and reader.kind_of(text) not in reader.meanings
+        if value is None and not reader.is_left_out_on_purpose(text) and reader.meaning_of(text) != "missing"
     ]
     if dropped:
         yield f"the sample's {column!r:.40} has {_some(dropped)}, and such cells count as missing"
@@ -171,6 +170,30 @@ def _describe_reading(column: str, reader: NumberReader, texts: tuple[str, ...])
 
 def _some(texts: list[str]) -> str:
     return ", ".join(f"{text!r:.40}" for text in texts[:10]) + (" and more" if len(texts) > 10 else "")
+
+
+def _doubt_marks(readers: Mapping[str, NumberReader], path: Path, sample: SampleColumns) -> Iterator[str]:
+    """Describe the columns whose numbers depend on a decimal mark that the owner has not declared.
+
+    The sample's other cells prove nothing, because they may have been invented with the same guess.
+    """
+    if sample.decimal:
+        return
+    with open_rows(path, list(sample.texts)) as rows:
+        separator = rows.separator
+    for column, reader in readers.items():
+        if reader.has_usual_mark(separator):
+            continue
+        texts = sample.texts[column]
+        values = reader.read(Cells([texts]), 0)
+        others = reader.with_other_mark().read(Cells([texts]), 0)
+        for text, value, other in zip(texts, values, others, strict=True):
+            if value is not None and other not in (None, value):
+                yield (
+                    f"the owner has declared no decimal mark, so tables guess that {text!r:.40} in "
+                    f"{column!r:.40} means {value:g}, and not {other:g}: ask the owner whether that is right"
+                )
+                break
 
 
 def _doubt_ranges(question: TableQuestion, path: Path, sample: SampleColumns) -> Iterator[str]:

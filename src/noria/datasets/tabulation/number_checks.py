@@ -19,6 +19,8 @@ from noria.datasets.tabulation.numbers import KINDS, NumberReader
 from noria.datasets.tabulation.rows import UnfitRecords
 from noria.primitives.formatting import count_of
 
+_PROOFS_MIN: Final = 10
+"""The cells that settle a file's decimal mark. Fewer can be typing errors."""
 _TERMS_MIN: Final = 3
 """With fewer terms, a value too often equals the sum of the others by chance."""
 _CODES: Final = frozenset((-9999.0, -999.0, -99.0, -9.0, 99.0, 999.0, 9999.0, 99999.0))
@@ -43,8 +45,8 @@ class NumberColumnCheck:
         How many of its numbers are not zero.
     unreadable, first_rows
         For each of `KINDS` that the rules leave open, the number of cells and the row of the first.
-    proves_mark, ambiguous_row
-        Whether some cell is a number only with the reader's decimal mark, and the first row that has another
+    proofs, ambiguous_row
+        How many cells are numbers only with the reader's decimal mark, and the first row that has another
         number with the other mark.
     code_rows, ordinary
         The first row of each of `_CODES`, and the least and the greatest of all other numbers.
@@ -62,7 +64,7 @@ class NumberColumnCheck:
     last: float | None = None
     unreadable: Counter[str] = field(default_factory=Counter)
     first_rows: dict[str, int] = field(default_factory=dict)
-    proves_mark: bool = False
+    proofs: int = 0
     ambiguous_row: int = 0
     has_fractions: bool = False
     code_rows: dict[float, int] = field(default_factory=dict)
@@ -103,12 +105,20 @@ class NumberColumnCheck:
                 f"which has {form.describe()}: write the column's numbers in one way in both, or declare "
                 "decimal in [tables], or the cell in [tables.values]"
             )
-        if (kind := self.reader.kind_of(text)) not in self.reader.meanings:
+        meaning = self.reader.meaning_of(text)
+        if meaning == "limit":
+            raise UnfitRecords(
+                f"row {row:,} of {self.name!a:.40} should count as its limit, but has none among "
+                f"{form.describe()}: correct the cell, declare decimal in [tables], or give the cell a "
+                "number in [tables.values]"
+            )
+        if meaning is None:
+            kind = self.reader.kind_of(text)
             self.unreadable[kind] += count
             self.first_rows.setdefault(kind, row)
 
     def _compare_marks(self, cells: Cells, values: list[float | None], first_row: int) -> None:
-        if self.proves_mark and self.ambiguous_row:
+        if self.proofs >= _PROOFS_MIN and self.ambiguous_row:
             return
         others = self.reader.with_other_mark().read(cells, self.position)
         if others == values:
@@ -117,7 +127,7 @@ class NumberColumnCheck:
             if ours is None or ours == theirs:
                 continue
             if theirs is None:
-                self.proves_mark = True
+                self.proofs += 1
             elif not self.ambiguous_row:
                 self.ambiguous_row = row
 
@@ -188,12 +198,16 @@ def check_decimal_mark(
             raise UnfitRecords(f"it stores numbers of {column.name!a:.40} as text: store them as numbers")
         # Typed numbers always come with a point, which says nothing about the texts in another column.
         witnesses = columns if separator else [column]
-        marks = {each.reader.form.decimal for each in witnesses if each.proves_mark}
+        marks = {each.reader.form.decimal for each in witnesses if each.proofs}
+        is_settled = sum(each.proofs for each in witnesses) >= _PROOFS_MIN
         if sample.decimal and (separator or form.thousands or form.decimal == ","):
             marks = {sample.decimal}
-        elif not marks and separator in ("", ",") and not form.thousands:
-            marks = {"."}  # Programs that write 1.234 for a thousand put no commas between cells.
-        if marks == {form.decimal}:
+            is_settled = True
+        elif marks <= {"."} and column.reader.has_usual_mark(separator):
+            marks = {"."}
+            is_settled = True
+        agrees = marks == {form.decimal}
+        if agrees and is_settled:
             continue
         if sample.decimal:
             raise UnfitRecords(
@@ -204,7 +218,7 @@ def check_decimal_mark(
         remedy = 'write decimal = "," or decimal = "." below [tables]'
         # Where the sample suggests a mark, or all numbers are whole, release 0.5.0 published such a file.
         is_whole = not (form.most or form.thousands or column.has_fractions)
-        if not is_whole and not any(map(form.proves_mark, sample.texts[column.name])):
+        if not (agrees or is_whole or any(map(form.proves_mark, sample.texts[column.name]))):
             raise UnfitRecords(f"{problem}: {remedy}")
         yield Misreading(
             column.name, f'{problem}, and tables take "{form.decimal}" for the decimal mark: {remedy}'

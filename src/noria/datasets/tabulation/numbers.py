@@ -27,6 +27,9 @@ _BOOLEANS: Final = {"true": 1.0, "false": 0.0}
 _NUMBER_LIKE: Final = re.compile(r"[-+−(\s€$£¥'.,]*\d[\d.,'’\s]*(?:[eE][-+]?\d\d?)?[-)%‰€$£¥\s]*")
 """A number with any marks, also as accountants write negative ones. No rule for a whole kind may take it."""
 _LIMIT: Final = re.compile(r"(?P<sign>[<>]=?|[≤≥])(?P<after>.+)|(?P<before>.+)\+")
+_BELOW: Final = re.compile(r"=?[<≤≦⩽][^>]+")
+_ABOVE: Final = re.compile(r"=?[>≥≧⩾].+|\d.*\+")
+"""The sign alone gives the kind, so that the rule for texts never takes a limit that cannot be read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,15 +65,28 @@ class NumberReader:
         """Return the reader that takes the point for the comma, and the reverse."""
         return replace(self, form=self.form.with_other_mark())
 
+    def has_usual_mark(self, separator: str) -> bool:
+        """Return whether the file's format vouches for the decimal mark. Typed formats have no separator."""
+        # Programs that write 1.234 for a thousand put no commas between cells.
+        return separator in ("", ",") and self.form.decimal == "." and not self.form.thousands
+
     def kind_of(self, text: str) -> str:
         """Return the key of `KINDS` for a cell that is no number."""
-        if self._limit(text) is None:
-            return OTHER_TEXT
-        return BELOW if text.startswith(("<", "≤")) else ABOVE
+        narrow = normalize("NFKC", text)
+        if _BELOW.fullmatch(narrow):
+            return BELOW
+        return ABOVE if _ABOVE.fullmatch(narrow) or self._limit(text) is not None else OTHER_TEXT
+
+    def meaning_of(self, text: str) -> CellMeaning | None:
+        """Return what the rules declare for a cell that is no number, or else for its kind."""
+        return self.meanings.get(text, self.meanings.get(self.kind_of(text)))
 
     def has_other_form(self, text: str) -> bool:
         """Return whether a cell that the form does not read is a number with other marks or another unit."""
         narrow = normalize("NFKC", text)  # Full-width digits become plain ones.
+        if OTHER_TEXT in self.meanings:
+            # Word processors turn a minus into a dash. Without this rule, the cell is reported as a text.
+            narrow = narrow.replace("–", "-")
         is_number = bool(_NUMBER_LIKE.fullmatch(narrow)) or self.form.parse(narrow) is not None
         return is_number and not self.is_boolean
 

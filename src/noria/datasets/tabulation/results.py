@@ -93,6 +93,8 @@ class NoisyTable:
                 f"Up to about {margins.informative / WEIGHT:,.0f}, its interval is the whole range.",
                 f"Values are clipped to [{mean.low}, {mean.high}]. People without one are not counted.",
             ]
+        if mean or any(grouping.edges for grouping in self.question.by):
+            lines.append("A value such as <5 counts as missing, unless the owner's rules give it a number.")
         lines.append("The intervals cover the noise only, and no sampling error.")
         if self.question.by:
             lines.append(f"{REST} holds all unlisted and missing values.")
