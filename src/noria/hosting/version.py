@@ -3,6 +3,7 @@
 A version is a folder with a random salt::
 
     noria/settings.json   `Settings`
+    noria/options.json    the options that the next version keeps. Only the owner reads it.
     noria/adapter/        the guest's source, for Python
     noria/owner           the public key that signs the owner's commands, for Python
     noria/program.wasm    the module, for WASI
@@ -31,6 +32,7 @@ Read: TypeAlias = Callable[[BlobId], bytes]
 Root: TypeAlias = Annotated[FolderId, msgspec.Meta(min_length=32, max_length=32)]
 
 SETTINGS: Final = "noria/settings.json"
+OPTIONS: Final = "noria/options.json"
 ADAPTER: Final = "noria/adapter/"
 OWNER: Final = "noria/owner"
 PROGRAM: Final = "noria/program.wasm"

@@ -16,6 +16,7 @@ ARGUMENTS = PAYING | {
     "app logs": "notes",
     "app exec": "notes flask",
     "app rollback": "notes",
+    "app restart": "notes",
     "app backup": "notes new.tar",
 }
 NEEDING = {
@@ -24,6 +25,7 @@ NEEDING = {
     *("child collect", "child follow", "child retire"),
     *("data ask", "data serve", "data price", "data close"),
     *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close", "app exec"),
+    "app restart",
 }
 """They act for an account that has money or owns something."""
 BEGINNING = {

@@ -1,6 +1,6 @@
 """What `test_backups.py` shares with other tests."""
 
-from noria.hosting.client.backups import Backup
+from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.heads import Certificate, Head, Roots
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
@@ -18,4 +18,5 @@ def signed(head, *keys):
     return Certificate(head, {key.address: key.sign(head.hash) for key in keys})
 
 
-BACKUP = Backup(signed(HEAD, *HOSTS), VERSION, STATE, {blob_id(piece): piece for piece in PIECES})
+TERMS = LeaseTerms(10**6, 300 * 10**18, HEAD.members)
+BACKUP = Backup(signed(HEAD, *HOSTS), VERSION, STATE, {blob_id(piece): piece for piece in PIECES}, TERMS)

@@ -65,8 +65,9 @@ def test_a_backup_is_a_private_tar_file_that_loads_again(file):
         ("state/../../outside", b"", "has '..' in its path"),
         ("proof/state", Folder([], 4096).manifest, "its state differs from its head"),
         ("proof/head", signed(replace(HEAD, counter=8), *HOSTS).encode(), "its head was altered"),
+        ("proof/terms", None, "its terms were"),
     ],
-    ids=["changed", "missing", "added", "dots", "manifest", "head"],
+    ids=["changed", "missing", "added", "dots", "manifest", "head", "terms"],
 )
 def test_an_altered_backup_is_rejected(file, name, content, problem):
     with tarfile.open(file) as archive:

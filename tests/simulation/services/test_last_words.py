@@ -17,8 +17,8 @@ from tests.simulation.services.takeover_steps import next_answer, tell
 async def after_an_interrupted_restore_all_advice_leads_to_the_data(stage):
     rows = (await next_answer(stage)).rows
     said = await stage.play(Backup(), Before("laptop", "receipt", 0, Abort(is_clean=True)), Restore())
-    assert "repeat the command" in said.lines[-1]
-    assert "noria deploy" not in said.lines[-1]
+    assert "repeat the command" in said.lines[-2]
+    assert "noria deploy" not in said.lines[-2]
     [warning] = (await stage.play(Pause(10), Status())).warnings
     assert "`restore` has ended early, repeat it" in warning
     assert "this version begins empty" in (await stage.play(Deploy())).warnings[0]
@@ -67,8 +67,8 @@ async def an_interrupted_update_says_that_its_version_stays(stage):
     stage.is_calm = False
     with patch.object(hosted_service, "await_serving", interrupted):
         said = await stage.play(Deploy(is_broken=True))
-    assert "version 2 stays installed" in said.lines[-1]
-    assert "noria app rollback" in said.lines[-1]
+    assert "version 2 stays installed" in said.lines[-2]
+    assert "noria app rollback" in said.lines[-2]
 
 
 @pytest.mark.long

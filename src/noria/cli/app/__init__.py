@@ -5,15 +5,15 @@ is an unchanged server. One set of commands serves both kinds. The work is done 
 `noria.hosting.client` and by `HostedService` in `noria.hosting.services.client`. ``deploy`` takes the kind
 from ``--native``, ``restore`` from the backup, and the other commands from the hosts.
 
-- `deploy` installs a version, also for ``rollback`` and ``restore``.
+- `deploy` installs a version, also for ``rollback`` and ``restore``, and has ``restart``.
 - `escrow` has ``top-up``, ``backup`` and ``close``. The *escrow* is the money that pays the hosts.
 - `status` has the commands that look at an application, and `exec` runs a command on its state.
 - `open` shows an application through a gateway on this machine. `run` serves one here, without hosts.
-- `options` and `descriptions` hold shared options and texts, and `native` those that only services have.
+- `options`, `descriptions` and `settings` hold options and texts, and `native` those of services.
 
 Invariants:
 
-- ``deploy`` packs the files before it connects, so a mistake in them costs nothing.
+- ``deploy`` packs the files before it pays, so a mistake in them costs nothing.
 - A repeated command pays nothing twice.
 - ``close`` and ``restore`` first save a backup in the current folder, because the hosts delete the state.
 - Logs and responses come from other machines, so their control characters are escaped on a terminal.
@@ -38,6 +38,7 @@ COMMANDS: Final[dict[str, Lazy]] = {
         "app.exec:exec_command", "Run a Python script or a framework's command on the hosted state."
     ),
     "rollback": Lazy("app.deploy:rollback", "Return to an earlier version, and keep the state."),
+    "restart": Lazy("app.deploy:restart", "Restart a service's server, and keep its version and its data."),
     "backup": Lazy("app.escrow:backup", "Save the code and the state in a file that only you can read."),
     "restore": Lazy(
         "app.deploy:restore", "Replace the code and the state with a backup, on newly drawn hosts."

@@ -1,10 +1,13 @@
-"""``noria deploy``, ``noria app rollback`` and ``noria app restore``: the commands that install a version."""
+"""The commands that start a version: ``noria deploy``, and ``rollback``, ``restore`` and ``restart``."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Final, TypeVar
 
 import typer
 
@@ -12,7 +15,7 @@ from noria.cli.app.deletion import announce_deletion
 from noria.cli.app.descriptions import dates, money_fields, paid_for
 from noria.cli.app.native import NativeServiceOptions, TwoWordEvery
 from noria.cli.app.options import ForceOption, NameArgument, valid_name
-from noria.cli.app.run import EntryOption, EnvFileOption
+from noria.cli.app.run import EntryOption, EnvFileOption, SendIgnoredOption
 from noria.cli.run.display import show_log
 from noria.cli.shared.command import command
 from noria.cli.shared.confirmation import YesOption
@@ -21,10 +24,12 @@ from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import CliOutput, interruptible, note
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.gateways import gateway_advice
-from noria.hosting.client.hosted_app import InstalledVersion
+from noria.hosting.client.hosted_app import HostedApp, InstalledVersion
+from noria.hosting.client.kept_options import KEPT_OPTIONS, KeptOptions, about_kept
 from noria.hosting.client.local_names import browser_advice
-from noria.hosting.client.packing import pack
-from noria.hosting.client.terms import Terms
+from noria.hosting.client.packing import Packed, pack
+from noria.hosting.client.terms import LEASE_OPTIONS, Terms
+from noria.hosting.hub.views import State
 from noria.hosting.services.client.hosted_service import (
     LOSS,
     DeployedService,
@@ -33,6 +38,10 @@ from noria.hosting.services.client.hosted_service import (
     open_hosted,
 )
 from noria.hosting.services.client.packing import PackedService, pack_service
+from noria.primitives.errors import BadArgument, OperationError
+
+GO_ON: Final = "to go on, repeat the same command, which pays nothing twice"
+_Packed = TypeVar("_Packed", Packed, PackedService)
 
 app = typer.Typer()
 NowOption = Annotated[
@@ -66,10 +75,17 @@ class TermsOptions:
         str | None,
         typer.Option("--hosts", "--miners", help="Draw hosts only from these miners.", metavar="0x…,0x…"),
     ] = None
+    reset: Annotated[
+        list[str] | None,
+        typer.Option(help="Options that return to their defaults, such as hosts.", metavar="OPTION,…"),
+    ] = None
 
-    def terms(self) -> Terms:
-        """Return the offer."""
-        return Terms(self.budget, self.use, self.price, self.miners)
+    def terms(self, kept: Sequence[str] = LEASE_OPTIONS) -> Terms:
+        """Return the offer. `kept` names the options that the command can reset."""
+        reset = frozenset(name.strip("- ") for each in self.reset or () for name in each.split(","))
+        if unknown := reset.difference(kept):
+            raise BadArgument(f"--reset takes {', '.join(kept)}, and not {min(unknown)!r:.40}")
+        return Terms(self.budget, self.use, self.price, self.miners, reset)
 
 
 @command(
@@ -81,6 +97,7 @@ class TermsOptions:
         'noria deploy --native --name dash --budget "2000 NOR" -- streamlit run app.py',
         'noria deploy --native --name api --every 1h "python refresh.py" -- uvicorn main:app',
     ],
+    interrupted=GO_ON,
     cls=TwoWordEvery,
 )
 async def deploy(
@@ -96,6 +113,7 @@ async def deploy(
     offer: TermsOptions,
     env_file: EnvFileOption = None,
     entry: EntryOption = "",
+    sends_ignored: SendIgnoredOption = False,
     at_once: NowOption = False,
     service: NativeServiceOptions,
     node: NodeOption = None,
@@ -103,20 +121,32 @@ async def deploy(
 ) -> CliOutput:
     """Have three miners host a web application, or update it.
 
-    The hosts can read all its files and data. An update keeps the state, and a repeated command pays nothing
-    twice. Except on a local network, the first version waits until the draw of the hosts is final.
+    The hosts can read all its files and data. An update keeps the state and the omitted options, except
+    --env-file, --every, --connect and --send-ignored. A repeated command pays nothing twice. Except on a
+    local network, the first version waits until the draw of the hosts is final.
     """
     wishes = service.wishes(target, entry)
-    with interruptible():
-        packed = pack_service(Path(), wishes, env_file) if wishes else pack(target[0], env_file, entry)
+    terms = offer.terms([*KEPT_OPTIONS, *LEASE_OPTIONS])
     key = await keys.key(create=offer.budget is not None)  # Without a budget, it can only update.
-    for line in packed.lines:
-        note(line)
+    choices = {"replace_variables": env_file is not None, "at_once": at_once}
+
+    def pack_sandboxed(kept: KeptOptions) -> Packed:
+        with interruptible():
+            return _announced(pack(target[0], env_file, entry, kept, sends_ignored=sends_ignored))
+
+    def pack_native(kept: KeptOptions) -> PackedService:
+        assert wishes
+        # This comes first, because a kept option may be the reason why packing fails.
+        for line in about_kept(kept.without(wishes.given.flags()).flags()):
+            note(line)
+        with interruptible():
+            return _announced(pack_service(Path(), wishes, env_file, kept, sends_ignored=sends_ignored))
+
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
-        choices = {"replace_variables": env_file is not None, "at_once": at_once}
-        if isinstance(packed, PackedService):
-            return _describe(await HostedService(hosted).deploy(packed, offer.terms(), show_log, **choices))
-        return _describe(await hosted.deploy(packed, offer.terms(), show_log, **choices))
+        with _naming_locked_money(hosted):
+            if wishes:
+                return _describe(await HostedService(hosted).deploy(pack_native, terms, show_log, **choices))
+            return _describe(await hosted.deploy(pack_sandboxed, terms, show_log, **choices))
 
 
 @command(app, examples=["noria app rollback notes", "noria app rollback notes --version 2"])
@@ -139,7 +169,7 @@ async def rollback(
     """Return to an earlier version, and keep the state.
 
     The old code gets a new number, so a second rollback undoes the first. A service keeps the stricter
-    of the two versions' visitors, and passes over versions that have failed, unless --to names one.
+    visitors and the larger sizes, and passes over versions that have failed, unless --to names one.
     """
     key = await keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
@@ -147,7 +177,7 @@ async def rollback(
         return _describe(await owned.rollback(to, show_log))
 
 
-@command(app, examples=["noria app restore notes notes.tar"])
+@command(app, examples=["noria app restore notes notes.tar"], interrupted=GO_ON)
 async def restore(
     *,
     name: NameArgument,
@@ -162,6 +192,7 @@ async def restore(
     """Replace the code and the state with a backup, on newly drawn hosts.
 
     It first saves the present state in the current folder. A new or closed application needs --budget.
+    Omitted terms stay as the application had them, or else as the backup has them.
     """
     key = await keys.key()
     with interruptible():
@@ -169,7 +200,40 @@ async def restore(
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
         await announce_deletion(access, name, force=force, yes=yes)
         owned = HostedService(hosted) if backup.update.is_native else hosted
-        return _describe(await owned.restore(backup, offer.terms(), show_log, force=force, at_once=at_once))
+        with _naming_locked_money(hosted):
+            return _describe(
+                await owned.restore(backup, offer.terms(), show_log, force=force, at_once=at_once)
+            )
+
+
+@command(app, examples=["noria app restart dash"])
+async def restart(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
+    """Restart a service's server, and keep its version and its data."""
+    key = await keys.key()
+    async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        if (await hosted.lease.read()).state != State.OPEN:
+            raise OperationError(f"{name} is closed: `noria app restore` with --budget opens it again")
+        if not isinstance(owned := await by_kind(hosted), HostedService):
+            text = f"{name} has no server to restart: in the sandbox, each request starts afresh"
+            return CliOutput(text, {"name": name, "restarted": False})
+        version = await owned.restart()
+    text = f"{name} has restarted, and serves version {version}"
+    return CliOutput(text, {"name": name, "restarted": True, "version": version})
+
+
+def _announced(packed: _Packed) -> _Packed:
+    for line in packed.lines:
+        note(line)
+    return packed
+
+
+@contextmanager
+def _naming_locked_money(hosted: HostedApp) -> Iterator[None]:
+    try:
+        yield
+    except (asyncio.CancelledError, KeyboardInterrupt):
+        note(hosted.locked)
+        raise
 
 
 def _describe(result: InstalledVersion | DeployedService) -> CliOutput:

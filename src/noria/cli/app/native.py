@@ -82,17 +82,21 @@ class NativeServiceOptions:
         typer.Option(
             metavar="PATH",
             help="A page that must answer with a status below 400, or the previous version returns.",
-            show_default="any HTTP answer counts",
+            show_default="as before, or any HTTP answer counts",
             rich_help_panel=PANEL,
         ),
     ] = None
     cores: Annotated[
         int | None,
-        typer.Option(min=1, max=CORES_MAX, help="Most cores.", show_default="1", rich_help_panel=PANEL),
+        typer.Option(
+            min=1, max=CORES_MAX, help="Most cores.", show_default="as before, or 1", rich_help_panel=PANEL
+        ),
     ] = None
     memory: Annotated[
         str | None,
-        typer.Option(metavar="SIZE", help="Most memory.", show_default="1GiB", rich_help_panel=PANEL),
+        typer.Option(
+            metavar="SIZE", help="Most memory.", show_default="as before, or 1GiB", rich_help_panel=PANEL
+        ),
     ] = None
     packages: Annotated[
         list[str] | None,
@@ -107,7 +111,7 @@ class NativeServiceOptions:
         typer.Option(
             "--node-modules/--no-node-modules",
             help="Send node_modules.",
-            show_default="if a command runs Node",
+            show_default="as before, or if a command runs Node",
             rich_help_panel=PANEL,
         ),
     ] = None
@@ -152,9 +156,9 @@ class NativeServiceOptions:
         return ServiceOptions(
             words,
             visitors,
-            self.port or 0,
-            self.cores or 1,
-            parse_memory(self.memory or "1GiB"),
+            self.port,
+            self.cores,
+            parse_memory(self.memory) if self.memory else None,
             self.packages or (),
             list(zip(periods, every[1::2], strict=True)),
             self.check or "",
@@ -180,7 +184,7 @@ def service_rows(standing: ServiceState, expelled: list[Address]) -> list[tuple[
         if status.skipped:
             rows.append(("not copied", ", ".join(status.skipped)))
     if standing.stopped_until:
-        span = f"for a closing or a restore, until about {format_untrusted_time(standing.stopped_until)}"
+        span = f"by a command of the owner, until about {format_untrusted_time(standing.stopped_until)}"
         rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))
     for host, each in sorted(standing.answers.items()):
         address = checksum_address(host)

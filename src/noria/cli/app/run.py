@@ -28,6 +28,9 @@ EntryOption = Annotated[
         metavar="MODULE:NAME", help="The application, if Noria does not find it.", show_default=False
     ),
 ]
+SendIgnoredOption = Annotated[
+    bool, typer.Option("--send-ignored", help="Include all files that .gitignore lists, without a warning.")
+]
 EnvFileOption = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Environment variables, as lines of NAME=value.")
 ]
@@ -38,6 +41,7 @@ def run(
     target: TargetArgument,
     entry: EntryOption = "",
     env_file: EnvFileOption = None,
+    sends_ignored: SendIgnoredOption = False,
     port: Annotated[
         int, typer.Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free port.")
     ] = 8000,
@@ -57,7 +61,7 @@ def run(
     It has the hosts' sandbox and limits, and never changes your files. Its log goes to standard error.
     Restart the command after you have changed the code. Press Ctrl-C to stop.
     """
-    packed = pack(target, env_file, entry)
+    packed = pack(target, env_file, entry, sends_ignored=sends_ignored)
     for line in (*packed.lines, "starting"):
         note(line)
     configure_logging("error")

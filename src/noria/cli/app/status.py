@@ -15,8 +15,9 @@ import typer
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
 from noria.cli.app.native import NO_SPARE, service_fields, service_rows, set_aside_rows
 from noria.cli.app.options import NameArgument
+from noria.cli.app.settings import describe_settings
 from noria.cli.shared import render
-from noria.cli.shared.command import command
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import CliOutput, note, warn
@@ -41,13 +42,14 @@ from noria.hosting.links import Links
 from noria.hosting.services.client.fetching import fetch
 from noria.hosting.services.client.hosted_service import LOSS, by_kind, is_service, open_hosted
 from noria.hosting.services.client.hosts import ServiceHosts
+from noria.hosting.services.client.logs import LogFollower
 from noria.hosting.services.client.reaching import reaching
 from noria.hosting.services.client.terms import honest_use, promise
 from noria.hosting.services.protocol import service_protocol
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
-from noria.primitives.amounts import exact_amount, short_amount
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.amounts import exact_amount, format_amount, short_amount
+from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.text import one_line
 from noria.primitives.times import format_untrusted_time
 from noria.work.results.decode import printable
@@ -59,7 +61,7 @@ app = typer.Typer()
 async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
     """Show an application's hosts, version, state size and money.
 
-    For a native service, members also see its server and the age of its copy.
+    The owner also sees its settings. For a native service, members see its server and the age of its copy.
     """
     async with connected(node) as access, open_links(access, service_protocol(access.genesis_root)) as links:
         record = await find_app(access, name)
@@ -68,21 +70,16 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
             **money_fields(record),
             "owner": checksum_address(record.owner),
             "state": record.state.name.lower(),
+            "allowed_hosts": list(map(checksum_address, record.allowed)),
         }
         if record.state != State.OPEN:
             return await _closed_output(links, record, keys, fields)
         found = await read_status(links, record)
-        rows, service = await _ask_service(links, record, keys) if found.is_native else ([], None)
-    if found.version is None and all(each.answers for each in found.hosts.values()):
-        warn(f"{name} has no version yet: if a `deploy` or `restore` has ended early, repeat it")
-    elif found.working < 3:
-        advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
-        if found.is_native and found.working == 2:
-            advice = NO_SPARE
-        warn(f"only {found.working} of three hosts work{advice}")
+        rows, private = await _ask_with_key(links, record, found, keys)
+    _warn_of_hosts(name, found)
     fields |= {
         **money_fields(record, found.is_native),
-        "service": service,
+        **private,
         "url": url,
         "version": found.version,
         "versions": found.versions,
@@ -104,18 +101,30 @@ async def list_apps(*, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
     return CliOutput(text or f"{checksum_address(owner)} has no applications", {"applications": rows})
 
 
-@command(app, examples=["noria app logs notes"])
-async def logs(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
+@command(app, examples=["noria app logs notes", "noria app logs notes --follow"])
+async def logs(
+    *,
+    name: NameArgument,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Also print new lines, until Ctrl-C.")
+    ] = False,
+    node: NodeOption = None,
+    keys: KeyOptions,
+    json_output: JsonOption = False,
+) -> CliOutput | None:
     """Show the last lines that the application has logged on its hosts."""
     key = await keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        if follow:
+            async for time, data in LogFollower(hosted).lines():
+                text = data.decode(errors="replace")
+                output = CliOutput("\n".join(_log_lines(time, text)), {"time": time, "text": text})
+                output.print(as_json=json_output)
+            note(f"{name} is closed, so its log ends")
+            return None
         owned = await by_kind(hosted)
         entries = [(time, data.decode(errors="replace")) for time, data in await owned.logs()]
-    lines = [
-        f"{format_untrusted_time(time)} {line}"
-        for time, text in entries
-        for line in printable(text).splitlines()
-    ]
+    lines = [line for time, text in entries for line in _log_lines(time, text)]
     return CliOutput("\n".join(lines), {"entries": [{"time": time, "text": text} for time, text in entries]})
 
 
@@ -172,16 +181,40 @@ async def get(
         raise OperationError(f"{name} has answered with the status {code}")
 
 
-async def _ask_service(
-    links: Links, record: App, keys: KeyOptions
-) -> tuple[list[tuple[str, str]], dict[str, object] | None]:
+def _warn_of_hosts(name: str, found: AppStatus) -> None:
+    if found.version is None and all(each.answers for each in found.hosts.values()):
+        warn(f"{name} has no version yet: if a `deploy` or `restore` has ended early, repeat it")
+    elif found.working < 3:
+        advice = ", so writes may fail: run `noria app backup`" if found.working < 2 else ""
+        if found.is_native and found.working == 2:
+            advice = NO_SPARE
+        warn(f"only {found.working} of three hosts work{advice}")
+
+
+def _log_lines(time: int, text: str) -> list[str]:
+    return [f"{format_untrusted_time(time)} {line}" for line in printable(text).splitlines()]
+
+
+async def _ask_with_key(
+    links: Links, record: App, found: AppStatus, keys: KeyOptions
+) -> tuple[list[tuple[str, str]], dict[str, object]]:
+    """Return the lines and fields that only members or the owner get. The others need no key."""
+    key = None
+    rows = []
+    service = None
     try:
-        hosts = ServiceHosts(links, await keys.key(), record.name)
-    except WalletError as error:
-        return [("server", one_line(f"only members see it: {error}"))], None
-    standing = await hosts.standing(with_former=True)
-    expelled = await hosts.expelled(record)
-    return service_rows(standing, expelled), service_fields(standing, expelled)
+        key = await keys.key()
+    except Error as error:
+        if found.is_native:
+            rows = [("server", one_line(f"only members see it: {error}"))]
+    if key and found.is_native:
+        hosts = ServiceHosts(links, key, record.name)
+        standing = await hosts.standing(with_former=True)
+        expelled = await hosts.expelled(record)
+        rows = service_rows(standing, expelled)
+        service = service_fields(standing, expelled)
+    more, settings = await describe_settings(links, record, found.update, key)
+    return rows + more, {"service": service, "settings": settings}
 
 
 async def _closed_output(links: Links, record: App, keys: KeyOptions, fields: dict[str, object]) -> CliOutput:
@@ -252,6 +285,8 @@ def _describe(record: App, url: str | None, found: AppStatus, service: list[tupl
         *service,
         ("versions", ", ".join(map(str, found.versions)) or "none"),
         ("state", "unknown" if found.state_bytes is None else f"{found.state_bytes:,} bytes"),
+        ("drawn from", ", ".join(map(checksum_address, record.allowed)) or "all miners"),
+        ("price", f"{format_amount(record.price, 'wei')} per fuel"),
         ("rent", f"{exact_amount(money.daily_rent(record.price))} a day"),
         ("use", promise(honest_use(record)) if is_native else f"at most {exact_amount(record.use)} a day"),
     ]

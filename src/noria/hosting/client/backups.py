@@ -3,6 +3,7 @@
 ::
 
     proof/head                   the head with its members' signatures
+    proof/terms                  the lease's price, use and miners. Releases up to 0.5.0 saved none.
     proof/signature              the owner's, given after it has checked those members against the chain
     proof/version, proof/state   the manifests that the head names
     version/…, state/…           their files
@@ -23,6 +24,7 @@ import msgspec
 from noria.bindings.typed_data import signer_of
 from noria.hosting.client.commands import obeying
 from noria.hosting.heads import Certificate
+from noria.hosting.hub.views import App
 from noria.hosting.runner import STATE_BYTES_MAX
 from noria.hosting.version import OWNER, VERSION_BYTES_MAX, Update
 from noria.primitives.disk.files import atomic_file
@@ -40,14 +42,28 @@ class InvalidBackup(Error, ValueError):
     """A file is not an unchanged backup by this account."""
 
 
+class LeaseTerms(msgspec.Struct, frozen=True):
+    """The terms that the chain holds for an application, with the meanings that they have in `App`."""
+
+    price: int
+    use: int
+    allowed: tuple[Address, ...]
+
+    @classmethod
+    def of(cls, app: App) -> LeaseTerms:
+        """Return the terms of an open or a closed application."""
+        return cls(app.price, app.use, tuple(app.allowed))
+
+
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """A checked head, the two folders that it names, and their chunks."""
+    """A checked head, the two folders that it names, their chunks, and the lease's terms."""
 
     certificate: Certificate
     version: Folder
     state: Folder
     chunks: Mapping[BlobId, bytes]
+    terms: LeaseTerms | None = None
 
     @property
     def update(self) -> Update:
@@ -78,7 +94,10 @@ class Backup:
                 archive.addfile(member, io.BytesIO(data))
 
             add("proof/head", head := self.certificate.encode())
-            add("proof/signature", owner.sign(_digest(head)))
+            terms = msgspec.json.encode(self.terms) if self.terms else b""
+            if terms:
+                add("proof/terms", terms)
+            add("proof/signature", owner.sign(_digest(head, terms)))
             for part, folder in (("version", self.version), ("state", self.state)):
                 add(f"proof/{part}", folder.manifest)
                 for entry in folder.entries:
@@ -98,8 +117,9 @@ class Backup:
     @classmethod
     def _check(cls, files: dict[str, bytes], owner: Address) -> Backup:
         head = files.pop("proof/head")
-        if signer_of(_digest(head), Signature(files.pop("proof/signature"))) != owner:
-            raise ValueError("its head was altered, or another account saved it")
+        terms = files.pop("proof/terms", b"")
+        if signer_of(_digest(head, terms), Signature(files.pop("proof/signature"))) != owner:
+            raise ValueError("its head was altered, its terms were, or another account saved it")
         certificate = msgspec.msgpack.decode(head, type=Certificate)
         roots = certificate.head.roots
         folders = []
@@ -117,7 +137,8 @@ class Backup:
                 chunks.update(zip(entry.chunks, pieces, strict=True))
         if files:
             raise ValueError(f"its head does not name {min(files)!r}")
-        return cls(certificate, folders[0], folders[1], chunks)
+        lease = msgspec.json.decode(terms, type=LeaseTerms) if terms else None
+        return cls(certificate, folders[0], folders[1], chunks, lease)
 
 
 def is_backup(path: Path) -> bool:
@@ -139,11 +160,13 @@ def _read_files(path: Path) -> dict[str, bytes]:
             total = total + member.size
             if ".." in name.split("/") or name in files or not (member.isfile() or member.isdir()):
                 raise ValueError(f"{name!r} has '..' in its path, appears twice, or is a link or a device")
-            if member.size < 0 or total > _BYTES_MAX or len(files) > 2 * FILES_MAX + 4:
+            if member.size < 0 or total > _BYTES_MAX or len(files) > 2 * FILES_MAX + 5:
                 raise ValueError("it is too large")
             files[name] = content.read() if (content := archive.extractfile(member)) else b""
     return files
 
 
-def _digest(head: bytes) -> Hash32:
+def _digest(head: bytes, terms: bytes) -> Hash32:
+    if terms:
+        return blake3(b"noria/app-backup/2" + blake3(terms) + head)
     return blake3(b"noria/app-backup/1" + head)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -17,6 +17,8 @@ from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.gateways import address_of
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
+from noria.hosting.client.kept_terms import EndedApp, keep_miners, opening_terms
 from noria.hosting.client.last_backups import Flush, LastBackups, warn_of_lone_host
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
@@ -25,10 +27,11 @@ from noria.hosting.client.packing import Packed
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.client.visiting import open_links
+from noria.hosting.http_messages import HttpError
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
 from noria.hosting.links import Links
-from noria.hosting.version import Update
+from noria.hosting.version import OPTIONS, SETTINGS, Read, Settings, Update
 from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -73,7 +76,8 @@ class Closing:
 class HostedApp:
     """The owner's operations on one application: deploy, roll back, back up, restore and close.
 
-    `report` receives each step and each warning as a line.
+    `report` receives each step and each warning as a line. `locked` says at any time what a deployment
+    or a restore has locked, for the last words of an interrupted one.
 
     Each method reads the chain first, so an interrupted deployment or closing can be repeated, and pays
     nothing twice. They raise `LeaseError`, `HostsFailed` or `OperationError`, with the remedy.
@@ -93,6 +97,7 @@ class HostedApp:
         self.key = key
         self.lease = Lease(access, key, name)
         self.report = report
+        self.locked = "this command has locked no money"
         self._has_waited_in_vain = False
         self._last_backups = LastBackups(self)
 
@@ -107,7 +112,7 @@ class HostedApp:
 
     async def deploy(
         self,
-        packed: Packed,
+        pack: Callable[[KeptOptions], Packed],
         terms: Terms,
         show_log: ShowLog,
         *,
@@ -118,27 +123,51 @@ class HostedApp:
 
         Parameters
         ----------
+        pack
+            Makes the version, given the options that it keeps from the previous one.
         replace_variables
-            Continue even if the running version has environment variables. Those of `packed` replace them.
+            Continue even if the running version has environment variables. The new ones replace them.
         at_once
             Do not wait until new hosts are final. A reorganisation can then empty the application.
         """
         basis = BaseVersion()
-        if old := await self.lease.find_open():
+        ended = None
+        if old := await self.find_open():
             survey = await self.known_survey(old)
             await self.check_update(old, survey, is_native=False, replace_variables=replace_variables)
             self.warn_of_empty_hosts(old, survey)
             basis = BaseVersion.of(old, survey)
-        owned = packed.obeying(self._command_key())
+            kept = await self._options(old, survey.update)
+        else:
+            ended = await self.find_ended()
+            kept = ended.options if ended else None
+        owned = pack((kept or NOTHING_KEPT).without(terms.reset)).obeying(self._command_key())
         await try_start(owned, show_log)
         if not old:
             await self.lease.await_enrolment()
-            await self._open_lease(terms)
+            await self._open_lease(
+                await opening_terms(terms, ended, None, self.lease, self.report, is_native=False)
+            )
         else:
-            self.keep_terms(terms)
+            self.keep_terms(terms, old, is_native=False)
         await self.await_final_draw(at_once)
         is_static = owned.settings.kind == "static"
         return await self.install(owned.version, owned.chunks, is_static, show_log, basis=basis)
+
+    async def find_open(self) -> App | None:
+        """Do what `Lease.find_open` does, and note an open application's escrow in `locked`."""
+        if app := await self.lease.find_open():
+            self._note_locked(app.escrow)
+        return app
+
+    async def find_ended(self) -> EndedApp | None:
+        """Return what is still known of a closed application of this name."""
+        if not (app := await self.lease.find_ended()):
+            return None
+        with suppress(HttpError):
+            update = (await self.owner(app).survey()).update
+            return EndedApp(app, update, await self._options(app, update))
+        return EndedApp(app)
 
     async def survey(self, app: App, *, needs_only_kind: bool = False) -> Survey:
         """Ask the hosts until they tell the version, or until `PATIENCE_SECONDS` have passed.
@@ -194,13 +223,34 @@ class HostedApp:
                 f"this version begins empty: `noria app restore {self.name} FILE` brings a backup's data back"
             )
 
-    def keep_terms(self, terms: Terms) -> None:
-        """Warn if an update names terms."""
-        if terms != Terms():
+    def keep_terms(self, terms: Terms, old: App, *, is_native: bool, draws: bool = False) -> None:
+        """Warn of terms that an open application cannot take. A command that `draws` changes the miners."""
+        if terms.budget is not None:
+            self.report(f"{self.name} is open, so --budget locks nothing more: `noria app top-up` adds money")
+        for name in terms.changes(old, is_native=is_native):
+            if name == "hosts" and draws:
+                continue
+            first = "backup" if name == "hosts" else "close"
             self.report(
-                f"warning: {self.name} is open, so it keeps its budget and terms: "
-                "`noria app top-up` adds money, and other terms need `noria app close` and `restore`"
+                f"warning: {self.name} is open, so it keeps its --{name}: to change that, run "
+                f"`noria app {first}`, and then `noria app restore` with the option"
             )
+
+    async def warn_of_variables(
+        self, app: App, survey: Survey, earlier: Folder, read: Read | None = None
+    ) -> None:
+        """Name the variables that an earlier version changes, because one may be a replaced secret."""
+        if not survey.update:
+            return
+        owner = self.owner(app)
+        with suppress(HttpError):  # A remark must not prevent a rescue.
+            present = await owner.settings(await owner.folder(survey.update.root))
+            settings = Settings.of(earlier, read) if read else await owner.settings(earlier)
+            if names := {name for name, _ in present.variables.items() ^ settings.variables.items()}:
+                self.report(
+                    f"warning: the earlier code brings back its own variables, which changes "
+                    f"{', '.join(sorted(names))}: `noria deploy --env-file` sets them again"
+                )
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> InstalledVersion:
         """Install the code of version `to` again, or of the previous one if that is None. The state stays."""
@@ -208,6 +258,7 @@ class HostedApp:
         survey = await self.known_survey(app)
         old = self.earlier_version(owner, survey, to)
         version = await owner.folder(old.root)
+        await self.warn_of_variables(app, survey, version)
         return await self.install(version, {}, old.is_static, show_log, basis=BaseVersion.of(app, survey))
 
     def earlier_version(self, owner: Owner, survey: Survey, to: int | None) -> Update:
@@ -231,11 +282,18 @@ class HostedApp:
         It first saves the present state in the current folder. With `force`, it continues if that fails.
         """
         basis = BaseVersion()
-        if not (old := await self.lease.find_open()):
-            await self._open_lease(terms)
+        if not (old := await self.find_open()):
+            ended = await self.find_ended()
+            await self._open_lease(
+                await opening_terms(terms, ended, backup, self.lease, self.report, is_native=False)
+            )
         else:
-            await self.check_update(old, await self.survey(old), is_native=False)
-            basis = await self.redraw(old, terms, terms.allowed() or old.allowed, force=force)
+            survey = await self.survey(old)
+            await self.check_update(old, survey, is_native=False)
+            await self.warn_of_variables(old, survey, backup.version, backup.chunks.__getitem__)
+            self.keep_terms(terms, old, is_native=False, draws=True)
+            allowed = keep_miners(terms, old.allowed, backup, self.report).allowed()
+            basis = await self.redraw(old, allowed, force=force)
         await self.await_final_draw(at_once)
         # The backup may be of another application, or from another chain.
         version, chunks = backup.version_obeying(self._command_key())
@@ -244,14 +302,12 @@ class HostedApp:
         )
 
     async def redraw(
-        self, old: App, terms: Terms, allowed: list[Address], *, force: bool, flush: Flush | None = None
+        self, old: App, allowed: list[Address], *, force: bool, flush: Flush | None = None
     ) -> BaseVersion:
         """Save the present state as `restore` does, and draw empty hosts from `allowed`.
 
         Return the basis of their first version.
         """
-        if terms != Terms(miners=terms.miners):
-            self.report(f"warning: {self.name} is open, so it keeps its budget, use and price")
         await self.lease.quote(old.price, allowed)
         saved = await self._last_backups.save_latest(force, flush)
         # Blank hosts are those of a restore that was interrupted.
@@ -272,7 +328,10 @@ class HostedApp:
 
     async def top_up(self, amount: int) -> App:
         """Add wei to the escrow. The application may be anybody's."""
-        return await self.lease.top_up(amount)
+        app = await self.lease.top_up(amount)
+        if app.owner != self.key.address:
+            self.report(f"{self.name} belongs to {checksum_address(app.owner)}, who gets any refund")
+        return app
 
     async def backup(self, file: Path) -> Backup:
         """Save the code and the state in a file that only this user can read, as `save_backup` does."""
@@ -322,6 +381,20 @@ class HostedApp:
     def _command_key(self) -> PrivateKey:
         return command_key(self.key, self.access.genesis_root, self.name)
 
+    async def _options(self, app: App, update: Update | None) -> KeptOptions | None:
+        if update is None or update.is_static:
+            return None
+        owner = self.owner(app)
+        version = await owner.folder(update.root)
+        read = await owner.reader(version, SETTINGS, OPTIONS)
+        return KeptOptions.of(version, read) if update.is_native else KeptOptions.of_sandboxed(version, read)
+
+    def _note_locked(self, amount: int, verb: str = "is") -> None:
+        self.locked = (
+            f"{exact_amount(amount)} {verb} locked for {self.name}: see `noria app status {self.name}`. "
+            f"`noria app close {self.name}` ends it, and returns the rest"
+        )
+
     async def _open_lease(self, terms: Terms) -> None:
         budget, price, use, allowed = await terms.check(self.lease)
         rent = exact_amount(money.daily_rent(price))
@@ -333,7 +406,9 @@ class HostedApp:
 
     async def lock(self, budget: int, price: int, use: int, allowed: list[Address]) -> None:
         """Open the application with checked terms, and draw hosts that answer."""
+        self._note_locked(budget, "may be")
         if await self.lease.open(budget, price, use, allowed):
+            self._note_locked(budget)
             await replace_dead_hosts(self.lease, self.links, self.report)
 
     async def await_final_draw(self, at_once: bool) -> None:

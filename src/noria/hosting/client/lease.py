@@ -74,6 +74,11 @@ class Lease:
             raise LeaseError(f"{self.name} is closing: finish that with `noria app close {self.name}`")
         return app if app and app.state == State.OPEN else None
 
+    async def find_ended(self) -> App | None:
+        """Return the closed and refunded application, whose terms the chain still holds."""
+        app = await read_app(self.access, self._id) and await self.read()
+        return app if app and app.state == State.ENDED else None
+
     async def await_enrolment(self) -> None:
         """Give the miners of a new chain a minute to offer hosting."""
         with suppress(TimeoutError):

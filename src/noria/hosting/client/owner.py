@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 from noria.bindings.members import non_members
 from noria.hosting import messages
 from noria.hosting.adapter.console import MARK
-from noria.hosting.client.backups import Backup
+from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key, execute, rest_of_line
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.surveys import BaseVersion, Survey, pending_head
@@ -126,8 +126,12 @@ class Owner:
         """Return the names of the running version's variables."""
         if not (update := survey.update):
             return []
-        version = await self.folder(update.root)
-        return list(Settings.of(version, await self.reader(version, SETTINGS)).variables)
+        settings = await self.settings(await self.folder(update.root))
+        return list(settings.variables)
+
+    async def settings(self, version: Folder) -> Settings:
+        """Download a version's settings."""
+        return Settings.of(version, await self.reader(version, SETTINGS))
 
     async def reader(self, folder: Folder, *paths: str) -> Read:
         """Download some files of a folder, and return a function that gives their chunks."""
@@ -249,7 +253,8 @@ class Owner:
             raise HostsFailed(f"no host gives a backup of {self.app.name}: {survey.problem}")
         version = await self.folder(newest.head.roots.version)
         state = await self.folder(newest.head.roots.state)
-        return Backup(newest, version, state, await self._download({**state.chunks, **version.chunks}))
+        chunks = await self._download({**state.chunks, **version.chunks})
+        return Backup(newest, version, state, chunks, LeaseTerms.of(self.app))
 
     async def logs(self) -> tuple[list[tuple[int, bytes]], dict[Address, str]]:
         """Return the last entries of all hosts by time, and the hosts' faults. A write appears once."""
@@ -258,6 +263,14 @@ class Owner:
         for each in answers.values():
             entries |= Counter((at, _SEALED.sub(b"", text)) for _, at, text in each.entries)
         return sorted(entries.elements(), key=lambda entry: entry[0]), faults
+
+    async def log_after(self, host: Address, number: int) -> messages.Logs:
+        """Return a page of one host's log, as `GetLogs` describes, or raise `HostsFailed`."""
+        try:
+            page = await self._ask(host, messages.GetLogs(number), messages.Logs, ANSWER_SECONDS)
+        except _FAULTS as error:
+            raise HostsFailed(str(error) or "it does not answer") from error
+        return messages.Logs(tuple((end, at, _SEALED.sub(b"", text)) for end, at, text in page.entries))
 
     async def execute(self, command: AppCommand, terminal: OwnerTerminal) -> int:
         """Do what `noria.hosting.client.commands.execute` describes. It also raises `HostsFailed`."""

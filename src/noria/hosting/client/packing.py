@@ -17,6 +17,8 @@ from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup
 from noria.hosting.client.commands import obeying
+from noria.hosting.client.ignored import ignored_files, unlinked
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions, about_kept
 from noria.hosting.client.requirements import imports, requirements
 from noria.hosting.gateway import paths
 from noria.hosting.messages import RESPONSE_BYTES_MAX
@@ -66,11 +68,19 @@ class Packed:
         return replace(self, version=version, chunks=chunks)
 
 
-def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
+def pack(
+    target: str,
+    env_file: Path | None = None,
+    entry: str = "",
+    kept: KeptOptions = NOTHING_KEPT,
+    *,
+    sends_ignored: bool = False,
+) -> Packed:
     """Pack a script, a folder or a ``.wasm`` file, or raise `CannotHost`.
 
     `entry` names the application as ``module:name``. So does a `target` such as ``app.py:name``, or
-    ``module:name`` for the current folder.
+    ``module:name`` for the current folder. Without either, the `kept` entry applies if its module is there.
+    A static site leaves out what ``.gitignore`` lists and no page links to, unless it `sends_ignored`.
     """
     path = Path(target)
     if ":" in target and not path.exists():
@@ -85,12 +95,30 @@ def pack(target: str, env_file: Path | None = None, entry: str = "") -> Packed:
     variables = read_variables(env_file) if env_file else {}
     own, left_out = _own_files(path)
     own = {name: _without_wal(data) for name, data in own.items()}
-    lines = about_files(own, left_out, variables)
+    remarks = []
+    if not entry and kept.entry and _has_module(path, own, kept.entry):
+        entry = kept.entry
+        remarks += about_kept(kept.flags())
+    elif not entry and kept.entry:
+        remarks.append(f"the earlier --entry {kept.entry} does not apply to {path}, so it is forgotten")
+    options = KeptOptions(entry=entry or None)
+    entry = entry or (path.stem if path.is_file() else _find_entry(own))
+    ignored = [] if sends_ignored else ignored_files(_base_of(path), own)
+    if not entry and (private := unlinked(own, ignored)):
+        own = {name: own[name] for name in sorted(own.keys() - private)}
+        remarks.append(
+            f"warning: not published, because .gitignore lists them and no page links to them: "
+            f"{_some(private)}. --send-ignored publishes them"
+        )
+    remarks += about_ignored([name for name in ignored if name in own and name != path.name])
+    lines = about_files(own, left_out, variables) + remarks
     files = {layout.FILES + name: data for name, data in own.items()}
     if path.is_file() and path.suffix == ".wasm":
         settings = Settings("wasi", "", variables)
         files = {layout.PROGRAM: own[path.name]}
-    elif entry := entry or (path.stem if path.is_file() else _find_entry(own)):
+    elif entry:
+        if options.entry:
+            files[layout.OPTIONS] = options.encode()
         settings = Settings("python", entry, variables)
         packages, about = requirements(path if path.is_dir() else path.parent, own)
         lines += about
@@ -129,6 +157,11 @@ def about_files(own: dict[str, bytes], left_out: list[str], variables: dict[str,
     elif ".env" in left_out:
         lines.append("the application gets no variables; pass --env-file .env if it needs those")
     return lines
+
+
+def about_ignored(names: list[str]) -> list[str]:
+    """Name the ignored files that are sent, because an application may need them, as it does a build."""
+    return [f"warning: .gitignore lists these files, but they are sent: {_some(names)}"] if names else []
 
 
 def encode_settings(settings: Settings) -> bytes:
@@ -188,6 +221,20 @@ def _without_wal(data: bytes) -> bytes:
     """Switch off a database's write-ahead log, which the sandbox lacks and `scan` has found empty."""
     is_wal = data.startswith(SQLITE) and data[18:20] == b"\2\2"
     return data[:18] + b"\1\1" + data[20:] if is_wal else data
+
+
+def _base_of(path: Path) -> Path:
+    """Return the folder from which the paths of `_own_files` start."""
+    if not path.is_dir():
+        return path.parent
+    return path.resolve().parent if (path / "__init__.py").exists() else path
+
+
+def _has_module(path: Path, own: dict[str, bytes], entry: str) -> bool:
+    module = entry.partition(":")[0].replace(".", "/")
+    if path.is_file():
+        return path.name == f"{module}.py"
+    return f"{module}.py" in own or f"{module}/__init__.py" in own
 
 
 def _own_files(path: Path) -> tuple[dict[str, bytes], list[str]]:

@@ -6,13 +6,16 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.hosting.client.lease import Lease
+from noria.hosting.heads import SEATS
 from noria.hosting.hub import money
 from noria.hosting.hub.calls import ALLOWED_MAX
+from noria.hosting.hub.views import App
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import exact_amount, parse_amount
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.types import Address
 
+LEASE_OPTIONS: Final = ("use", "price", "hosts")
 RENT_PER_USE_MAX: Final = 1_000
 """A thousandth of the rent pays for about 250 small pages."""
 
@@ -31,12 +34,15 @@ class Terms:
         The price per fuel, by default the median ask.
     miners
         The addresses, separated by commas, from which the hosts are drawn.
+    reset
+        The names of omitted options that take their defaults, instead of keeping their earlier values.
     """
 
     budget: str | None = None
     use: str | None = None
     price: str | None = None
     miners: str | None = None
+    reset: frozenset[str] = frozenset()
 
     def allowed(self) -> list[Address]:
         """Return the miners, or nothing for all."""
@@ -47,6 +53,22 @@ class Terms:
         if not 3 <= len(found) <= ALLOWED_MAX:
             raise BadArgument(f"--hosts needs 3 to {ALLOWED_MAX} different miners, not {len(found)}")
         return found
+
+    def changes(self, app: App, *, is_native: bool) -> list[str]:
+        """Return the `LEASE_OPTIONS` that ask for something else than an open application has."""
+        given = {"use": self.use, "price": self.price, "hosts": self.miners}
+        named = [name for name in LEASE_OPTIONS if given[name] is not None or name in self.reset]
+        try:
+            miners = set(self.allowed())
+            is_same = {
+                "use": self.use and self.use_wei(app.price, 0) * (SEATS if is_native else 1) == app.use,
+                "price": self.price_wei() == app.price,
+                # A service's list has only those of the named miners that consented.
+                "hosts": miners >= set(app.allowed) if is_native else miners == set(app.allowed),
+            }
+        except BadArgument:
+            return named
+        return [name for name in named if not is_same[name]]
 
     async def check(self, lease: Lease) -> tuple[int, int, int, list[Address]]:
         """Return the arguments of `Lease.open`, if it can succeed."""

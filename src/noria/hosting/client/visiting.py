@@ -14,6 +14,7 @@ from noria.hosting.client.owner import Owner
 from noria.hosting.hub.views import PAGE, App, NoHosting, State, read_app, read_name_count, read_named
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
+from noria.hosting.version import Update
 from noria.network.config import ProtocolSpec
 from noria.primitives.types import Address
 
@@ -37,6 +38,7 @@ class AppStatus:
     versions: list[int]
     state_bytes: int | None
     is_native: bool = False
+    update: Update | None = None
 
 
 @asynccontextmanager
@@ -80,4 +82,5 @@ async def read_status(links: Links, app: App) -> AppStatus:
         versions=[each.number for each in owner.versions(survey)],
         state_bytes=max((each.state_bytes for each in survey.answers.values()), default=None),
         is_native=survey.is_native,
+        update=survey.shown,
     )

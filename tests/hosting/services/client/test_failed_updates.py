@@ -148,7 +148,7 @@ async def update(monkeypatch, before, failures, back=None, **options):
     service._request = AsyncMock(return_value=404)
     settings = ServiceSettings(("serve",), "3.12")
     previous, new = (
-        hosted_service._ServiceVersion(Folder([Entry(name, 0, ())]), {}, settings) for name in "ab"
+        hosted_service.ServiceVersion(Folder([Entry(name, 0, ())]), {}, settings) for name in "ab"
     )
     await service._replace(previous, new, BaseVersion(), Mock(), **options)
     return hosted

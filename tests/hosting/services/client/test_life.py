@@ -93,7 +93,8 @@ def test_a_service_from_its_deployment_to_its_closing(network):
     piped = noria("app", "exec", "dash", "--", "tee", "runs", stdin="data")
     assert (piped.returncode, "gets no input" in piped.stderr) == (2, True), piped.stderr
     Path("farewell").write_text("mine")
-    update = noria(*DEPLOY, *COMMAND)
+    update = noria(*DEPLOY[:4], *DEPLOY[6:], *COMMAND)
+    assert "keeping --memory 256MiB" in update.stderr
     assert "Anybody can visit it" in update.stdout, update.stderr
     assert "does not see yours: farewell." in update.stderr
     assert "repeat --every" in update.stderr

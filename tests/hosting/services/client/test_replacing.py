@@ -27,10 +27,12 @@ from noria.work.files.manifest import Folder
 A, B, C = HOSTS = [bytes([number]) * 20 for number in range(1, 4)]
 LEASE = b"l" * 32
 TERM = SimpleNamespace(members=HOSTS)
-APP = SimpleNamespace(state=State.OPEN, draws=1, lease=LEASE, hosts=HOSTS, allowed=HOSTS, price=1, term=TERM)
+APP = SimpleNamespace(
+    state=State.OPEN, draws=1, lease=LEASE, hosts=HOSTS, allowed=HOSTS, price=1, escrow=1, term=TERM
+)
 PUBLIC = ServiceSettings(("python", "app.py"), "3.12", visitors="public")
 VERSION, CHUNKS = with_settings(Folder([], CHUNK_BYTES, bytes(32)), {}, PUBLIC)
-BACKUP = SimpleNamespace(version=VERSION, chunks=CHUNKS, state=None, update=Update(1, VERSION.id))
+BACKUP = SimpleNamespace(version=VERSION, chunks=CHUNKS, state=None, terms=None, update=Update(1, VERSION.id))
 
 
 def survey(*answering, number=1, counter=1, is_native=True):
@@ -76,12 +78,13 @@ def hosted(monkeypatch):
     owner.backup.side_effect = backup
     hosted.owner = lambda _: owner
     hosted.save_here = hosted.files.append
+    hosted.warn_of_variables = AsyncMock()
     hosted.await_final_draw = AsyncMock()
     hosted.install = AsyncMock(return_value=InstalledVersion(APP, 1, 3, None, 0, []))
     return hosted
 
 
-def packed():
+def packed(_kept):
     return SimpleNamespace(
         version=VERSION,
         chunks=CHUNKS,
@@ -90,7 +93,6 @@ def packed():
         gives_shell=False,
         foreign=(),
         binaries=(),
-        check="",
     )
 
 
@@ -108,7 +110,7 @@ def warnings(hosted):
 @pytest.mark.parametrize(
     "command",
     [
-        lambda hosted: HostedService(hosted).deploy(packed(), Terms(), print),
+        lambda hosted: HostedService(hosted).deploy(packed, Terms(), print),
         lambda hosted: HostedService(hosted).rollback(None, print),
         lambda hosted: HostedService(hosted).restore(BACKUP, Terms(), print),
         lambda hosted: HostedService(hosted).execute(["python", "job.py"], print),
@@ -130,7 +132,7 @@ async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_h
     hosted.surveys = [survey(C, number=1), survey(A, C, number=2)]
     service = HostedService(hosted)
     service._hosts.standing.return_value = Mock(running=ServiceStatus(phase, has_served=True))
-    await service.deploy(packed(), Terms(), print)
+    await service.deploy(packed, Terms(), print)
     assert hosted.install.call_args.kwargs["basis"] == BaseVersion(LEASE, 2, is_stopped=phase == "stopped")
 
 
@@ -213,7 +215,7 @@ async def test_what_was_written_during_the_backup_is_saved_too(hosted, closes, l
     if closes:
         await hosted.close(flush=flush)
     else:
-        await hosted.redraw(APP, Terms(), HOSTS, force=False, flush=flush)
+        await hosted.redraw(APP, HOSTS, force=False, flush=flush)
     assert (hosted.files, warnings(hosted)) == (saved, [])
     transaction.assert_awaited_once()
 

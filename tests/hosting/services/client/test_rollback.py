@@ -61,7 +61,7 @@ class Hosts:
         )
         hosted.warn_of_empty_hosts = Mock()
         hosted.known_survey.return_value.update = self.updates[0] if self.updates else None
-        hosted.lease.find_open.return_value = MagicMock(draws=1)
+        hosted.find_open.return_value = MagicMock(draws=1)
         hosted.earlier_version = partial(HostedApp.earlier_version, hosted)
         return hosted_service.HostedService(hosted)
 
@@ -70,7 +70,7 @@ class Hosts:
         version, chunks = with_settings(Folder([], CHUNK_BYTES, secrets.token_bytes(32)), {}, settings)
         with suppress(OperationError):
             await self.service().deploy(
-                PackedService(version, chunks, settings, visitors, (), False, []), Terms(), Mock()
+                lambda _: PackedService(version, chunks, settings, visitors, (), False, []), Terms(), Mock()
             )
 
     async def rollback(self, to=None):

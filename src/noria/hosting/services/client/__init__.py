@@ -8,7 +8,7 @@ keep no records on the owner's machine, so each reads the chain and asks the hos
 transactions and uploads the versions, and it calls the hosts through `hosts`. A deployment has these steps:
 
 1. `packing` makes a version. `programs` reads the commands, `packages` finds the Python packages, and
-   `node_modules`, `node_imports` and `add_ons` do the same for Node.
+   `node_modules`, `node_imports` and `add_ons` do the same for Node. `versions` has what it keeps.
 2. `consent` finds the members that would run it, `trials` lets them install its packages, and `terms` checks
    the money. Only then is anything paid.
 3. After the installation, `starting` waits until the server answers, and `checking` sends the owner's own
@@ -26,5 +26,5 @@ Invariants:
 - A command that fails after its stop starts the server again, or says that it could not.
 - The hosts' answers are untrusted, and one host's silence proves nothing.
 
-Packing blocks, and runs before the command connects. The rest runs on the command's event loop.
+All of it runs on the command's event loop, which packing blocks.
 """

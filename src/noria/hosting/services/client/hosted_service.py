@@ -11,13 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
-
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backup_files import save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.hosted_app import Closing, HostedApp, InstalledVersion, ShowLog
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
+from noria.hosting.client.kept_terms import EndedApp, keep_miners, named_miners, opening_terms
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
@@ -31,7 +31,7 @@ from noria.hosting.services.client.hidden import hidden_files
 from noria.hosting.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.client.logs import lines_of
-from noria.hosting.services.client.packing import PackedService, warn_of_omissions, with_settings
+from noria.hosting.services.client.packing import PackedService, warn_of_omissions
 from noria.hosting.services.client.scripts import check_script
 from noria.hosting.services.client.set_aside import SetAsideSaver, fetch_set_aside, list_set_aside, save_here
 from noria.hosting.services.client.starting import (
@@ -43,9 +43,10 @@ from noria.hosting.services.client.starting import (
 from noria.hosting.services.client.stopping import StopSession, warn_of_age
 from noria.hosting.services.client.terms import check_terms, promise
 from noria.hosting.services.client.trials import try_on_members, try_on_seated
+from noria.hosting.services.client.versions import UNRECORDED, ServiceVersion
 from noria.hosting.services.messages import Progress
 from noria.hosting.services.protocol import service_protocol
-from noria.hosting.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
+from noria.hosting.services.settings import ServiceSettings
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -53,7 +54,6 @@ from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
-from noria.work.units.ids import BlobId
 
 FAILURE_LINES: Final = 60
 LOSS: Final = (
@@ -71,21 +71,6 @@ class DeployedService:
 
     installed: InstalledVersion
     settings: ServiceSettings
-
-
-@dataclass(frozen=True, slots=True)
-class _ServiceVersion:
-    """A version to install, with its parsed settings. `chunks` may omit what the hosts already have."""
-
-    folder: Folder
-    chunks: Mapping[BlobId, bytes]
-    settings: ServiceSettings
-
-    def visited_by(self, visitors: Visitors) -> _ServiceVersion:
-        if visitors == self.settings.visitors:
-            return self
-        settings = replace(self.settings, visitors=visitors)
-        return _ServiceVersion(*with_settings(self.folder, self.chunks, settings), settings)
 
 
 @asynccontextmanager
@@ -146,7 +131,7 @@ class HostedService:
 
     async def deploy(
         self,
-        packed: PackedService,
+        pack: Callable[[KeptOptions], PackedService],
         terms: Terms,
         show_log: ShowLog,
         *,
@@ -155,8 +140,9 @@ class HostedService:
     ) -> DeployedService:
         """Install a version, and wait until it serves. If it does not, the previous version returns."""
         previous = None
+        ended = None
         basis = BaseVersion()
-        if old := await self._lease.find_open():
+        if old := await self._hosted.find_open():
             survey = await self._hosted.known_survey(old)
             await self._hosted.check_update(old, survey, is_native=True, replace_variables=replace_variables)
             if not old.allowed:
@@ -167,12 +153,26 @@ class HostedService:
             self._hosted.warn_of_empty_hosts(old, survey)
             basis = BaseVersion.of(old, survey)
             previous = await self._version(old, survey.update) if survey.update else None
-        new = _ServiceVersion(packed.version, packed.chunks, packed.settings)
+        else:
+            ended = await self._hosted.find_ended()
+        last = previous or await self._last_version(ended)
+        packed = pack(last.options.without(terms.reset) if last else NOTHING_KEPT)
+        new = ServiceVersion.of(packed.version, packed.chunks)
+        is_forgotten = not last and ended is not None and ended.may_have_been(is_native=True)
+        if last:
+            last.warn_of_unrecorded(new, self._report)
+        elif is_forgotten:
+            self._report(
+                f"warning: no two hosts tell the last version of the closed {self.name}, so omitted options "
+                "such as --memory have their defaults: `noria app restore` keeps those of a backup"
+            )
         if packed.visitors:
             new = new.visited_by(packed.visitors)
         elif previous:
             new = new.visited_by(previous.settings.visitors)
-        elif old and old.draws > 1:
+        elif last:
+            new = new.no_wider(last, self._report)
+        elif is_forgotten or (old and old.draws > 1):
             # An interrupted restore may have dismissed the hosts that knew the visitors.
             new = self._private(new, "the hosts have no version that tells who could visit before")
         if packed.gives_shell and (visitors := new.settings.visitors) != "owner":
@@ -181,20 +181,20 @@ class HostedService:
                 f"be open to {'the public' if visitors == 'public' else visitors}: pass --visitors owner"
             )
         present = previous.settings if previous else None
-        warn_of_omissions(present, new.settings, self._report)
+        warn_of_omissions(last.settings if last else None, new.settings, self._report)
         if old:
-            self._hosted.keep_terms(terms)
+            self._hosted.keep_terms(terms, old, is_native=True)
             await check_seated(
                 self._hosts, old, new.settings, packed.foreign, self._report, packed.binaries, present
             )
             await try_on_seated(self._hosts, old, new.settings, self._report)
         else:
-            await self._open(terms, new.settings, packed.foreign, packed.binaries)
+            new = await self._open(terms, new, ended, None, packed.foreign, packed.binaries)
         basis = await self._await_hosts(new.settings, basis, at_once)
-        return await self._replace(previous, new, basis, show_log, check=packed.check, began=old)
+        return await self._replace(previous, new, basis, show_log, check=new.options.check or "", began=old)
 
     async def rollback(self, to: int | None, show_log: ShowLog) -> DeployedService:
-        """Install what `choose_earlier` picks, with the stricter of its visitors and the present ones."""
+        """Install what `choose_earlier` picks, as `ServiceVersion.returning_after` describes."""
         owner = self._hosted.owner(app := await self._lease.read())
         survey = await self._hosted.known_survey(app)
         if survey.update:
@@ -202,8 +202,9 @@ class HostedService:
         wanted = await self._version(app, self._hosted.earlier_version(owner, survey, to))
         assert survey.update
         present = await self._version(app, survey.update)
+        wanted = wanted.returning_after(present, self._report)
         await check_seated(self._hosts, app, wanted.settings, (), self._report, present=present.settings)
-        wanted = self._no_wider(wanted, present)
+        await self._hosted.warn_of_variables(app, survey, wanted.folder)
         basis = BaseVersion.of(app, survey)
         return await self._replace(present, wanted, basis, show_log, keeps_silent=True, began=app)
 
@@ -211,27 +212,56 @@ class HostedService:
         self, backup: Backup, terms: Terms, show_log: ShowLog, *, force: bool = False, at_once: bool = False
     ) -> DeployedService:
         """Replace the code and the data with a service's backup, on members that consent."""
-        settings = ServiceSettings.of(backup.version, backup.chunks.__getitem__)
-        version = _ServiceVersion(backup.version, backup.chunks, settings)
+        version = ServiceVersion.of(backup.version, backup.chunks)
+        if not version.recorded:
+            self._report(f"the backup's version {UNRECORDED}")
         basis = BaseVersion()
-        if old := await self._lease.find_open():
+        if old := await self._hosted.find_open():
             survey = await (self._hosted.survey(old) if force else self._hosted.known_survey(old))
             await self._hosted.check_update(old, survey, is_native=True)
             if survey.update:
-                version = self._no_wider(version, await self._version(old, survey.update))
+                version = version.returning_after(await self._version(old, survey.update), self._report)
             else:
                 version = self._private(version, "no two hosts tell who may visit")
-            named = terms.allowed() or old.allowed
-            allowed = await consenting(self._hosts, settings, (), named, self._report, old.hosts)
+            await self._hosted.warn_of_variables(old, survey, backup.version, backup.chunks.__getitem__)
+            self._hosted.keep_terms(terms, old, is_native=True, draws=True)
+            named = keep_miners(
+                terms, named_miners(old.allowed, version.recorded), backup, self._report
+            ).allowed()
+            asked = named if named or "hosts" in terms.reset else old.allowed
+            allowed = await consenting(self._hosts, version.settings, (), asked, self._report, old.hosts)
+            version = version.found_on(() if named else allowed)
             await self._lease.quote(old.price, allowed)
-            basis, last = await self._redraw(old, survey, terms, allowed, force=force)
+            basis, last = await self._redraw(old, survey, allowed, force=force)
             # The contract does not store versions, so it accepts the new draw even after another update.
             if last not in (None, survey.update):
                 version = self._private(version, "another command has installed a version meanwhile")
         else:
-            await self._open(terms, settings, ())
-        basis = await self._await_hosts(settings, basis, at_once)
+            ended = await self._hosted.find_ended()
+            if closed := await self._last_version(ended):
+                version = version.returning_after(closed, self._report)
+            version = await self._open(terms, version, ended, backup)
+        basis = await self._await_hosts(version.settings, basis, at_once)
         return await self._replace(None, version, basis, show_log, backup.state)
+
+    async def restart(self) -> int:
+        """Restart the server, wait until it serves, and return its version's number.
+
+        It makes no new version, which would push one out of the five that a rollback can reach.
+        """
+        app = await self._lease.read()
+        if not (update := (await self._hosted.known_survey(app)).update):
+            raise OperationError(f"{self.name} has no version yet: run `noria deploy`")
+        check = (await self._version(app, update)).options.check or ""
+        before = await StopSession(self._hosted, self._hosts, app, force=False).restart()
+        number = update.number
+        failure = await await_serving(
+            self._hosts, number, self._request, check, self._report, before.restarts
+        )
+        await self._warn_of_takeover(app)
+        if failure:
+            raise OperationError(f"{failure.describe(number)}. See `noria app logs {self.name}`")
+        return number
 
     async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
@@ -280,10 +310,19 @@ class HostedService:
     # ------------------------------------------------------------ versions
 
     async def _open(
-        self, terms: Terms, settings: ServiceSettings, foreign: Commands, binaries: Binaries = ()
-    ) -> None:
+        self,
+        terms: Terms,
+        version: ServiceVersion,
+        ended: EndedApp | None,
+        backup: Backup | None,
+        foreign: Commands = (),
+        binaries: Binaries = (),
+    ) -> ServiceVersion:
+        """Open a lease for a version. Return the version with the miners that Noria has found for it."""
+        settings = version.settings
         terms.budget_wei(self.name, "500 NOR")
         await self._lease.await_enrolment()
+        terms = await opening_terms(terms, ended, backup, self._lease, self._report, is_native=True)
         allowed = await consenting(
             self._hosts, settings, foreign, terms.allowed(), self._report, (), binaries
         )
@@ -295,6 +334,7 @@ class HostedService:
         rent = exact_amount(money.daily_rent(price))
         self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
         await self._hosted.lock(budget, price, use, allowed)
+        return version.found_on(() if terms.miners else allowed)
 
     async def _await_hosts(self, settings: ServiceSettings, basis: BaseVersion, at_once: bool) -> BaseVersion:
         """Wait for a final draw, and draw again if the group expels a host before the first version.
@@ -322,39 +362,35 @@ class HostedService:
             await self._lease.reset(app, allowed)
             basis = BaseVersion(dismissed=app.lease)
 
-    async def _version(self, app: App, update: Update) -> _ServiceVersion:
-        owner = self._hosted.owner(app)
-        folder = await owner.folder(update.root)
-        return _ServiceVersion(folder, {}, ServiceSettings.of(folder, await owner.reader(folder, SERVICE)))
+    async def _version(self, app: App, update: Update) -> ServiceVersion:
+        return await ServiceVersion.download(self._hosted.owner(app), update)
 
-    def _no_wider(self, wanted: _ServiceVersion, present: _ServiceVersion) -> _ServiceVersion:
-        """Return `wanted` with the stricter visitors of the two, so that old code admits nobody new."""
-        visitors = min(wanted.settings.visitors, present.settings.visitors, key=VISITORS.index)
-        if visitors != wanted.settings.visitors:
-            self._report(f"the visitors stay limited to {visitors}: `noria deploy --visitors` changes that")
-        return wanted.visited_by(visitors)
+    async def _last_version(self, ended: EndedApp | None) -> ServiceVersion | None:
+        if ended and ended.update and ended.update.is_native:
+            return await self._version(ended.app, ended.update)
+        return None
 
-    def _private(self, version: _ServiceVersion, reason: str) -> _ServiceVersion:
+    def _private(self, version: ServiceVersion, reason: str) -> ServiceVersion:
         """Return a version that only the owner may visit. That is safe if the visitors are unknown."""
         if version.settings.visitors != "owner":
             self._report(f"warning: {reason}, so only you may visit: `noria deploy --visitors` changes that")
         return version.visited_by("owner")
 
     async def _redraw(
-        self, old: App, survey: Survey, terms: Terms, allowed: list[Address], *, force: bool
+        self, old: App, survey: Survey, allowed: list[Address], *, force: bool
     ) -> tuple[BaseVersion, Update | None]:
         """Save the data, and draw new hosts. Return their basis, and the old hosts' last known version."""
         if survey.is_known and not survey.update:
-            return await self._hosted.redraw(old, terms, allowed, force=force), None
+            return await self._hosted.redraw(old, allowed, force=force), None
         stopping = StopSession(self._hosted, self._hosts, old, force=force)
         async with stopping.held() as flush:
-            basis = await self._hosted.redraw(old, terms, allowed, force=force, flush=flush)
+            basis = await self._hosted.redraw(old, allowed, force=force, flush=flush)
         return basis, stopping.update
 
     async def _replace(
         self,
-        previous: _ServiceVersion | None,
-        new: _ServiceVersion,
+        previous: ServiceVersion | None,
+        new: ServiceVersion,
         basis: BaseVersion,
         show_log: ShowLog,
         state: Folder | None = None,
@@ -394,6 +430,8 @@ class HostedService:
             )
             failure = None
         if failure is None:
+            if new.options.check and not check:
+                await self._warn_of_check(new.options.check)
             hidden = []
             try:
                 # A backup's changed files are the data that the owner wants back.
@@ -424,7 +462,7 @@ class HostedService:
             )
         self._report(f"{reason}; returning to the previous code")
         failed = BaseVersion(installed.app.lease, installed.version)
-        outcome = await self._return_to(self._no_wider(previous, new), failed, check, show_log)
+        outcome = await self._return_to(previous.no_wider(new, self._report), failed, check, show_log)
         if failure.is_silent:
             outcome += (
                 f". If version {installed.version} only starts slowly, "
@@ -453,7 +491,7 @@ class HostedService:
             raise
 
     async def _return_to(
-        self, previous: _ServiceVersion, failed: BaseVersion, check: str, show_log: ShowLog
+        self, previous: ServiceVersion, failed: BaseVersion, check: str, show_log: ShowLog
     ) -> str:
         """Install the previous code after a failure, and say what serves then."""
         see = f"see `noria app status {self.name}`"
@@ -469,6 +507,12 @@ class HostedService:
             if check and (wait := await judge_check(self._request, check)):
                 outcome += f", although there {wait.failure.reason}"
         return outcome
+
+    async def _warn_of_check(self, path: str) -> None:
+        """Try the kept check on earlier code. That need not have the path, so a failure undoes nothing."""
+        with suppress(Error):
+            if wait := await judge_check(self._request, path):
+                self._report(f"warning: the server runs, but fails its --check now: {wait.failure.reason}")
 
     async def _warn_of_takeover(self, began: App) -> None:
         """Name a leader that was replaced during the command, whose success would hide the loss."""
@@ -498,7 +542,7 @@ class HostedService:
 
     async def _install(
         self,
-        version: _ServiceVersion,
+        version: ServiceVersion,
         basis: BaseVersion,
         show_log: ShowLog,
         state: Folder | None = None,

@@ -11,7 +11,16 @@ from typing import Final
 from msgspec import UNSET
 
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.packing import about_files, chunked, encode_settings, read_folder, read_variables
+from noria.hosting.client.ignored import ignored_files
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
+from noria.hosting.client.packing import (
+    about_files,
+    about_ignored,
+    chunked,
+    encode_settings,
+    read_folder,
+    read_variables,
+)
 from noria.hosting.services.binaries import BINARIES_MAX, Binary
 from noria.hosting.services.client.node_imports import needs_packages, npm_command
 from noria.hosting.services.client.node_modules import choose_node_modules
@@ -32,19 +41,19 @@ from noria.hosting.services.settings import (
     ServiceSettings,
     Visitors,
 )
-from noria.hosting.version import CHUNK_BYTES, FILES, SETTINGS, CannotHost, Settings
+from noria.hosting.version import CHUNK_BYTES, FILES, OPTIONS, SETTINGS, CannotHost, Settings
 from noria.native.calls import InvalidCall, check_env
 from noria.native.client.functions import PYTHON
 from noria.native.connections.destinations import InvalidDestination, parse_destinations
-from noria.work.files.manifest import Entry, Folder
-from noria.work.units.ids import BlobId, blob_id
+from noria.work.files.manifest import Folder
+from noria.work.units.ids import BlobId
 
 STREAMLIT_SETTINGS: Final = ".streamlit/config.toml"
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceOptions:
-    """The owner's options for a service. Without `visitors`, an update keeps the earlier ones.
+    """The owner's options for a service. An update keeps omitted ones, except `schedules` and `connect`.
 
     `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
     `check` is a path that the new version must answer with a status below 400. Without `node_modules`,
@@ -53,14 +62,22 @@ class ServiceOptions:
 
     command: Sequence[str]
     visitors: Visitors | None = None
-    port: int = 0
-    cores: int = 1
-    memory_bytes: int = 1 << 30
+    port: int | None = None
+    cores: int | None = None
+    memory_bytes: int | None = None
     packages: Sequence[str] = ()
     schedules: Sequence[tuple[int, str]] = ()
     check: str = ""
     node_modules: bool | None = None
     connect: str | Sequence[str] = ()
+
+    @property
+    def given(self) -> KeptOptions:
+        """The options that later versions keep."""
+        packages = tuple(self.packages) or None
+        return KeptOptions(
+            self.cores, self.memory_bytes, self.port, self.check or None, packages, self.node_modules
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,8 +92,6 @@ class PackedService:
         The commands whose programs the hosts themselves must have.
     gives_shell
         Whether a visitor can run any code.
-    check
-        As in `ServiceOptions`. The owner makes this request, so the version does not hold it.
     binaries
         The compiled files about which the hosts are asked.
     """
@@ -88,12 +103,19 @@ class PackedService:
     foreign: tuple[tuple[str, ...], ...]
     gives_shell: bool
     lines: list[str]
-    check: str = ""
     binaries: tuple[Binary, ...] = ()
 
 
-def pack_service(folder: Path, wishes: ServiceOptions, env_file: Path | None = None) -> PackedService:
+def pack_service(
+    folder: Path,
+    wishes: ServiceOptions,
+    env_file: Path | None = None,
+    kept: KeptOptions = NOTHING_KEPT,
+    *,
+    sends_ignored: bool = False,
+) -> PackedService:
     """Pack a folder, with the versions of this environment's packages. Raise `CannotHost`."""
+    options = wishes.given.over(kept)
     variables = read_variables(env_file) if env_file else {}
     try:
         check_env(tuple(sorted(variables.items())))
@@ -103,20 +125,20 @@ def pack_service(folder: Path, wishes: ServiceOptions, env_file: Path | None = N
         raise CannotHost(
             f"--every takes at most {SCHEDULES_MAX} commands, with periods of {EVERY_SECONDS_MIN} s or more"
         )
-    destinations = _destinations_of(wishes)
+    destinations = _destinations_of(wishes, options.port)
     own, left_out = _with_hidden_settings(folder, *read_folder(folder))
     written = [wishes.command, *(split(line) for _, line in wishes.schedules)]
     commands = [each for words in written for each in commands_in(words, own)]
     # With NODE_PATH, the packages may lie in another folder.
     is_needed = needs_packages(wishes.command, own) and "NODE_PATH" not in variables
-    modules = choose_node_modules(folder, own, left_out, commands, wishes.node_modules, is_needed=is_needed)
+    modules = choose_node_modules(folder, own, left_out, commands, options.node_modules, is_needed=is_needed)
     left_out = [name for name in left_out if name not in modules.folders]
     programs = ServiceCommandReader(own | modules.files)
     server, *scheduled = map(programs.read, written)
     programs.check_scripts(npm_command(server.words, own))
     with warnings.catch_warnings(record=True) as remarks:
         warnings.simplefilter("always")
-        chosen = choose_packages(folder, own, [server, *scheduled], wishes.packages)
+        chosen = choose_packages(folder, own, [server, *scheduled], options.packages or ())
 
     def command(program: ServiceCommand) -> tuple[str, ...]:
         """Call a sent package's function, because only an installer makes its program."""
@@ -132,19 +154,22 @@ def pack_service(folder: Path, wishes: ServiceOptions, env_file: Path | None = N
         command=command(server),
         python=PYTHON,
         packages=chosen.pins,
-        port=wishes.port,
+        port=options.port or 0,
         visitors=wishes.visitors or "members",
-        cores=wishes.cores,
-        memory_bytes=wishes.memory_bytes,
+        cores=options.cores or 1,
+        memory_bytes=options.memory_bytes or 1 << 30,
         schedules=tuple(map(Schedule, periods, map(command, scheduled))),
         connect=destinations or UNSET,
     )
     files = {FILES + name: data for name, data in (own | modules.files).items()}
     files |= {f"{FILES}{SENT_PACKAGES}/{name}": data for name, data in chosen.files.items()}
     files |= {SETTINGS: encode_settings(Settings("native", "", variables)), SERVICE: settings.encode()}
+    files[OPTIONS] = options.encode()
     version, chunks = chunked(files)
     lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
     lines += [*about_files(own, left_out, variables), *modules.lines, *chosen.lines]
+    if not sends_ignored:
+        lines += about_ignored(ignored_files(folder, own))
     if destinations:
         lines.append(f"it may connect to {', '.join(destinations)}")
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)
@@ -165,7 +190,6 @@ def pack_service(folder: Path, wishes: ServiceOptions, env_file: Path | None = N
         foreign,
         is_shell,
         lines,
-        wishes.check,
         tuple(binaries[:BINARIES_MAX]),
     )
 
@@ -178,7 +202,7 @@ def warn_of_omissions(present: ServiceSettings | None, new: ServiceSettings, rep
         report("warning: this version can open no outgoing connections, unless you repeat --connect")
 
 
-def _destinations_of(wishes: ServiceOptions) -> tuple[str, ...]:
+def _destinations_of(wishes: ServiceOptions, port: int | None) -> tuple[str, ...]:
     """Return the canonical entries of `connect`, or raise `CannotHost`."""
     try:
         destinations = parse_destinations(wishes.connect)
@@ -186,7 +210,7 @@ def _destinations_of(wishes: ServiceOptions) -> tuple[str, ...]:
         raise CannotHost(f"--connect: {error}") from None
     for each in destinations:
         # The host's relay listens on every listed port inside the jail.
-        if each.port == wishes.port:
+        if each.port == port:
             raise CannotHost(
                 f"the server cannot listen on port {each.port}, because --connect uses it for {each}: "
                 "give the server another --port"
@@ -214,7 +238,13 @@ def with_settings(
     version: Folder, chunks: Mapping[BlobId, bytes], settings: ServiceSettings
 ) -> tuple[Folder, dict[BlobId, bytes]]:
     """Return a version with other settings, and `chunks` with theirs."""
-    data = settings.encode()
-    entries = [entry for entry in version.entries if entry.path != SERVICE]
-    entries.append(Entry(SERVICE, len(data), (blob_id(data),)))
-    return Folder(entries, CHUNK_BYTES, version.salt), {**chunks, blob_id(data): data}
+    return with_file(version, chunks, SERVICE, settings.encode())
+
+
+def with_file(
+    version: Folder, chunks: Mapping[BlobId, bytes], path: str, data: bytes
+) -> tuple[Folder, dict[BlobId, bytes]]:
+    """Return a version in which one file has other content, and `chunks` with that."""
+    file, added = chunked({path: data})
+    entries = [entry for entry in version.entries if entry.path != path]
+    return Folder([*entries, *file.entries], CHUNK_BYTES, version.salt), {**chunks, **added}

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 
 from noria.bindings.access import ChainAccess
-from noria.hosting.client.backups import Backup
+from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.last_backups import NotSaved
@@ -154,7 +154,7 @@ async def fetch_set_aside(owner: Owner, host: Address, left: Aside, report: Say)
         report("warning: this data is from before a restore, so only that host vouches for its code")
     folders = Roots(version.id, state.id, state.id, 0, left.update)
     head = Head(app.lease, (host, host), time=min(left.time, 1 << 33), roots=folders)
-    return Backup(Certificate(head), version, state, chunks)
+    return Backup(Certificate(head), version, state, chunks, LeaseTerms.of(app))
 
 
 def _none_given(host: Address, error: Exception) -> HostsFailed:

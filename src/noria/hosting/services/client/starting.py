@@ -75,8 +75,11 @@ class StartupWait:
     failure: StartupFailure
 
 
-def judge(standing: ServiceState, number: int) -> StartupWait | None:
-    """Return what version `number` waits for, or None once the running host says that it serves."""
+def judge(standing: ServiceState, number: int, earlier_ends: int = 0) -> StartupWait | None:
+    """Return what version `number` waits for, or None once the running host says that it serves.
+
+    The server's `earlier_ends`, from before a restart, do not count against it.
+    """
     status = standing.running
     problem = standing.problem
     if standing.app.is_frozen:
@@ -96,7 +99,7 @@ def judge(standing: ServiceState, number: int) -> StartupWait | None:
     is_silent = status.phase == "running" and status.is_slow and not status.port
     if status.phase == "running" and not is_silent:
         return None
-    if status.restarts >= ENDS_MAX:
+    if status.restarts >= earlier_ends + ENDS_MAX:
         return StartupWait("ended", 0, StartupFailure(problem, True))
     if status.phase == "installing":
         return StartupWait("installing", INSTALL_SECONDS, StartupFailure(problem, True))
@@ -150,7 +153,7 @@ def _unanswered(request: str, error: HttpError) -> StartupWait:
 
 
 async def await_serving(
-    hosts: ServiceHosts, number: int, request: Request, check: str, report: Say
+    hosts: ServiceHosts, number: int, request: Request, check: str, report: Say, earlier_ends: int = 0
 ) -> StartupFailure | None:
     """Wait until version `number` answers, and any path `check` has a status below 400. Report the progress.
 
@@ -163,7 +166,7 @@ async def await_serving(
         try:
             standing = await hosts.standing()
             status = standing.running
-            wait = judge(standing, number)
+            wait = judge(standing, number, earlier_ends)
             if check and (wait is None or wait.failure.is_silent):
                 wait = await judge_check(request, check)
             elif wait is None and status and not status.awaits_answers:

@@ -22,7 +22,7 @@ from noria.hosting.client.surveys import Survey
 from noria.hosting.hub.views import App, State
 from noria.hosting.services.client.hosts import ServiceHosts, ServiceState
 from noria.hosting.services.client.set_aside import SetAsideSaver
-from noria.hosting.services.messages import RELEASE
+from noria.hosting.services.messages import RELEASE, ServiceStatus
 from noria.hosting.stops import STOP_SECONDS_MAX, ServerStop
 from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
@@ -100,6 +100,28 @@ class StopSession:
             await self._undo_interruption()
             raise
         await self._warn_of_later_writes()
+
+    async def restart(self) -> ServiceStatus:
+        """Stop the server, copy its data, and end the stop. Return the running host's earlier status."""
+        standing = await self._await_leader()
+        if standing.copy_blocking_reason or not standing.running:
+            reason = standing.copy_blocking_reason or standing.problem
+            raise OperationError(f"the server cannot restart ({reason:.500}), so nothing has changed")
+        self._hosted.report("stopping the server, and copying its data")
+        try:
+            unstopped = await self._order()
+            unreleased = await self._release(RELEASE_SECONDS)
+        except asyncio.CancelledError:
+            await self._undo_interruption()
+            raise
+        if unreleased is None:
+            raise OperationError(f"another command has closed or restored {self._app.name} meanwhile")
+        if unreleased:
+            raise OperationError(f"the server may still be stopped ({unreleased:.300}), and then {WAY_BACK}")
+        if unstopped:
+            see = f"see `noria app status {self._app.name}`"
+            raise OperationError(f"the server is not known to have restarted ({unstopped:.500}): {see}")
+        return standing.running
 
     # ------------------------------------------------------------ stopping
 
