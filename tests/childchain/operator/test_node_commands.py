@@ -67,7 +67,7 @@ def test_mistakes_cost_nothing_and_a_retired_operator_can_return(machine, tmp_pa
     refused(machine, 2, "1000 NOR", "start", "shop", "--bond", "1 NOR")
     refused(machine, 1, "0 to 10 s", "start", "shop", "--commit-every", "1min")
     refused(machine, 1, "cannot listen", "start", "shop", "--port", machine["NORIA_NODE"].rpartition(":")[2])
-    refused(machine, 1, "no child 1", "follow", "1")
+    refused(machine, 2, "no child 1", "follow", "1")
     assert rpc(machine["NORIA_NODE"], "eth_blockNumber") == "0x0"
     with running(machine, "start", "shop") as (_, first):
         refused(machine, 1, "already running", "retire", "shop")

@@ -34,13 +34,20 @@ def test_the_rules_of_the_repository_count_unless_they_list_the_whole_folder(tmp
     assert ignored_files(tmp_path / "site", ["#x", "a.log", "d/a.log", "d/e/b.log", "e"]) == ignored.split()
 
 
-def test_a_site_publishes_an_ignored_file_only_if_it_links_to_it(tmp_path):
-    built = {"index.html": '<link href="/out/a.css?1">', "out/a.css": "url(b%20c.png)", "out/b c.png": ""}
-    write(tmp_path, {**built, "pay.csv": "", ".gitignore": "out/\n*.csv"})
+def test_a_site_publishes_its_ignored_files_with_a_warning(tmp_path):
+    write(tmp_path, {"index.html": "", "out/7.js": "", ".gitignore": "out/"})
     packed = pack(str(tmp_path))
-    assert sent(packed) == set(built)
-    assert "pay.csv. --send-ignored publishes them" in "".join(packed.lines)
-    assert sent(pack(str(tmp_path), sends_ignored=True)) == {*built, "pay.csv"}
+    assert sent(packed) == {"index.html", "out/7.js"}
+    assert "publishes them to everybody: out/7.js" in "".join(packed.lines)
+    assert "warning" not in "".join(pack(str(tmp_path), sends_ignored=True).lines)
+
+
+def test_a_local_network_in_the_folder_is_left_out(tmp_path):
+    network = {f"net/{name}": "" for name in ("network.json", "chain.json", "node-1.toml", "password")}
+    write(tmp_path, {"index.html": "", "data/network.json": "", **network})
+    packed = pack(str(tmp_path))
+    assert sent(packed) == {"index.html", "data/network.json"}
+    assert "left out: net" in packed.lines
 
 
 def test_an_application_gets_its_ignored_files_with_a_warning(tmp_path):

@@ -65,6 +65,12 @@ async def a_service_keeps_its_options(world):
     assert after.jail is not before.jail
     assert after.rows >= before.rows
 
+    await update(stage, memory="1.5GiB")
+    said = await succeed(stage, deploy.rollback)
+    assert "undoes nothing" in "".join(said.lines)
+    assert "--memory stays at 1536MiB: `noria deploy --memory 1GiB`" in "".join(said.lines)
+    assert said.fields["version"] == 3
+
 
 async def a_lease_keeps_its_terms(world):
     stage = await begin(world, is_native=False)

@@ -10,9 +10,19 @@ class ChildError(Error):
 class InvalidChildName(ChildError, ValueError):
     """A string is neither a name nor a number of a child."""
 
+    exit_code = 2
+
 
 class UnknownChild(ChildError):
-    """The name is unknown to this machine, or the number to the main chain."""
+    """The name is unknown to this machine, or the number to the main chain. That is a usage error."""
+
+    exit_code = 2
+
+
+class ChildNotFinal(UnknownChild):
+    """The child's creation is not final yet, so the same command can succeed later."""
+
+    exit_code = 1
 
 
 class DepositRefused(ChildError):

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 from noria._core import StoreLocked
 from noria.bindings.access import ChainAccessError, InsufficientFunds, ParentAccess, TransactionResult
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.client.errors import ChildError, UnknownChild
+from noria.childchain.client.errors import ChildError, ChildNotFinal, UnknownChild
 from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild, child_folder
 from noria.childchain.client.progress import Step
@@ -48,7 +48,7 @@ async def final_child(access: ParentAccess, child: KnownChild) -> ChildState:
     if state is None:
         raise UnknownChild(f"this network has no child {child.number}: `noria child list` shows its children")
     if state.created > await access.finalised_number():
-        raise UnknownChild(
+        raise ChildNotFinal(
             f"the creation of {child.label} is not final, so its number could still go to another child: try "
             f"again when main-chain block {state.created} is final"
         )

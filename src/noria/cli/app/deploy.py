@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Final, TypeVar
 
@@ -18,7 +19,7 @@ from noria.cli.app.options import ForceOption, NameArgument, valid_name
 from noria.cli.app.run import EntryOption, EnvFileOption, SendIgnoredOption
 from noria.cli.run.display import show_log
 from noria.cli.shared.command import command
-from noria.cli.shared.confirmation import YesOption
+from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, connected
 from noria.cli.shared.output import CliOutput, interruptible, note
@@ -118,6 +119,7 @@ async def deploy(
     service: NativeServiceOptions,
     node: NodeOption = None,
     keys: KeyOptions,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Have three miners host a web application, or update it.
 
@@ -143,6 +145,7 @@ async def deploy(
             return _announced(pack_service(Path(), wishes, env_file, kept, sends_ignored=sends_ignored))
 
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
+        hosted.announce = partial(announce_step, yes=yes)
         with _naming_locked_money(hosted):
             if wishes:
                 return _describe(await HostedService(hosted).deploy(pack_native, terms, show_log, **choices))
@@ -169,7 +172,7 @@ async def rollback(
     """Return to an earlier version, and keep the state.
 
     The old code gets a new number, so a second rollback undoes the first. A service keeps the stricter
-    visitors and the larger sizes, and passes over versions that have failed, unless --to names one.
+    visitors and the larger sizes, and passes over versions that have failed, unless --version names one.
     """
     key = await keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
@@ -199,6 +202,7 @@ async def restore(
         backup = Backup.load(file, key.address)
     async with connected(node, pays=True) as access, open_hosted(access, key, name, note) as hosted:
         await announce_deletion(access, name, force=force, yes=yes)
+        hosted.announce = partial(announce_step, yes=yes)
         owned = HostedService(hosted) if backup.update.is_native else hosted
         with _naming_locked_money(hosted):
             return _describe(

@@ -29,7 +29,7 @@ EntryOption = Annotated[
     ),
 ]
 SendIgnoredOption = Annotated[
-    bool, typer.Option("--send-ignored", help="Include all files that .gitignore lists, without a warning.")
+    bool, typer.Option("--send-ignored", help="Do not warn of files that .gitignore lists.")
 ]
 EnvFileOption = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Environment variables, as lines of NAME=value.")

@@ -18,7 +18,7 @@ from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key
 from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
 from noria.hosting.client.gateways import address_of
 from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
-from noria.hosting.client.kept_terms import EndedApp, keep_miners, opening_terms
+from noria.hosting.client.kept_terms import Announce, EndedApp, earlier_terms, keep_rates, plan_on_kept_miners
 from noria.hosting.client.last_backups import Flush, LastBackups, warn_of_lone_host
 from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
@@ -77,7 +77,8 @@ class HostedApp:
     """The owner's operations on one application: deploy, roll back, back up, restore and close.
 
     `report` receives each step and each warning as a line. `locked` says at any time what a deployment
-    or a restore has locked, for the last words of an interrupted one.
+    or a restore has locked, for the last words of an interrupted one. Replace `announce` to ask the owner
+    before other miners than the earlier ones get the application.
 
     Each method reads the chain first, so an interrupted deployment or closing can be repeated, and pays
     nothing twice. They raise `LeaseError`, `HostsFailed` or `OperationError`, with the remedy.
@@ -97,6 +98,7 @@ class HostedApp:
         self.key = key
         self.lease = Lease(access, key, name)
         self.report = report
+        self.announce: Announce = self._report_only
         self.locked = "this command has locked no money"
         self._has_waited_in_vain = False
         self._last_backups = LastBackups(self)
@@ -145,9 +147,7 @@ class HostedApp:
         await try_start(owned, show_log)
         if not old:
             await self.lease.await_enrolment()
-            await self._open_lease(
-                await opening_terms(terms, ended, None, self.lease, self.report, is_native=False)
-            )
+            await self._open_lease(terms, ended, None)
         else:
             self.keep_terms(terms, old, is_native=False)
         await self.await_final_draw(at_once)
@@ -220,7 +220,8 @@ class HostedApp:
         if old.draws > 1 and survey.update is None:
             self.report(
                 f"warning: {self.name} has new hosts without any data, as after an interrupted `restore`, so "
-                f"this version begins empty: `noria app restore {self.name} FILE` brings a backup's data back"
+                "this version begins empty, and omitted options have their defaults: "
+                f"`noria app restore {self.name} FILE` brings a backup's data back"
             )
 
     def keep_terms(self, terms: Terms, old: App, *, is_native: bool, draws: bool = False) -> None:
@@ -283,16 +284,13 @@ class HostedApp:
         """
         basis = BaseVersion()
         if not (old := await self.find_open()):
-            ended = await self.find_ended()
-            await self._open_lease(
-                await opening_terms(terms, ended, backup, self.lease, self.report, is_native=False)
-            )
+            await self._open_lease(terms, await self.find_ended(), backup)
         else:
             survey = await self.survey(old)
             await self.check_update(old, survey, is_native=False)
             await self.warn_of_variables(old, survey, backup.version, backup.chunks.__getitem__)
             self.keep_terms(terms, old, is_native=False, draws=True)
-            allowed = keep_miners(terms, old.allowed, backup, self.report).allowed()
+            allowed = await self._miners_for_restore(terms, old, backup)
             basis = await self.redraw(old, allowed, force=force)
         await self.await_final_draw(at_once)
         # The backup may be of another application, or from another chain.
@@ -395,8 +393,34 @@ class HostedApp:
             f"`noria app close {self.name}` ends it, and returns the rest"
         )
 
-    async def _open_lease(self, terms: Terms) -> None:
-        budget, price, use, allowed = await terms.check(self.lease)
+    async def _report_only(self, warning: str) -> None:
+        self.report(warning)
+
+    async def _miners_for_restore(self, terms: Terms, old: App, backup: Backup) -> list[Address]:
+        async def plan(terms: Terms) -> list[Address]:
+            await self.lease.quote(old.price, terms.allowed())
+            return terms.allowed()
+
+        return await plan_on_kept_miners(
+            plan, terms, old.allowed, backup, self.report, self.announce, is_open=True
+        )
+
+    async def _open_lease(self, terms: Terms, ended: EndedApp | None, backup: Backup | None) -> None:
+        terms.budget_wei(self.name, "50 NOR")
+        earlier = earlier_terms(self.name, ended, backup, self.report, is_native=False)
+
+        async def plan(terms: Terms) -> tuple[int, int, int, list[Address]]:
+            if earlier:
+                named = terms.allowed()
+                price = await self.lease.quote(terms.price_wei(), named)
+                terms = await keep_rates(
+                    terms, earlier, self.lease, named, price, self.report, is_native=False
+                )
+            return await terms.check(self.lease)
+
+        budget, price, use, allowed = await plan_on_kept_miners(
+            plan, terms, ended.miners if ended else (), backup, self.report, self.announce
+        )
         rent = exact_amount(money.daily_rent(price))
         self.report(
             f"locking {exact_amount(budget)}: a day costs {rent} of rent, "

@@ -4,17 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
-from typing import Final
-from urllib.parse import unquote
-
-_LINKING: Final = (".html", ".htm", ".css", ".js", ".mjs", ".json", ".svg", ".xml", ".webmanifest")
-_LINK_END: Final = re.compile(r"""["'`(=/,]\s*([^"'`()<>=/,?#\\\n]{1,255})""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,26 +49,6 @@ def ignored_files(folder: Path, names: Iterable[str]) -> list[str]:
         return bool(matching) and not matching[-1].is_negated
 
     return sorted(name for name in names if not name.endswith("/") and is_ignored(folder / name, False))
-
-
-def unlinked(site: Mapping[str, bytes], ignored: Iterable[str]) -> list[str]:
-    """Return the ignored files whose names no published page, style or script of a site has in a link."""
-    left = set(ignored) - {"index.html"}
-    added = site.keys() - left
-    while added and left:
-        texts = (site[name].decode(errors="replace") for name in added if name.endswith(_LINKING))
-        links = {unquote(link) for text in texts for link in _LINK_END.findall(text)}
-        # In `srcset`, and in an attribute without quotes, a space ends the link.
-        links |= {link.partition(" ")[0] for link in links}
-        added = {name for name in left if links & _link_ends(name)}
-        left -= added
-    return sorted(left)
-
-
-def _link_ends(name: str) -> set[str]:
-    """Return the last parts of the paths under which a gateway serves a file."""
-    last = name.removesuffix("/index.html").rpartition("/")[2]
-    return {last, last.removesuffix(".html")}
 
 
 def _read_rules(folder: Path) -> list[_IgnoreRule]:

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.kept_options import KeptOptions, about_kept
 from noria.hosting.client.lease import Lease, LeaseError
-from noria.hosting.client.terms import Terms
+from noria.hosting.client.terms import Terms, least_use
 from noria.hosting.heads import SEATS
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App
@@ -18,6 +19,10 @@ from noria.hosting.version import Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.types import Address
+
+Announce = Callable[[str], Awaitable[None]]
+"""Shows a warning before a step. It may ask the owner, and raises an error if the owner declines."""
+_Plan = TypeVar("_Plan")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +33,11 @@ class EndedApp:
     update: Update | None = None
     options: KeptOptions | None = None
 
+    @property
+    def miners(self) -> Sequence[Address]:
+        """The miners that the owner may have named."""
+        return named_miners(self.app.allowed, self.options)
+
     def may_have_been(self, *, is_native: bool) -> bool:
         """Return whether it may have had this kind. A service always has a list of miners."""
         if self.update:
@@ -35,30 +45,25 @@ class EndedApp:
         return bool(self.app.allowed) or not is_native
 
 
-async def opening_terms(
-    terms: Terms, ended: EndedApp | None, backup: Backup | None, lease: Lease, report: Say, *, is_native: bool
-) -> Terms:
-    """Fill in the omitted terms of a new lease. The closed application's come first, as the later word."""
-    budget = terms.budget_wei(lease.name, "500 NOR" if is_native else "50 NOR")
+def earlier_terms(
+    name: str, ended: EndedApp | None, backup: Backup | None, report: Say, *, is_native: bool
+) -> LeaseTerms | None:
+    """Return the terms for `keep_rates`. The closed application's come first, as the later word."""
     earlier = backup.terms if backup else None
     if backup and not earlier:
         source = "the defaults apply, and hosts that you have not chosen get its data"
         if ended:
-            source = f"those of the closed {lease.name} apply"
+            source = f"those of the closed {name} apply"
         report(
             "warning: this backup comes from an earlier release, and lacks the terms --use, --price and "
             f"--hosts. Unless you pass them, {source}"
         )
     if ended and not backup:
-        report(f"{lease.name} was closed, so it begins empty: `noria app restore` brings data back")
+        report(f"{name} was closed, so it begins empty: `noria app restore` brings data back")
     # The use means something else for the other kind.
     if ended and ended.may_have_been(is_native=is_native):
-        earlier = LeaseTerms.of(ended.app)
-    present = named_miners(ended.app.allowed, ended.options) if ended else ()
-    terms = keep_miners(terms, present, backup, report)
-    if earlier is None:
-        return terms
-    return await _keep_rates(terms, budget, earlier, lease, report, is_native=is_native)
+        return LeaseTerms.of(ended.app)
+    return earlier
 
 
 def named_miners(allowed: Sequence[Address], options: KeptOptions | None) -> Sequence[Address]:
@@ -66,32 +71,69 @@ def named_miners(allowed: Sequence[Address], options: KeptOptions | None) -> Seq
     return () if options and tuple(allowed) == options.found_miners else allowed
 
 
-def keep_miners(terms: Terms, present: Sequence[Address], backup: Backup | None, report: Say) -> Terms:
-    """Fill in an omitted ``--hosts``, with the application's `present` ones or else with the backup's."""
+async def plan_on_kept_miners(
+    plan: Callable[[Terms], Awaitable[_Plan]],
+    terms: Terms,
+    present: Sequence[Address],
+    backup: Backup | None,
+    report: Say,
+    announce: Announce,
+    *,
+    is_open: bool = False,
+) -> _Plan:
+    """Call `plan` with an omitted ``--hosts`` filled in from the `present` miners, or else from the backup.
+
+    `plan` pays nothing and sends no file. If it succeeds only without those miners, they give way after
+    `announce`, because scripts of earlier releases rely on that. An open application's list never gives way.
+    """
     if terms.miners is not None or "hosts" in terms.reset:
-        return terms
+        return await plan(terms)
     saved: Sequence[Address] = ()
     if backup and backup.terms:
         saved = named_miners(backup.terms.allowed, KeptOptions.of(backup.version, backup.chunks.__getitem__))
     if saved and (others := sorted(set(present).difference(saved))):
         report(f"warning: the backup's --hosts did not include {_listed(others)}, who may now get its data")
     if not (miners := _listed(present or saved)):
-        return terms
-    report(*about_kept({"hosts": f"--hosts {miners}"}))
-    return replace(terms, miners=miners)
+        return await plan(terms)
+    try:
+        planned = await plan(replace(terms, miners=miners))
+    except LeaseError:
+        if is_open and present:
+            raise
+        planned = await plan(terms)
+        await announce(
+            "warning: fewer than three of the earlier hosts can take it on these terms, so OTHER MINERS "
+            f"WILL GET ITS CODE AND DATA. `--hosts {miners}` insists on the earlier ones, and shows "
+            "what hinders them"
+        )
+    else:
+        report(*about_kept({"hosts": f"--hosts {miners}"}))
+    return planned
 
 
-async def _keep_rates(
-    terms: Terms, budget: int, earlier: LeaseTerms, lease: Lease, report: Say, *, is_native: bool
+async def keep_rates(
+    terms: Terms,
+    earlier: LeaseTerms,
+    lease: Lease,
+    allowed: Sequence[Address],
+    price: int,
+    report: Say,
+    *,
+    is_native: bool,
 ) -> Terms:
-    """Fill in an omitted ``--price`` and ``--use``. A value that cannot open the lease gets a warning."""
-    price = await lease.quote(terms.price_wei(), terms.allowed())
+    """Fill in an omitted ``--price`` and ``--use``. A value that cannot open the lease gets a warning.
+
+    `price` is what the `allowed` miners would get without the `earlier` terms.
+    """
+    budget = terms.budget_wei(lease.name, "50 NOR")
+    shares = SEATS if is_native else 1
+    use = earlier.use if terms.use is None else shares * terms.use_wei(0, 0)
     flags = {}
     if terms.price is None and "price" not in terms.reset:
         text = format_amount(earlier.price, "wei")
         with suppress(LeaseError):
-            if earlier.price < price or budget >= money.least_budget(earlier.price, earlier.use):
-                price = await lease.quote(earlier.price, terms.allowed())
+            if earlier.price < price or budget >= money.least_budget(earlier.price, use):
+                price = await lease.quote(earlier.price, allowed)
         if price == earlier.price:
             terms = replace(terms, price=text)
             flags["price"] = f'--price "{text}"'
@@ -99,10 +141,14 @@ async def _keep_rates(
             obstacle = "too few hosts accept" if earlier.price < price else "the budget does not cover"
             report(f'warning: {obstacle} the earlier --price "{text}", so the default applies')
     if terms.use is None and "use" not in terms.reset:
-        text = f"{exact_amount(earlier.use // SEATS if is_native else earlier.use)}/day"
-        # A default that this budget covers is lower, so the owner's limit is never raised.
-        if budget < money.least_budget(price, earlier.use):
+        text = f"{exact_amount(use // shares)}/day"
+        # A default that this budget covers is lower, so it does not raise the owner's limit.
+        if budget < money.least_budget(price, use):
             report(f'warning: the budget does not cover the earlier --use "{text}", so the default applies')
+        elif use // shares < least_use(price):
+            least = f"{exact_amount(least_use(price))}/day"
+            terms = replace(terms, use=least)
+            report(f'warning: the earlier --use "{text}" is too low for this price, so it becomes "{least}"')
         else:
             terms = replace(terms, use=text)
             flags["use"] = f'--use "{text}"'

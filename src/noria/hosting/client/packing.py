@@ -17,7 +17,7 @@ from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup
 from noria.hosting.client.commands import obeying
-from noria.hosting.client.ignored import ignored_files, unlinked
+from noria.hosting.client.ignored import ignored_files
 from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions, about_kept
 from noria.hosting.client.requirements import imports, requirements
 from noria.hosting.gateway import paths
@@ -32,6 +32,8 @@ from noria.work.units.ids import BlobId, blob_id
 SCRIPTS: Final = ("wsgi.py", "app.py", "main.py", "application.py", "server.py", "asgi.py")
 BESIDE_SCRIPT: Final = ("static", "templates", "views")
 SKIPPED: Final = ("__pycache__", "node_modules")
+SKIPPED_MARKS: Final = (("pyvenv.cfg",), ("network.json", "chain.json", "node-1.toml"))
+"""The files that mark a virtual environment, and those that mark the folder of ``noria network up``."""
 WELL_KNOWN: Final = ".well-known"
 """The one hidden folder that is meant for visitors (RFC 8615)."""
 SQLITE: Final = b"SQLite format 3\0"
@@ -80,7 +82,7 @@ def pack(
 
     `entry` names the application as ``module:name``. So does a `target` such as ``app.py:name``, or
     ``module:name`` for the current folder. Without either, the `kept` entry applies if its module is there.
-    A static site leaves out what ``.gitignore`` lists and no page links to, unless it `sends_ignored`.
+    Files that ``.gitignore`` lists are sent with a warning, which `sends_ignored` turns off.
     """
     path = Path(target)
     if ":" in target and not path.exists():
@@ -104,13 +106,7 @@ def pack(
     options = KeptOptions(entry=entry or None)
     entry = entry or (path.stem if path.is_file() else _find_entry(own))
     ignored = [] if sends_ignored else ignored_files(_base_of(path), own)
-    if not entry and (private := unlinked(own, ignored)):
-        own = {name: own[name] for name in sorted(own.keys() - private)}
-        remarks.append(
-            f"warning: not published, because .gitignore lists them and no page links to them: "
-            f"{_some(private)}. --send-ignored publishes them"
-        )
-    remarks += about_ignored([name for name in ignored if name in own and name != path.name])
+    remarks += about_ignored([name for name in ignored if name != path.name], is_public=not entry)
     lines = about_files(own, left_out, variables) + remarks
     files = {layout.FILES + name: data for name, data in own.items()}
     if path.is_file() and path.suffix == ".wasm":
@@ -159,9 +155,10 @@ def about_files(own: dict[str, bytes], left_out: list[str], variables: dict[str,
     return lines
 
 
-def about_ignored(names: list[str]) -> list[str]:
+def about_ignored(names: list[str], *, is_public: bool = False) -> list[str]:
     """Name the ignored files that are sent, because an application may need them, as it does a build."""
-    return [f"warning: .gitignore lists these files, but they are sent: {_some(names)}"] if names else []
+    fate = "the site publishes them to everybody" if is_public else "they are sent"
+    return [f"warning: .gitignore lists these files, but {fate}: {_some(names)}"] if names else []
 
 
 def encode_settings(settings: Settings) -> bytes:
@@ -262,9 +259,8 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
     skipped = []
 
     def skips(real: str) -> bool:
-        is_skipped = (
-            os.path.lexists(f"{real}/pyvenv.cfg") or Path(real).name in SKIPPED or is_backup(Path(real))
-        )
+        is_marked = any(all(os.path.lexists(f"{real}/{name}") for name in marks) for marks in SKIPPED_MARKS)
+        is_skipped = is_marked or Path(real).name in SKIPPED or is_backup(Path(real))
         if is_skipped and not real.endswith(SKIPPED[0]):
             skipped.append(os.path.relpath(real, root))
         return is_skipped or real.endswith(("-shm", ".pyc"))

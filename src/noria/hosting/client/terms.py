@@ -92,11 +92,16 @@ class Terms:
     def use_wei(self, price: int, default: int) -> int:
         """Return the daily use."""
         use = default if self.use is None else _amount(self.use.removesuffix("/day"), "--use")
-        if use < (least := money.daily_rent(price) // RENT_PER_USE_MAX):
+        if use < (least := least_use(price)):
             raise BadArgument(
                 f'this --use would refuse most visitors: allow "{exact_amount(least)}/day" or more'
             )
         return use
+
+
+def least_use(price: int) -> int:
+    """Return the lowest ``--use`` that a price allows."""
+    return money.daily_rent(price) // RENT_PER_USE_MAX
 
 
 def _amount(text: str, option: str) -> int:

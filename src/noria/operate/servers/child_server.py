@@ -93,9 +93,9 @@ def run(role: Coroutine[Any, Any, _T], log_level: str, owner: int | None = None)
 
 
 async def state_of(access: RpcAccess, child: KnownChild) -> ChildState:
-    """Return the hub's record of a child, or raise `OperationError`."""
+    """Return the hub's record of a child, or raise `BadArgument`."""
     if (state := await read_child(access, child.number)) is None:
-        raise OperationError(
+        raise BadArgument(
             f"the main chain at {access.url} has no child {child.number}: `noria child list` shows the "
             "children, and `noria child start` with a new name creates one"
         )

@@ -16,7 +16,9 @@ class RuntimeProblem(Error):
 
 
 class UnknownRuntime(RuntimeProblem):
-    """No runtime has this name."""
+    """No runtime has this name. That is a usage error, as for an unknown job."""
+
+    exit_code = 2
 
 
 class RuntimeMissing(RuntimeProblem):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from noria.bindings.members import read_members
 from noria.hosting.client.first_version import Say
+from noria.hosting.client.lease import LeaseError
 from noria.hosting.heads import SEATS
 from noria.hosting.hub.calls import ALLOWED_MAX
 from noria.hosting.hub.views import App, read_offers
@@ -18,14 +19,13 @@ from noria.hosting.services.messages import AskConsent, Consent
 from noria.hosting.services.settings import ServiceSettings
 from noria.native.connections.destinations import AllowList
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import Error
 from noria.primitives.types import Address
 
 Commands = Sequence[tuple[str, ...]]
 Binaries = tuple[Binary, ...]
 
 
-class NoHosts(Error):
+class NoHosts(LeaseError):
     """Too few members would run a service. The message gives each one's reason and remedy."""
 
 

@@ -17,7 +17,13 @@ from noria.hosting.client.backups import Backup
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.hosted_app import Closing, HostedApp, InstalledVersion, ShowLog
 from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
-from noria.hosting.client.kept_terms import EndedApp, keep_miners, named_miners, opening_terms
+from noria.hosting.client.kept_terms import (
+    EndedApp,
+    earlier_terms,
+    keep_rates,
+    named_miners,
+    plan_on_kept_miners,
+)
 from noria.hosting.client.owner import Owner
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
@@ -41,7 +47,7 @@ from noria.hosting.services.client.starting import (
     judge_check,
 )
 from noria.hosting.services.client.stopping import StopSession, warn_of_age
-from noria.hosting.services.client.terms import check_terms, promise
+from noria.hosting.services.client.terms import check_terms, promise, quote_members
 from noria.hosting.services.client.trials import try_on_members, try_on_seated
 from noria.hosting.services.client.versions import UNRECORDED, ServiceVersion
 from noria.hosting.services.messages import Progress
@@ -203,6 +209,11 @@ class HostedService:
         assert survey.update
         present = await self._version(app, survey.update)
         wanted = wanted.returning_after(present, self._report)
+        if wanted.folder.entries == present.folder.entries:
+            self._report(
+                "this rollback undoes nothing, because that version has the present code, and "
+                "differs only in options that a rollback keeps: `--version NUMBER` chooses another"
+            )
         await check_seated(self._hosts, app, wanted.settings, (), self._report, present=present.settings)
         await self._hosted.warn_of_variables(app, survey, wanted.folder)
         basis = BaseVersion.of(app, survey)
@@ -225,13 +236,7 @@ class HostedService:
                 version = self._private(version, "no two hosts tell who may visit")
             await self._hosted.warn_of_variables(old, survey, backup.version, backup.chunks.__getitem__)
             self._hosted.keep_terms(terms, old, is_native=True, draws=True)
-            named = keep_miners(
-                terms, named_miners(old.allowed, version.recorded), backup, self._report
-            ).allowed()
-            asked = named if named or "hosts" in terms.reset else old.allowed
-            allowed = await consenting(self._hosts, version.settings, (), asked, self._report, old.hosts)
-            version = version.found_on(() if named else allowed)
-            await self._lease.quote(old.price, allowed)
+            version, allowed = await self._miners_for_restore(terms, old, backup, version)
             basis, last = await self._redraw(old, survey, allowed, force=force)
             # The contract does not store versions, so it accepts the new draw even after another update.
             if last not in (None, survey.update):
@@ -322,19 +327,47 @@ class HostedService:
         settings = version.settings
         terms.budget_wei(self.name, "500 NOR")
         await self._lease.await_enrolment()
-        terms = await opening_terms(terms, ended, backup, self._lease, self._report, is_native=True)
-        allowed = await consenting(
-            self._hosts, settings, foreign, terms.allowed(), self._report, (), binaries
+        earlier = earlier_terms(self.name, ended, backup, self._report, is_native=True)
+
+        async def plan(terms: Terms) -> tuple[Terms, list[Address], tuple[int, int, int]]:
+            allowed = await consenting(
+                self._hosts, settings, foreign, terms.allowed(), self._report, (), binaries
+            )
+            if earlier:
+                price = await quote_members(terms, self._lease, allowed)
+                terms = await keep_rates(
+                    terms, earlier, self._lease, allowed, price, self._report, is_native=True
+                )
+            if settings.packages:
+                # Wrong terms are refused before minutes of installing. The price follows those who remain.
+                await check_terms(terms, self._lease, allowed)
+                allowed = await try_on_members(self._hosts, allowed, settings, self._report)
+            return terms, allowed, await check_terms(terms, self._lease, allowed)
+
+        terms, allowed, (budget, price, use) = await plan_on_kept_miners(
+            plan, terms, ended.miners if ended else (), backup, self._report, self._hosted.announce
         )
-        if settings.packages:
-            # Wrong terms are refused before minutes of installing, and the price follows those who remain.
-            await check_terms(terms, self._lease, allowed)
-            allowed = await try_on_members(self._hosts, allowed, settings, self._report)
-        budget, price, use = await check_terms(terms, self._lease, allowed)
         rent = exact_amount(money.daily_rent(price))
         self._report(f"locking {exact_amount(budget)}: {rent} a day for rent, and {promise(use // SEATS)}")
         await self._hosted.lock(budget, price, use, allowed)
         return version.found_on(() if terms.miners else allowed)
+
+    async def _miners_for_restore(
+        self, terms: Terms, old: App, backup: Backup, version: ServiceVersion
+    ) -> tuple[ServiceVersion, list[Address]]:
+        """Return the version as `_open` does, and the members for an open service's new draw."""
+
+        async def plan(terms: Terms) -> tuple[ServiceVersion, list[Address]]:
+            named = terms.allowed()
+            asked = named if named or "hosts" in terms.reset else old.allowed
+            allowed = await consenting(self._hosts, version.settings, (), asked, self._report, old.hosts)
+            await self._lease.quote(old.price, allowed)
+            return version.found_on(() if named else allowed), allowed
+
+        present = named_miners(old.allowed, version.recorded)
+        return await plan_on_kept_miners(
+            plan, terms, present, backup, self._report, self._hosted.announce, is_open=True
+        )
 
     async def _await_hosts(self, settings: ServiceSettings, basis: BaseVersion, at_once: bool) -> BaseVersion:
         """Wait for a final draw, and draw again if the group expels a host before the first version.

@@ -31,9 +31,8 @@ def promise(use: int) -> str:
     )
 
 
-async def check_terms(terms: Terms, lease: Lease, members: Sequence[Address]) -> tuple[int, int, int]:
-    """Return the budget, the price and the contract's use, if they open a service on these members."""
-    budget = terms.budget_wei(lease.name, "500 NOR")
+async def quote_members(terms: Terms, lease: Lease, members: Sequence[Address]) -> int:
+    """Return the owner's price or the default, if three of these members accept it."""
     price = await lease.quote(terms.price_wei(), members)
     if terms.price is None and terms.miners is None:
         offers = await read_offers(lease.access)
@@ -41,6 +40,13 @@ async def check_terms(terms: Terms, lease: Lease, members: Sequence[Address]) ->
         # For named miners, `quote` gives the highest ask. The owner has not named these, so the default is
         # the median, raised until three members accept it.
         price = max(statistics.median_high(asks), asks[SEATS - 1], 1)
+    return price
+
+
+async def check_terms(terms: Terms, lease: Lease, members: Sequence[Address]) -> tuple[int, int, int]:
+    """Return the budget, the price and the contract's use, if they open a service on these members."""
+    budget = terms.budget_wei(lease.name, "500 NOR")
+    price = await quote_members(terms, lease, members)
     use = terms.use_wei(price, DEFAULT_USE)
     # The contract gives each seat a third of its limit. Only the leader works, so the limit is three times
     # the owner's use.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -75,10 +75,16 @@ class ServiceVersion:
         cores = max(self.settings.cores, present.settings.cores)
         memory = max(self.settings.memory_bytes, present.settings.memory_bytes)
         options = replace(self.options.over(present.options), found_miners=present.options.found_miners)
-        if len({(each.cores, each.memory_bytes) for each in (self.settings, present.settings)}) > 1:
-            options = replace(options, cores=cores, memory_bytes=memory)
-            sizes = f"--cores {cores} --memory {format_memory(memory)}"
-            report(f"it gets the larger sizes of the two versions: {sizes}")
+        if self.settings.cores != present.settings.cores:
+            options = replace(options, cores=cores)
+            report(_about_size("cores", self.settings.cores, present.settings.cores, str))
+        if self.settings.memory_bytes != present.settings.memory_bytes:
+            options = replace(options, memory_bytes=memory)
+            report(
+                _about_size(
+                    "memory", self.settings.memory_bytes, present.settings.memory_bytes, format_memory
+                )
+            )
         if (destinations := self.settings.destinations) != present.settings.destinations:
             report(f"the earlier code brings back its --connect: {','.join(destinations) or 'none'}")
         if self.settings.schedules != present.settings.schedules:
@@ -104,3 +110,12 @@ class ServiceVersion:
         if recorded and recorded != self.recorded:
             folder, chunks = with_file(folder, chunks, OPTIONS, recorded.encode())
         return ServiceVersion(folder, chunks, settings, recorded)
+
+
+def _about_size(option: str, earlier: int, present: int, show: Callable[[int], str]) -> str:
+    if earlier > present:
+        return f"--{option} rises from {show(present)} to the earlier version's {show(earlier)}"
+    return (
+        f"--{option} stays at {show(present)}: `noria deploy --{option} {show(earlier)}` lowers it to "
+        "the earlier version's value"
+    )

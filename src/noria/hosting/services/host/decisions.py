@@ -44,7 +44,9 @@ class ServiceHold:
 
 
 FROZEN: Final = ServiceHold(HoldAction.CLOSE, 402, "the service's budget is used up: its owner can top it up")
-HALTED: Final = ServiceHold(HoldAction.CLOSE, 503, "the owner is closing or restoring the service")
+HALTED: Final = ServiceHold(
+    HoldAction.CLOSE, 503, "the owner is restarting, closing or restoring the service"
+)
 SPENT: Final = ServiceHold(
     HoldAction.PAUSE, 429, "the service has used its allowance, and pauses for about 15 minutes"
 )

@@ -1,0 +1,79 @@
+"""Kept terms never stop a command that would open a lease without them."""
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from noria.hosting.client import lease
+from noria.hosting.client.hosted_app import HostedApp
+from noria.hosting.client.kept_terms import EndedApp
+from noria.hosting.client.terms import Terms, least_use
+from noria.hosting.hub import money
+from noria.hosting.services.client import hosted_service, terms
+from noria.hosting.services.client.consent import NoHosts
+from noria.primitives.errors import OperationError
+from noria.primitives.types import NOR
+
+MINERS = [bytes([number]) * 20 for number in range(1, 5)]
+PRICE = 10**6
+
+
+@pytest.fixture(params=[1, 3], ids=["sandboxed", "service"])
+def hosted(request, monkeypatch):
+    """A closed application. The first of its three miners has left, and a fourth has come."""
+    offers = dict.fromkeys(MINERS[1:], PRICE)
+
+    async def consenting(_hosts, _settings, _foreign, named, *_):
+        if len(found := [each for each in named or offers if each in offers]) < 3:
+            raise NoHosts("too few")
+        return found
+
+    async def reopen(offer=None, price=PRICE, use=3 * NOR):
+        offer = offer or Terms("500 NOR")
+        ended = EndedApp(SimpleNamespace(price=price, use=use, allowed=MINERS[:3]))
+        if hosted.shares == 1:
+            await hosted._open_lease(offer, ended, None)
+        else:
+            version = Mock(settings=Mock(packages=()))
+            await hosted_service.HostedService(hosted)._open(offer, version, ended, None)
+        return hosted.lock.call_args.args[1:]
+
+    for module in (lease, terms):
+        monkeypatch.setattr(module, "read_offers", AsyncMock(return_value=offers))
+    monkeypatch.setattr(lease, "TransactionSender", Mock())
+    monkeypatch.setattr(hosted_service, "consenting", consenting)
+    monkeypatch.setattr(hosted_service, "ServiceHosts", Mock())
+    hosted = HostedApp(Mock(), Mock(), Mock(), "dash", Mock())
+    hosted.lease.check_budget = hosted.lease.await_enrolment = AsyncMock()
+    hosted.lock = AsyncMock()
+    hosted.reopen, hosted.offers, hosted.shares = reopen, offers, request.param
+    return hosted
+
+
+async def test_other_miners_take_over_with_a_warning_only_if_too_few_remain(hosted):
+    assert await hosted.reopen() == (PRICE, 3 * NOR, [] if hosted.shares == 1 else MINERS[1:])
+    assert "keeping --hosts" not in str(hosted.report.mock_calls)
+    hosted.offers[MINERS[0]] = PRICE
+    assert await hosted.reopen() == (PRICE, 3 * NOR, MINERS[:3])
+    assert str(hosted.report.mock_calls).count("OTHER MINERS") == 1
+
+
+async def test_nothing_is_locked_if_the_owner_declines_or_insists(hosted):
+    hosted.announce = AsyncMock(side_effect=OperationError("declined"))
+    with pytest.raises(OperationError, match="declined"):
+        await hosted.reopen()
+    with pytest.raises(lease.LeaseError):
+        await hosted.reopen(Terms("500 NOR", miners=",".join(f"0x{each.hex()}" for each in MINERS[:3])))
+    hosted.lock.assert_not_called()
+
+
+async def test_a_kept_price_gives_way_if_the_budget_must_cover_a_higher_use(hosted):
+    use = 900 * NOR * hosted.shares
+    offer = Terms(f"{money.least_budget(PRICE, use)} wei", "900 NOR")
+    assert (await hosted.reopen(offer, price=2 * PRICE))[:2] == (PRICE, use)
+
+
+async def test_a_kept_use_rises_only_to_the_least_that_a_higher_price_allows(hosted):
+    opened = await hosted.reopen(price=PRICE // 2, use=least_use(PRICE // 2) * hosted.shares)
+    assert opened[:2] == (PRICE, least_use(PRICE) * hosted.shares)
