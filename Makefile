@@ -269,13 +269,13 @@ enclave: build ## Build the SGX image of the enclave worker and print its code i
 	@$(BIN)/noria enclave build $(ENCLAVE_ARGUMENTS)
 
 lock: tools rust ## Update the lock files after a change of dependencies
-	@$(LOCK) --upgrade pyproject.toml --group tools -o requirements-dev.lock
-	@$(LOCK) -c requirements-dev.lock pyproject.toml -o requirements.lock
-	@$(LOCK) -c requirements-dev.lock pyproject.toml --group build -o requirements-build.lock
-	@$(LOCK) -c requirements-dev.lock --group bench -o requirements-bench.lock
-	@$(LOCK) -c requirements-dev.lock --group docs -o requirements-docs.lock
-	@$(LOCK) -c requirements.lock --group servers -o requirements-servers.lock
-	@$(LOCK) -c requirements.lock --group pools -o requirements-pools.lock
+	@$(LOCK) --upgrade pyproject.toml --group tools -o requirements/dev.lock
+	@$(LOCK) -c requirements/dev.lock pyproject.toml -o requirements/runtime.lock
+	@$(LOCK) -c requirements/dev.lock pyproject.toml --group build -o requirements/build.lock
+	@$(LOCK) -c requirements/dev.lock --group bench -o requirements/bench.lock
+	@$(LOCK) -c requirements/dev.lock --group docs -o requirements/docs.lock
+	@$(LOCK) -c requirements/runtime.lock --group servers -o requirements/servers.lock
+	@$(LOCK) -c requirements/runtime.lock --group pools -o requirements/pools.lock
 	@$(CARGO) update --quiet
 
 clean: ## Remove everything that was built
@@ -297,13 +297,13 @@ $(STAMPS)/prerequisites:
 rust: | $(STAMPS)/prerequisites
 	@CARGO=$(CARGO) scripts/fetch-rust
 
-$(STAMPS)/python: requirements-build.lock | $(STAMPS)/prerequisites
+$(STAMPS)/python: requirements/build.lock | $(STAMPS)/prerequisites
 	$(call say,Python environment)
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(PIP_INSTALL) $<
 	@mkdir -p $(@D) && touch $@
 
-$(STAMPS)/dev: requirements-dev.lock $(STAMPS)/python
+$(STAMPS)/dev: requirements/dev.lock $(STAMPS)/python
 	$(call say,Development tools)
 	@$(PIP_INSTALL) $<
 	@touch $@
@@ -324,12 +324,12 @@ runtime: $(STAMPS)/extension
 	@$(BIN)/noria runtime install python
 
 # Dask, Ray and the benchmarks' other baselines.
-$(STAMPS)/bench: requirements-bench.lock $(STAMPS)/python
+$(STAMPS)/bench: requirements/bench.lock $(STAMPS)/python
 	@$(PIP_INSTALL) $<
 	@touch $@
 
 # The site's builder stays out of .venv, where tests would find its packages.
-$(STAMPS)/docs: requirements-docs.lock $(STAMPS)/python
+$(STAMPS)/docs: requirements/docs.lock $(STAMPS)/python
 	$(call say,Zensical)
 	@$(BIN)/python -m venv --clear --without-pip $(DOCS_VENV)
 	@PIP_PYTHON=$(DOCS_VENV)/bin/python $(PIP_INSTALL) $<
@@ -345,26 +345,26 @@ newest: build tools ## Install the newest Python in build/newest, for the tests 
 		else echo "micromamba is not installed: the tests on the newest Python are skipped"; fi
 
 # The extension uses the stable ABI, so this environment shares the editable installation of .venv.
-$(STAMPS)/newest: requirements.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
+$(STAMPS)/newest: requirements/runtime.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
 	$(call say,The newest Python)
 	@build/cpython/bin/python -m venv --clear --without-pip $(NEWEST_VENV)
-	@$(BIN)/uv pip install -q --python $(NEWEST_VENV) -r $< -c requirements-dev.lock dask ipykernel joblib numpy
+	@$(BIN)/uv pip install -q --python $(NEWEST_VENV) -r $< -c requirements/dev.lock dask ipykernel joblib numpy
 	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(NEWEST_VENV)/lib/python*/site-packages/
 	@touch $@
 
 # A user's environment with Noria and five servers. `deploy` sends the versions that it finds there.
-$(STAMPS)/real-servers: requirements.lock requirements-servers.lock $(STAMPS)/dev $(STAMPS)/extension
+$(STAMPS)/real-servers: requirements/runtime.lock requirements/servers.lock $(STAMPS)/dev $(STAMPS)/extension
 	$(call say,Streamlit$(comma) Gradio$(comma) FastAPI$(comma) JupyterLab and Django)
 	@$(BIN)/python -m venv --clear $(SERVERS_VENV)
-	@$(BIN)/uv pip install -q --python $(SERVERS_VENV) -r requirements.lock -r requirements-servers.lock
+	@$(BIN)/uv pip install -q --python $(SERVERS_VENV) -r requirements/runtime.lock -r requirements/servers.lock
 	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(SERVERS_VENV)/lib/python*/site-packages/
 	@touch $@
 
 # A researcher's environment. A miner installs the versions that a call finds there.
-$(STAMPS)/real-pools: requirements.lock requirements-pools.lock $(STAMPS)/dev $(STAMPS)/extension
+$(STAMPS)/real-pools: requirements/runtime.lock requirements/pools.lock $(STAMPS)/dev $(STAMPS)/extension
 	$(call say,Libraries that take a pool)
 	@$(BIN)/python -m venv --clear $(POOLS_VENV)
-	@$(BIN)/uv pip install -q --compile-bytecode --python $(POOLS_VENV) -r requirements.lock -r requirements-pools.lock
+	@$(BIN)/uv pip install -q --compile-bytecode --python $(POOLS_VENV) -r requirements/runtime.lock -r requirements/pools.lock
 	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(POOLS_VENV)/lib/python*/site-packages/
 	@touch $@
 

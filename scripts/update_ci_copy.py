@@ -55,7 +55,7 @@ def discard_outdated(cache: Path, copy: Path) -> None:
     if (cache / "interrupted").exists():
         remove(cache / "packages.key")
     # pip keeps a package that a lock file no longer lists.
-    packages = [sys.version, sys.base_prefix, version("node"), contents("Makefile", "requirements*.lock")]
+    packages = [sys.version, sys.base_prefix, version("node"), contents("Makefile", "requirements/*.lock")]
     discard_if_changed(cache / "packages.key", packages, [stamps, copy / ".venv", copy / "build/cpython"])
 
     # The sandbox's own key for compiled code has only version numbers, which a change may fail to raise.

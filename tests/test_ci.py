@@ -101,7 +101,7 @@ def test_the_copy_loses_what_the_clone_lacks(project, tmp_path):
 def test_a_new_compiler_or_lock_file_discards_its_builds(project):
     project.add_program("cc", "echo 2")
     assert project.rebuilt() == {"compiling"}
-    write(project.clone / "requirements-dev.lock")
+    write(project.clone / "requirements/dev.lock")
     assert project.rebuilt() == {"installing"}
 
 

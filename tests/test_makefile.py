@@ -49,8 +49,7 @@ def make_on_macos(tmp_path):
         (programs / name).symlink_to(shutil.which(name))
     for name in ("Makefile", "Cargo.toml", "Cargo.lock", ".cargo", "crates", "pyproject.toml", "tests"):
         (tmp_path / name).symlink_to(REPOSITORY / name)
-    for lock in REPOSITORY.glob("requirements*.lock"):
-        (tmp_path / lock.name).symlink_to(lock)
+    (tmp_path / "requirements").symlink_to(REPOSITORY / "requirements")
 
     def make(*arguments, **scripts):
         for name, script in {

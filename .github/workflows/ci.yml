@@ -46,7 +46,7 @@ jobs:
             ~/.cache/noria
             ~/.cache/zig
             ~/.cargo/registry
-          key: ${{ matrix.part }}-${{ steps.tools.outputs.hash }}-${{ hashFiles('*.lock', 'Cargo.toml', 'Makefile', 'crates/**', 'contracts/**', 'src/noria/work/runtimes/*.toml') }}
+          key: ${{ matrix.part }}-${{ steps.tools.outputs.hash }}-${{ hashFiles('requirements/*.lock', 'Cargo.lock', 'Cargo.toml', 'Makefile', 'crates/**', 'contracts/**', 'src/noria/work/runtimes/*.toml') }}
           restore-keys: ${{ matrix.part }}-${{ steps.tools.outputs.hash }}-
       - run: .ci/run ${{ matrix.part }}
       - if: always()

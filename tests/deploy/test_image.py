@@ -69,7 +69,7 @@ def container(tmp_path_factory):
     context = folder / "context"
     (context / "dist").mkdir(parents=True)
     shutil.copy(wheel, context / "dist")
-    shutil.copy(ROOT / "requirements.lock", context)
+    shutil.copytree(ROOT / "requirements", context / "requirements")
     buildah = ["buildah", f"--root={folder}/storage", f"--runroot={folder}/run", "--storage-driver=vfs"]
     make_base(buildah, folder / "base.tar")
     options = ["--isolation=chroot", "--pull-never", "--build-arg=BASE=localhost/base", "--tag=noria"]

@@ -72,7 +72,7 @@ def aarch64_python(folder: Path, wheel: Path) -> Path:
     run(
         TOOLS / "uv", "pip", "install", "--quiet", "--python-platform=aarch64-manylinux_2_28",
         "--python-version=3.11", f"--target={packages}", "--compile-bytecode",
-        "--constraints", REPOSITORY / "requirements-dev.lock", wheel, *TEST_PACKAGES,
+        "--constraints", REPOSITORY / "requirements/dev.lock", wheel, *TEST_PACKAGES,
     )  # fmt: skip
     (folder / "pyvenv.cfg").write_text(f"home = {base.parent}\n")
     emulator = f"{shutil.which('qemu-aarch64')} -cpu cortex-a72 -L {LIBRARIES}"
