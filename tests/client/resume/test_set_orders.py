@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import NativeExecutor, RunChanged
-from noria.client.resume.legends import SymbolTable
+from noria.client.resume.symbols import SymbolTable
 from noria.native.client.backend import NativeCalls
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.limits import NativeCallOptions

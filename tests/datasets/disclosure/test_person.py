@@ -2,8 +2,8 @@
 
 import pytest
 
-from noria.datasets.disclosure.census import guess_people
 from noria.datasets.disclosure.check import find_risks
+from noria.datasets.disclosure.column_counts import guess_people
 from tests.datasets.disclosure import studies
 from tests.datasets.samples.wards import to_workbook
 

@@ -12,9 +12,9 @@ from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.client.detached.book import OrderBook
+from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.runner import DetachedRunner
-from noria.native.client.detached.surroundings import DetachedContext
 from noria.native.client.search import MinerOffer, NativeSearch, NoNativeOffer
 from noria.native.outputs import split_output
 from noria.network.errors import PeerNotConnected

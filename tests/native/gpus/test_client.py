@@ -13,7 +13,7 @@ from noria.market.messages import Shape
 from noria.market.requester.assignment.connection import Connection, MinerRefused
 from noria.native.calls import split_input
 from noria.native.client import local
-from noria.native.client.detached.dealing import machine_seconds
+from noria.native.client.detached.scheduler import machine_seconds
 from noria.native.client.search import NativeSearch
 from noria.native.client.thread import NativeJobThread
 from noria.native.gpus.prices import gpu_prices

@@ -15,7 +15,7 @@ from noria.market.requester.job_contract import JobContract
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.native.client.attempts import Attempt
-from noria.native.client.detached import dealing
+from noria.native.client.detached import scheduler as detached_scheduler
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.funding import DetachedFunding
@@ -47,7 +47,7 @@ def paid_results_reserve_money() -> None:
         funding._raise_caps({each: int(wei * share * 0.999) for each, wei in lacking.items()})
 
     Attempt.is_presumed_paid = property(lambda _: False, lambda *_: None)
-    dealing._reservation = lambda unit, miner: unit.work.fuel_limit * miner.budget.price
+    detached_scheduler._reservation = lambda unit, miner: unit.work.fuel_limit * miner.budget.price
     DetachedOpener.plan = plan_within_budget
     DetachedFunding.advance = spread
 

@@ -18,7 +18,7 @@ from noria.hosting.services.client.hosted_service import HostedService, is_servi
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.client.set_aside import SetAsideSaver, former_leaders
 from noria.hosting.services.client.stopping import StopSession
-from noria.hosting.services.host import copies, door
+from noria.hosting.services.host import copies, proxy
 from noria.hosting.services.host.allowance import DailyAllowance
 from noria.hosting.services.host.commands import ExecCommands
 from noria.hosting.services.host.copies import DataCopier
@@ -152,7 +152,7 @@ def a_restart_forgets_the_data() -> None:
 
 @variant
 def the_door_admits_all_members() -> None:
-    _set(door, "may_visit", lambda visitors, is_owner, is_member: is_member)
+    _set(proxy, "may_visit", lambda visitors, is_owner, is_member: is_member)
 
 
 @variant

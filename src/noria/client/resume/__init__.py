@@ -20,7 +20,7 @@ such a unit running.
 `option.py` opens a `ResumeSession` (`run.py`) on the locked folder (`folder.py`, `tables.py`).
 `dispatcher.py` and `maps.py` then give each call its key (`function.py`), and look it up. `reuse.py` accepts
 a stored result if it was verified well enough (`checks.py`), can be decoded with this run's classes
-(`reader.py`, `legends.py`), and still has its files (`outputs.py`). Any other call goes to the executor's
+(`reader.py`, `symbols.py`), and still has its files (`outputs.py`). Any other call goes to the executor's
 backend with a `ResultRecord` (`record.py`), which saves its result.
 
 Invariants:

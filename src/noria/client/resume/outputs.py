@@ -13,8 +13,8 @@ from pathlib import Path
 from noria.client.files.output import UNIT_DIGITS, Content, OutputFolder, saved_names
 from noria.client.job.warnings import warn_of_job
 from noria.client.resume.program import ScriptRun
+from noria.client.resume.report import ReuseReport
 from noria.client.resume.tables import ResumeTables
-from noria.client.resume.tally import ReuseReport
 from noria.work.files.manifest import CHUNK_BYTES
 
 

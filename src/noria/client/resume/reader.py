@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from noria.client.job.warnings import warn_of_job
-from noria.client.resume.legends import DUPLICATE_MARK, Code, SymbolTable, by_name
+from noria.client.resume.symbols import DUPLICATE_MARK, Code, SymbolTable, by_name
 from noria.client.resume.tier import DecodedResult, Encode, ResumeTier
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.work.guest.encoder import SCALARS

@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from noria.client.files.output import Content
 from noria.client.files.unit_files import UnitFiles
-from noria.client.resume.legends import SymbolTable
 from noria.client.resume.outputs import content_digest
 from noria.client.resume.reader import StoredResultDecoder
+from noria.client.resume.report import SAVED, UNSAVED
 from noria.client.resume.reuse import values_of
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.stored import StoredResult, pack
+from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, SavedUnitResult, Shape
-from noria.client.resume.tally import SAVED, UNSAVED
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.hashes import blake3
 

@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from noria.client.files.output import saved_names
 from noria.client.files.places import WrittenPlaces, saved_paths
 from noria.client.resume.checks import ReuseChecks
-from noria.client.resume.legends import SymbolTable
 from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
+from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.samples import RepeatDetector
+from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
-from noria.client.resume.tally import AGAIN, ReuseReport
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.work.files.source import ChunkUnavailable
 from noria.work.functions import MalformedResult

@@ -26,10 +26,10 @@ from noria.client.resume.identity.fingerprint import Fingerprint
 from noria.client.resume.option import Changed
 from noria.client.resume.outputs import OutputTracker, warn_of_stale
 from noria.client.resume.program import current_script_run
+from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.reuse import StoredValues
 from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables
-from noria.client.resume.tally import AGAIN, ReuseReport
 from noria.market.requester.verification.policy import VerificationPolicy
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3

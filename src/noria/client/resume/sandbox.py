@@ -13,8 +13,8 @@ from noria.client.futures import local_receipt
 from noria.client.network_futures import outcome_of
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.identity.sandbox import SandboxIdentities
-from noria.client.resume.legends import Code, SymbolTable
 from noria.client.resume.record import ResultRecord
+from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.client.returned_objects import Conclusion
 from noria.market.requester.verification.verified_result import VerifiedResult

@@ -19,8 +19,8 @@ from noria.client.resume.checks import VerificationRecord
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
-from noria.client.resume.legends import SymbolTable
 from noria.client.resume.stored import StoredResult, pack, unpack
+from noria.client.resume.symbols import SymbolTable
 from noria.primitives.disk.databases import run_script
 from noria.primitives.disk.storage_faults import write_problem
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from noria.client.resume.identity.fingerprint import FunctionIdentity
-from noria.client.resume.legends import Code, SymbolTable
+from noria.client.resume.symbols import Code, SymbolTable
 from noria.market.requester.verification.verified_result import VerifiedResult
 
 Encode: TypeAlias = Callable[[Sequence[object], str], Any]

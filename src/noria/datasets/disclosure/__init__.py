@@ -19,7 +19,7 @@ without findings can still disclose a person. ``docs/reference/disclosure.md`` l
 
 - `contents` splits the result into figures, strings and dates, with the help of `phrases`.
 - `question` and `tracing` read hints from the script's syntax, and `roles` guesses the figures' roles.
-- `evidence` plans what to count. `census` then reads the data once: `scanning` counts single values into
+- `evidence` plans what to count. `column_counts` reads the data once: `scanning` counts single values into
   `columns`, and `groups` counts combinations of labels.
 - The rules in `values`, `subsets`, `counts` and `individuals` turn these counts into risks.
 

@@ -12,7 +12,7 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import Final
 
-from noria.datasets.disclosure.census import ColumnCounts, count_columns
+from noria.datasets.disclosure.column_counts import ColumnCounts, count_columns
 from noria.datasets.disclosure.columns import WORD, ColumnSummary
 from noria.datasets.disclosure.contents import (
     SPAN,

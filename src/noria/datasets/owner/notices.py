@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from noria.datasets.disclosure.census import guess_people
+from noria.datasets.disclosure.column_counts import guess_people
 from noria.datasets.errors import DataError
 from noria.datasets.owner.private_folder import (
     NO_NUMBER_NOTICE,

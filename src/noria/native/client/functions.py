@@ -53,7 +53,7 @@ from noria.work.guest.encoder import SCALARS
 from noria.work.results.decode import has_raised
 
 if TYPE_CHECKING:
-    from noria.client.resume.legends import SetOrder
+    from noria.client.resume.symbols import SetOrder
 
 PYTHON: Final = f"3.{sys.version_info.minor}{'t' if sysconfig.get_config_var('Py_GIL_DISABLED') else ''}"
 

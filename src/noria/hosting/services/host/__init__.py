@@ -7,7 +7,7 @@ such as a spent allowance. A *promise* is another member's word that it will not
 The replica's *entry* is its newest head, which may be unconfirmed. A head's *roots* identify its version, its
 state and the owner's update. A host is *seated* while the chain lists it among the service's hosts.
 
-`server` answers the calls, and keeps one `Supervisor` and one `RequestProxy` (in `door`) for each service.
+`server` answers the calls, and keeps one `Supervisor` and one `RequestProxy` (in `proxy`) for each service.
 Ten times a second, the supervisor compares what should run with what does, and takes one step:
 
 1. `readiness` reads the confirmed version, asks `consent` for the machine, and starts the `installation`.
@@ -17,7 +17,7 @@ Ten times a second, the supervisor compares what should run with what does, and 
    and `schedules` starts the periodic commands.
 4. `copies` pauses the jail, scans ``/data``, lets the followers fetch the chunks, and proposes the snapshot.
 
-`door` and `pump` connect visitors to the server, `commands` runs the owner's commands beside it, and `fence`
+`proxy` and `pump` connect visitors to the server, `commands` runs the owner's commands beside it, and `fence`
 and `connections` control its outgoing connections. `trials` and `compatibility` answer an owner who has not
 paid yet. `leaders` remembers which hosts may have lost writes.
 

@@ -20,8 +20,8 @@ from noria.hosting.messages import MalformedAppMessage, caller_digest, decode, e
 from noria.hosting.services import messages as wire
 from noria.hosting.services.host.compatibility import refuse_binaries
 from noria.hosting.services.host.consent import NO_HOSTING, Consents
-from noria.hosting.services.host.door import RequestProxy
 from noria.hosting.services.host.intervals import ServiceIntervals
+from noria.hosting.services.host.proxy import RequestProxy
 from noria.hosting.services.host.seat import HostRole
 from noria.hosting.services.host.supervisor import Supervisor
 from noria.hosting.services.host.trials import PackageTrials

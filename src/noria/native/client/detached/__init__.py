@@ -22,7 +22,7 @@ The flow:
 - `thread.DetachedThread` opens the `book.OrderBook`, and tells the user when to leave (`announcer.py`).
 - `runner.DetachedRunner` answers units from the book (`waiters.py`), and runs one job after another.
 - `hiring.DetachedOpener` finds the folder's job on chain, or plans its successor.
-- At each tick, `job.DetachedJob` deals calls (`dealing.py`), raises caps (`funding.py`), and checks for
+- At each tick, `job.DetachedJob` deals calls (`scheduler.py`), raises caps (`funding.py`), and checks for
   absent miners (`watchdog.py`). `assignment.PrepaidAssignment` holds the state of one miner.
 - `collecting.py` does the same without the user's script, for ``noria job collect``.
 

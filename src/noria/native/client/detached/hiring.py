@@ -26,7 +26,7 @@ from noria.native.calls import split_input
 from noria.native.client.assignment import TOKEN_WEI
 from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.detached.book import JobRecord, OpenOrder
-from noria.native.client.detached.surroundings import DetachedContext
+from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.watchdog import absence
 from noria.native.client.search import MinerOffer
 from noria.native.client.thread import directed_config, require_budget

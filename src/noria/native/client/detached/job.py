@@ -23,11 +23,11 @@ from noria.native.calls import split_input
 from noria.native.client.attempts import Attempt, NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookError
-from noria.native.client.detached.dealing import DetachedScheduler, queue_seconds
+from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.finality import CapFinality
 from noria.native.client.detached.funding import DetachedFunding
+from noria.native.client.detached.scheduler import DetachedScheduler, queue_seconds
 from noria.native.client.detached.session import DetachedSession
-from noria.native.client.detached.surroundings import DetachedContext
 from noria.native.client.detached.waiters import AwaitedUnits
 from noria.native.client.detached.watchdog import DetachedWatchdog
 from noria.native.client.job import LOOKAHEAD_UNITS, NO_MACHINE

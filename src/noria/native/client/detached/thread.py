@@ -30,10 +30,10 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.client.detached.announcer import LeaveAnnouncer, parting_line, say
 from noria.native.client.detached.book import OrderBook
+from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.option import BOOK
 from noria.native.client.detached.runner import DetachedRunner, nonce_of
-from noria.native.client.detached.surroundings import DetachedContext
 from noria.native.client.future import NativeFuture
 from noria.native.client.search import NativeSearch
 from noria.native.client.thread import NativeJobThread

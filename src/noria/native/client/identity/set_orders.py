@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from noria.client.resume.identity.fingerprint import digest_of
-from noria.client.resume.legends import SetOrder
+from noria.client.resume.symbols import SetOrder
 from noria.native.client.identity.images import value_of
 from noria.native.client.identity.writer import has_fixed_hash
 from noria.native.client.image.origins import ModuleTransferPolicy

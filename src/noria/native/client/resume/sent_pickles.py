@@ -14,9 +14,9 @@ from typing import Final
 import msgspec
 
 from noria.client.resume.identity.fingerprint import digest_of
-from noria.client.resume.legends import SetOrder
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.stored import pack, unpack
+from noria.client.resume.symbols import SetOrder
 from noria.client.resume.tables import ResumeTables
 from noria.native.client.functions import NativeCall
 from noria.primitives.hashes import blake3

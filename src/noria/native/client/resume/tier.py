@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import FunctionIdentity
-from noria.client.resume.legends import Code, SymbolTable
+from noria.client.resume.symbols import Code, SymbolTable
 from noria.client.resume.tier import DecodedResult, Encode
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.client.functions import NativeCall, NativeFunction

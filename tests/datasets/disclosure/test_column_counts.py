@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from noria.datasets.disclosure.census import count_columns
+from noria.datasets.disclosure.column_counts import count_columns
 from noria.datasets.disclosure.groups import LabelGroupCounter
 from noria.datasets.disclosure.phrases import number_key
 from noria.datasets.disclosure.scanning import ScanPlan
