@@ -69,8 +69,6 @@ Slow applications can therefore not take them all.
 UNCHECKED: Final = (b"noria-unchecked", b"1")
 """Marks a read that needed a second signature, which no living member could give."""
 _KNOWN_MAX: Final = 4_096
-_AFTER_HANDLING: Final = ("it took too long", "it failed")
-"""The transport's own refusals, which do not mean that nothing has run."""
 _REFUSALS: Final = {402: "is frozen", 405: "is static", 429: "has used its allowance", 503: "took too long"}
 _STALE: Final = (b"noria-stale", b"1")
 
@@ -426,7 +424,8 @@ class Hosts:
             return messages.decode(answer, kind)
         except (HostNotReached, RequestRefused, TransportBusy) as error:
             status = {"402": 402, "429": 429}.get(str(error)[:3], 503)
-            raise _HostCallFailed(error, status, may_have_run=str(error).endswith(_AFTER_HANDLING)) from error
+            may_have_run = isinstance(error, RequestRefused) and error.may_have_run
+            raise _HostCallFailed(error, status, may_have_run=may_have_run) from error
         except (TransportError, MalformedAppMessage) as error:
             raise _HostCallFailed(error) from error
 

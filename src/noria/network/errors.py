@@ -10,6 +10,10 @@ from noria._core import NetworkError
 from noria.consensus.wire import InvalidMessage
 from noria.primitives.errors import Error
 
+HANDLER_TIMED_OUT: Final = "it took too long"
+HANDLER_FAILED: Final = "it failed"
+"""The transport's own refusals. Peers of all releases compare these words, so they must not change."""
+
 _T = TypeVar("_T")
 _HANGUPS: Final = (
     "connection reset",
@@ -91,6 +95,11 @@ class RequestTimeout(RequestFailed):
 
 class RequestRefused(RequestFailed):
     """The peer refused the request. The message is the peer's reason."""
+
+    @property
+    def may_have_run(self) -> bool:
+        """Whether the peer's handler broke off, so that the request may have had an effect."""
+        return str(self).endswith((HANDLER_TIMED_OUT, HANDLER_FAILED))
 
 
 class OverBudget(RequestRefused):

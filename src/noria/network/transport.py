@@ -24,7 +24,7 @@ from noria._core import (
 )
 from noria._core import peer_id as core_peer_id
 from noria.network.config import TransportConfig
-from noria.network.errors import Refusal, command_error
+from noria.network.errors import HANDLER_FAILED, HANDLER_TIMED_OUT, Refusal, command_error
 from noria.network.outcomes import Outcomes, call_swarm
 from noria.network.peers import CIRCUIT, EVENTS_CAPACITY, Ban, PeerEvent, PeerEventKind, PeerId, PeerInfo
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -467,10 +467,10 @@ class Transport:
         except Refusal as refusal:
             self._network.refuse(event.handle, str(refusal))
         except TimeoutError:
-            self._network.refuse(event.handle, "it took too long")
+            self._network.refuse(event.handle, HANDLER_TIMED_OUT)
         except Exception:
             _log.exception("a handler has failed", protocol=event.protocol)
-            self._network.refuse(event.handle, "it failed")
+            self._network.refuse(event.handle, HANDLER_FAILED)
         else:
             self._network.respond(event.handle, answer)
 

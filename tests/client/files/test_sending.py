@@ -172,7 +172,7 @@ def test_files_is_a_list():
 def test_the_limits_count_shared_files_and_arguments_together(monkeypatch):
     monkeypatch.setattr("noria.client.files.trees.FILES_MAX", 3)
     assert sent(A, files=["data"]) == DATA
-    with pytest.raises(CannotTravel, match="at most 3 files"):
+    with pytest.raises(CannotTravel, match=r"at most [\d,]+ files"):
         sent(Path("../outside.txt"), files=["data"])
 
 

@@ -17,10 +17,10 @@ from noria.work.units.ids import BlobId
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 HIDDEN: Final = "hidden files and folders often hold secrets", "copy it to a name without a leading dot"
-LEAVES: Final = (
-    "it is a link that leaves its folder",
-    "copy the target, or pass it as an argument with Path(...).resolve()",
-)
+LINK_LEAVES: Final = "it is a link that leaves its folder"
+TOO_MANY_FILES: Final = f"a call gets at most {FILES_MAX:,} files"
+"""The reasons of the refusals whose remedies suit only calls."""
+LEAVES: Final = LINK_LEAVES, "copy the target, or pass it as an argument with Path(...).resolve()"
 LOG_SUFFIX: Final = "-wal"
 LOG_MAGICS: Final = (b"\x37\x7f\x06\x82", b"\x37\x7f\x06\x83")
 """The first bytes of SQLite's write-ahead log."""
@@ -91,9 +91,7 @@ def check_size(what: object, files: int, size: int, bytes_max: int) -> None:
     """Raise `CannotTravel` if one folder cannot hold so many files or bytes."""
     remedy = "split the data, and pass each call only its part as a Path argument"
     if files > FILES_MAX:
-        raise refusal(
-            what, f"a call gets at most {FILES_MAX:,} files", f"pack them in an archive, or {remedy}"
-        )
+        raise refusal(what, TOO_MANY_FILES, f"pack them in an archive, or {remedy}")
     if size > bytes_max:
         if bytes_max == FOLDER_BYTES_MAX:
             remedy += ". NativeExecutor takes more, but verifies nothing"

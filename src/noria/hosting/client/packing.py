@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 
 from noria.client.files.hashing import refuse_keys
-from noria.client.files.trees import scan
+from noria.client.files.trees import LINK_LEAVES, TOO_MANY_FILES, scan
 from noria.hosting import adapter
 from noria.hosting import version as layout
 from noria.hosting.client.backups import is_backup
@@ -271,17 +271,13 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
         files = {}
         for name, file in tree.files.items():
             data = Path(file.real).read_bytes() if file.version else b""
-            refuse_keys(f"{path}{name}", data)
-            if "key" in Path(file.real).name.lower() and RAW_KEY.fullmatch(data):
-                raise CannotTravel(f"the path '{path}{name}'", "it holds a key", "", "")
+            _refuse_key(f"{path}{name}", Path(file.real), data)
             files[(top + name).lstrip("/")] = data
     except CannotTravel as error:
-        if "a call" in error.reason:
+        if error.reason == TOO_MANY_FILES:
             raise CannotHost(f"{path} has more than {FILES_MAX:,} files; move the unused ones away") from None
-        remedy = "hosts can read every file, so move it away" if "key" in error.reason else error.remedy
-        raise CannotHost(
-            f"cannot send {error.what}: {error.reason}; {remedy.partition(', or pass')[0]}"
-        ) from None
+        remedy = "copy the target" if error.reason == LINK_LEAVES else error.remedy
+        raise CannotHost(f"cannot send {error.what}: {error.reason}; {remedy}") from None
     files.pop("", None)
     for hidden in map(Path, tree.hidden):
         name = os.path.relpath(hidden, tree.path)
@@ -293,6 +289,16 @@ def _read(folder: Path, part: str, top: str) -> tuple[dict[str, bytes], list[str
         else:
             skipped.append(name)
     return files, sorted(skipped)
+
+
+def _refuse_key(shown: str, real: Path, data: bytes) -> None:
+    remedy = "hosts can read every file, so move it away"
+    try:
+        refuse_keys(shown, data)
+    except CannotTravel as error:
+        raise CannotHost(f"cannot send {error.what}: {error.reason}; {remedy}") from error
+    if "key" in real.name.lower() and RAW_KEY.fullmatch(data):
+        raise CannotHost(f"cannot send the path '{shown}': it holds a key; {remedy}")
 
 
 def _find_entry(own: dict[str, bytes]) -> str:
