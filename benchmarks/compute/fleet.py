@@ -21,7 +21,7 @@ from benchmarks.compute.market import network, run
 from benchmarks.compute.overhead import processor_seconds
 from benchmarks.report import Table, publish
 from noria import Executor
-from noria.client.maps.chunks import FUEL_PER_SECOND
+from noria.client.maps.chunk_sizes import FUEL_PER_SECOND
 from noria.cluster.agent.sandbox import SandboxRunner
 from noria.cluster.agent.service import Agent
 from noria.cluster.messages import SANDBOX, Offer

@@ -31,7 +31,8 @@ from noria.client.files.errors import NeedsOwnUnit
 from noria.client.integrations.sklearn_tasks import Task, portable, stays_here
 from noria.client.integrations.task_batches import BackendBypassed, BatchRunner, BlockEnded, batch_sizer
 from noria.client.local_executor import LocalExecutor
-from noria.client.maps.chunks import Chunk, ChunkFuture, ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.client.maps.chunks import Chunk, ChunkFuture
 from noria.client.network_executor import Executor
 from noria.market.requester.errors import BudgetSpent
 from noria.market.requester.scheduling.lot import SeatLot

@@ -12,13 +12,8 @@ from hypothesis import strategies as st
 
 from noria.client import receipt_payments
 from noria.client.job.receipt_updates import finish_updates
-from noria.client.receipt_files import (
-    FILE_BYTES_MAX,
-    InvalidReceiptFile,
-    JobReceipt,
-    verify_receipt,
-    verify_receipt_file,
-)
+from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt, verify_receipt_file
+from noria.client.receipt_format import FILE_BYTES_MAX
 from noria.market.messages import BatchOffer
 from noria.market.requester.assignment.receipt_ledger import ProofFinder, ReceiptLedger
 from noria.market.requester.verification.claim_checks import Claimant, receipt_commitment

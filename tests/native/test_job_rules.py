@@ -10,9 +10,10 @@ import pytest
 
 from noria.client.receipt_files import InvalidReceiptFile, JobReceipt, verify_receipt
 from noria.market.messages import DISK_FULL, Ordered, Refused
+from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.status import closing_lines, explain, shortfalls
+from noria.market.requester.status import explain
 from noria.market.requester.transfer.flow import REQUESTS_MAX
 from noria.native.client import assignment, session
 from noria.native.outputs import split_output, spooled

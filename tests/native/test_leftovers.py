@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 from noria import FileNotSent, FileNotWritten, NativeExecutor, ProgramFailed, SandboxWarning
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.native.client.functions import NativeFunction
 from noria.native.client.future import NativeFuture
 from tests.native.jails import require_jail

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
+from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent
-from noria.market.requester.status import closing_lines, shortfalls
 from noria.native.client import assignment
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount

@@ -8,26 +8,34 @@ The receipt of a unit with files names their folder, but does not hold them.
 
 from __future__ import annotations
 
-import logging
 import os
-import stat
-import threading
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from noria.client.job.receipt_updates import update_soon
-from noria.client.receipt_enclaves import EnclaveEntry, check_entry, enclave_lines, entry_of
+from noria.client.receipt_batches import WRITING, add_batch, read_saved, take_batches
+from noria.client.receipt_enclaves import check_entry, enclave_lines
+from noria.client.receipt_format import (
+    FILE_BYTES_MAX,
+    FORMAT,
+    OUTPUT_BYTES_MAX,
+    REPLICAS_MAX,
+    ReceiptBatchJson,
+    ReceiptFileJson,
+    ReceiptFolderJson,
+    ReceiptReplicaJson,
+    encode_file,
+    replica_entry,
+)
 from noria.market.enclaves.evidence import EnclaveProof
 from noria.market.messages import NATIVE_PROGRAM
 from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.verification.claim_checks import receipt_commitment
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
 from noria.primitives.addresses import checksum_address
-from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import Error
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.keys import InvalidKey, recover_address
@@ -39,72 +47,9 @@ from noria.work.units.batches import BatchCommitment, BatchError, decode_proof, 
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
 from noria.work.units.receipts import Receipt, ReceiptError, Status, check_fuel, decode_receipt, status_of
 
-FORMAT: Final = "noria/receipt/1"
-FILE_BYTES_MAX: Final = 4 << 20
-OUTPUT_BYTES_MAX: Final = 1 << 20
-"""Largest output stored in the file. A larger one is represented only by its id."""
-REPLICAS_MAX: Final = 64
-
-LOGGER: Final = logging.getLogger("noria.jobs")
-_WRITING: Final = threading.Lock()
-"""Keeps an update from replacing a file that the program saves at the same time."""
-
 
 class InvalidReceiptFile(Error, ValueError):
     """A receipt file is malformed or fails verification; the message gives the reason."""
-
-
-class _ReceiptBatchJson(msgspec.Struct):
-    """The approved batch that contains a receipt, as a receipt file has it."""
-
-    root: str
-    first_index: int
-    count: int
-    fuel: int
-    weight: int
-
-
-class _ReceiptReplicaJson(msgspec.Struct):
-    """One miner's signed receipt, as a receipt file has it."""
-
-    miner: str
-    receipt: str
-    signature: str
-    nonce: str
-    seal: str | None
-    price: str
-    batch: _ReceiptBatchJson | None = None
-    proof: str | None = None
-    enclave: EnclaveEntry | msgspec.UnsetType = msgspec.UNSET
-
-
-class _ReceiptFolderJson(msgspec.Struct):
-    """The ids of a unit's folder and of its real program, from which the file's `program` is derived."""
-
-    id: str
-    program: str
-
-
-class _ReceiptFileJson(msgspec.Struct):
-    """The JSON document of a receipt file, before it is verified."""
-
-    format: str
-    function: str
-    genesis_root: str
-    job: str
-    program: str
-    input_id: str
-    fuel_limit: int
-    unit_id: str
-    status: str
-    output_id: str
-    output_bytes: int
-    fuel: int
-    own_run: bool
-    replicas: list[_ReceiptReplicaJson]
-    output: str | None = None
-    input: str | msgspec.UnsetType = msgspec.UNSET
-    folder: _ReceiptFolderJson | msgspec.UnsetType = msgspec.UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,18 +215,18 @@ class JobReceipt:
 
     def encode(self) -> bytes:
         """Return the receipt as JSON, as `save` writes it."""
-        return _encode(self._document())
+        return encode_file(self._document())
 
-    def _document(self) -> _ReceiptFileJson:
+    def _document(self) -> ReceiptFileJson:
         settled = self.settled
         first = settled.replicas[0].receipt if settled.replicas else None
         output = settled.output if len(settled.output) <= OUTPUT_BYTES_MAX and not self.enclaves else None
         program = settled.program
         folder = None
         if settled.folder is not None:
-            folder = _ReceiptFolderJson(format_data(settled.folder), format_data(program))
+            folder = ReceiptFolderJson(format_data(settled.folder), format_data(program))
             program = folder_program(program, settled.folder)
-        return _ReceiptFileJson(
+        return ReceiptFileJson(
             format=FORMAT,
             function=self.function,
             genesis_root=format_data(first.genesis_root if first else ZERO_HASH),
@@ -295,7 +240,7 @@ class JobReceipt:
             output_bytes=len(settled.output),
             fuel=settled.fuel,
             own_run=settled.own_run,
-            replicas=[_replica(signed) for signed in settled.replicas],
+            replicas=[replica_entry(signed) for signed in settled.replicas],
             output=None if output is None else format_data(output),
             input=msgspec.UNSET if self.input is None else format_data(self.input),
             folder=folder or msgspec.UNSET,
@@ -308,16 +253,16 @@ class JobReceipt:
         leave the file in place until the executor has shut down.
         """
         place = Path(path).absolute()
-        with _WRITING:
+        with WRITING:
             # Watching begins first, so that no batch can fall between the two steps.
             for signed in self.replicas:
                 if isinstance(finder := signed.find_proof, ProofFinder):
-                    finder.ledger.watch(finder.index, partial(update_soon, partial(_update, place, signed)))
+                    finder.ledger.watch(finder.index, partial(update_soon, partial(add_batch, place, signed)))
             file = self._document()
             # A result from a resume folder has no batches, but the file of its first run has.
-            if (earlier := _read_saved(place)) is not None:
-                _take_batches(file, [*earlier.replicas, *file.replicas])
-            self._write(path, _encode(file) + b"\n")
+            if (earlier := read_saved(place)) is not None:
+                take_batches(file, [*earlier.replicas, *file.replicas])
+            self._write(path, encode_file(file) + b"\n")
 
     def _write(self, path: str | Path, data: bytes) -> None:
         mode = 0o666 if self.input is None else 0o600
@@ -327,41 +272,6 @@ class JobReceipt:
         except OSError as error:
             error.filename = os.fspath(path)  # A failed write does not name its file.
             raise
-
-
-def _encode(file: _ReceiptFileJson) -> bytes:
-    return msgspec.json.format(msgspec.json.encode(file))
-
-
-def _read_saved(path: Path) -> _ReceiptFileJson | None:
-    """Return the receipt in a regular file, if there is one. A link may lead to a stream."""
-    try:
-        found = path.lstat()
-        if not stat.S_ISREG(found.st_mode) or found.st_size > FILE_BYTES_MAX:
-            return None
-        return msgspec.json.decode(as_utf8(path.read_bytes()), type=_ReceiptFileJson)
-    except (OSError, ValueError, msgspec.MsgspecError, RecursionError):
-        return None
-
-
-def _take_batches(file: _ReceiptFileJson, entries: list[_ReceiptReplicaJson]) -> bool:
-    """Replace a file's entries by the last ones with a batch for their receipts. Return whether any fit."""
-    proven = {entry.receipt: entry for entry in entries if entry.batch is not None}
-    file.replicas = [proven.get(entry.receipt, entry) for entry in file.replicas]
-    return any(entry.receipt in proven for entry in file.replicas)
-
-
-def _update(path: Path, signed: SignedReceipt) -> None:
-    """Add a miner's batch to a saved file, unless the user has moved or replaced that."""
-    with _WRITING:
-        file = _read_saved(path)
-        if file is None or not _take_batches(file, [_replica(signed)]):
-            return
-        try:
-            mode = stat.S_IMODE(path.stat().st_mode)
-            write_atomically(path, _encode(file) + b"\n", sync="nothing", mode=mode, shared=True)
-        except OSError as error:
-            LOGGER.warning("the receipt %s lacks the proof of its payment: %s", path, error.strerror)
 
 
 def verify_receipt_file(path: str | Path) -> CheckedFile:
@@ -385,7 +295,7 @@ def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
     if len(data) > FILE_BYTES_MAX:
         raise InvalidReceiptFile(f"{name} is longer than {FILE_BYTES_MAX} bytes, the limit for receipt files")
     try:
-        file = msgspec.json.decode(as_utf8(data), type=_ReceiptFileJson)
+        file = msgspec.json.decode(as_utf8(data), type=ReceiptFileJson)
         if file.format != FORMAT:
             raise ValueError(f"its format is {file.format[:40]!r}, not {FORMAT!r}")
         if not 1 <= len(file.replicas) <= REPLICAS_MAX:
@@ -403,7 +313,7 @@ def verify_receipt(data: bytes, name: str = "the receipt") -> CheckedFile:
         raise InvalidReceiptFile(f"{name} is invalid: {error}") from None
 
 
-def _check(file: _ReceiptFileJson) -> CheckedFile:
+def _check(file: ReceiptFileJson) -> CheckedFile:
     program = ProgramId(_hash(file.program, "program"))
     input_id = BlobId(_hash(file.input_id, "input_id"))
     named = UnitId(_hash(file.unit_id, "unit_id"))
@@ -464,7 +374,7 @@ def _check(file: _ReceiptFileJson) -> CheckedFile:
     )
 
 
-def _check_replica(raw: _ReceiptReplicaJson) -> CheckedReplica:
+def _check_replica(raw: ReceiptReplicaJson) -> CheckedReplica:
     receipt = decode_receipt(parse_data(raw.receipt))
     shown = checksum_address(receipt.miner)
     if parse_data(raw.miner) != receipt.miner:
@@ -490,7 +400,7 @@ def _check_replica(raw: _ReceiptReplicaJson) -> CheckedReplica:
     return CheckedReplica(receipt.miner, receipt.index, receipt.k, price, is_sealed, root, enclave, fuel)
 
 
-def _commitment(batch: _ReceiptBatchJson, receipt: Receipt, root: Hash32) -> BatchCommitment:
+def _commitment(batch: ReceiptBatchJson, receipt: Receipt, root: Hash32) -> BatchCommitment:
     return BatchCommitment(
         genesis_root=receipt.genesis_root,
         job=receipt.job,
@@ -501,27 +411,6 @@ def _commitment(batch: _ReceiptBatchJson, receipt: Receipt, root: Hash32) -> Bat
         root=root,
         fuel=batch.fuel,
         weight=batch.weight,
-    )
-
-
-def _replica(signed: SignedReceipt) -> _ReceiptReplicaJson:
-    proven = signed.find_proof()
-    batch = None
-    if proven is not None:
-        made = proven.commitment
-        batch = _ReceiptBatchJson(
-            format_data(made.root), made.first_index, made.count, made.fuel, made.weight
-        )
-    return _ReceiptReplicaJson(
-        miner=checksum_address(signed.receipt.miner),
-        receipt=format_data(signed.receipt.encode()),
-        signature=format_data(signed.signature),
-        nonce=format_data(signed.nonce),
-        seal=None if signed.seal is None else format_data(signed.seal),
-        price=str(signed.price),
-        batch=batch,
-        proof=None if proven is None else format_data(proven.proof.encode()),
-        enclave=msgspec.UNSET if signed.enclave is None else entry_of(signed.enclave),
     )
 
 

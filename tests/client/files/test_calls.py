@@ -20,7 +20,7 @@ from noria.client.files import output
 from noria.client.files.output import OutputFolder
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.corrections import Corrections, Corrector, Origin
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.client.network_futures import NetworkFuture
 from noria.market.requester.verification.verified_result import Rerun
 from noria.work.files.output import split_output

@@ -14,7 +14,7 @@ from noria.batch.results import FileResults
 from noria.client.job.exit import _finish_all
 from noria.client.job.settings import settings_of
 from noria.client.job.warnings import MachineTrouble, NotCovered, ResultsCorrected
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.market.requester.errors import BudgetSpent, JobError, UnitRefused
 from noria.market.requester.scheduling.reservations import UnreservedFunds
 from noria.market.requester.scheduling.scheduler import Scheduler

@@ -5,7 +5,7 @@ import warnings
 import pytest
 
 from noria.client.job.warnings import BudgetExceedsCover, NotCovered
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.primitives.types import NOR
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour

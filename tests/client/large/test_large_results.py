@@ -3,7 +3,7 @@
 import pytest
 
 from noria import LocalExecutor
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.client.maps.input_meter import CHUNK_BYTES
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.group_guest import call_together

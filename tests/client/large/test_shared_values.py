@@ -17,7 +17,8 @@ from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.job.attempts import parts_with_file_setup
 from noria.client.job.inputs import JobInputs
 from noria.client.job.shared_parts import edited
-from noria.client.maps.chunks import CALL_SOME, ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.client.maps.chunks import CALL_SOME
 from noria.client.random_streams import RandomStreams
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.messages import PARTS_MAX

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.work.capture.large.repeats import share_objects
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour

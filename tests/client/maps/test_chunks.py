@@ -10,15 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.client.errors import OutOfFuel
-from noria.client.maps.chunks import (
-    CALL_SOME,
-    CHUNK_MAX,
-    ChunkFuture,
-    ChunkSizer,
-    LongCallFailed,
-    UnexpectedChunk,
-    each_result,
-)
+from noria.client.maps.chunk_sizes import CHUNK_MAX, ChunkSizer
+from noria.client.maps.chunks import CALL_SOME, ChunkFuture, LongCallFailed, UnexpectedChunk, each_result
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.errors import UnitRefused
 from noria.work.capture.archive import ArchiveTooLarge

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 from noria.client.dispatch.backend import MapPlan
 from noria.client.dispatch.dispatcher import MapUnits
 from noria.client.maps.call_costs import CallCosts
-from noria.client.maps.chunks import CALL_SOME, CHUNK_MAX, WINDOW, ChunkSizer
+from noria.client.maps.chunk_sizes import CHUNK_MAX, WINDOW, ChunkSizer
+from noria.client.maps.chunks import CALL_SOME
 from noria.client.maps.input_meter import are_small
 from tests.client import tasks
 from tests.client.network_world import executor, world

@@ -5,7 +5,8 @@ from collections import defaultdict
 import pytest
 
 from noria.client.integrations.task_batches import BatchRunner, batch_sizer
-from noria.client.maps.chunks import ChunkFuture, ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.client.maps.chunks import ChunkFuture
 from tests.client import tasks
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from noria import EnclaveRule, LocalExecutor, ResultsCorrected, RunChanged
-from noria.client.maps.chunks import ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.market.requester.journal import BAN_SECONDS, JobJournal
 from tests.client import network_world
 from tests.client.network_world import world

@@ -17,6 +17,7 @@ from noria.client.job.settings import settings_of
 from noria.client.job.setup import Connected
 from noria.execution.spec.genesis import origin_root
 from noria.execution.system_contracts import MINER_REGISTRY
+from noria.market.requester.closing_report import shortfalls
 from noria.market.requester.errors import JobStalled, MinersUnreachable, NoMiners
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
@@ -24,7 +25,7 @@ from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.tickets import HOLDERS_MAX, TICKETS_PER_DISCARD
-from noria.market.requester.status import explain, shortfalls
+from noria.market.requester.status import explain
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, SESSION, Market, key_of, market_spec
 from tests.contracts.network import bls_key, genesis_miner, possession, with_wages, without_wages

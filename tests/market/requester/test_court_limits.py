@@ -3,8 +3,8 @@
 import pytest
 
 from noria.bindings.court.values import ASK_BYTES_MAX
+from noria.market.requester.closing_report import audit_lines
 from noria.market.requester.fuel_estimation import LONG_FUEL_MIN
-from noria.market.requester.status import audit_lines
 from noria.market.requester.verification.cover import CourtLimits
 from tests.market.requester.dice import Dice
 from tests.market.requester.fakes import HEAVY_FUEL, UNIT_FUEL_MAX, TruthfulRuns

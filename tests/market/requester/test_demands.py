@@ -12,10 +12,10 @@ from noria.bindings.market.values import JobState
 from noria.client.stored_jobs.chain import with_chain
 from noria.client.stored_jobs.store import job_values
 from noria.market.requester.assignment.result_poller import REPEAT_SECONDS
+from noria.market.requester.closing_report import charge_lines
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.scheduling.demands import TRIAL_PART
-from noria.market.requester.status import charge_lines
 from noria.primitives.amounts import short_amount
 from noria.primitives.types import NOR
 from tests.market.requester.fakes import PRICE, Behaviour, FakeAssignment, FakeMiner, TruthfulRuns, truth

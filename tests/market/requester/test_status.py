@@ -3,7 +3,8 @@
 import msgspec
 import pytest
 
-from noria.market.requester.status import AssignmentView, JobView, audit_lines, explain
+from noria.market.requester.closing_report import audit_lines
+from noria.market.requester.status import AssignmentView, JobView, explain
 
 WHO = "0x52908400098527886E0F7030069857D2E4169EE7"
 VIEW = JobView(

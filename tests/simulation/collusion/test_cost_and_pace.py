@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from noria.market.requester.status import closing_lines
+from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.addresses import checksum_address
 from tests.market.requester.fakes import PRICE

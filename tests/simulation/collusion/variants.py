@@ -1,6 +1,6 @@
 """Ways to take the verifier's defences out. Each invariant must catch one of them."""
 
-from noria.market.requester import status
+from noria.market.requester import closing_report
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.scheduling import replica_ordering, reservations
 from noria.market.requester.scheduling.demands import PaymentDemands
@@ -162,7 +162,7 @@ def an_accomplice_is_a_witness() -> None:
 
 
 def charges_are_not_compared() -> None:
-    status.charge_lines = lambda view: []
+    closing_report.charge_lines = lambda view: []
 
 
 def four_failures_are_final() -> None:

@@ -58,7 +58,7 @@ def collect(
 
 
 def _report(found: CollectSummary) -> CliOutput:
-    from noria.market.requester.status import refund_lines, shortfalls
+    from noria.market.requester.closing_report import refund_lines, shortfalls
     from noria.native.client.detached.announcer import parting_line
     from noria.primitives.amounts import short_amount
 

@@ -26,16 +26,9 @@ from noria.cli.shared.paid_chain import name_chain
 from noria.client.job.handle import JobHandle
 from noria.client.job.settings import JobOptions
 from noria.client.job.warnings import ResultsCorrected
+from noria.market.requester.closing_report import audit_lines, refund_lines, shortfalls, void_lines
 from noria.market.requester.errors import OPENING_MAY_COME
-from noria.market.requester.status import (
-    JobView,
-    audit_lines,
-    confidentiality,
-    native_lines,
-    refund_lines,
-    shortfalls,
-    void_lines,
-)
+from noria.market.requester.status import JobView, confidentiality, native_lines
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError

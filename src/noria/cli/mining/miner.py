@@ -25,7 +25,6 @@ from noria.operate.miner.bonding import raise_bond, usual_capacity
 from noria.operate.miner.leaving import (
     RegistryExit,
     describe_payout,
-    describe_voting,
     describe_wait,
     leave_registry,
     pay_out,
@@ -47,6 +46,7 @@ from noria.operate.miner.registry_client import (
     warn_of_price,
 )
 from noria.operate.miner.resume import end_pause, restore_terms
+from noria.operate.miner.voters import describe_voting
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument

@@ -24,7 +24,7 @@ from noria.client.job.corrections import Origin
 from noria.client.job.inputs import JobInputs
 from noria.client.job.verified import WINDOW, VerifiedJob
 from noria.client.job.warnings import CallRetried, warn_of_job
-from noria.client.maps.chunks import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
+from noria.client.maps.chunk_sizes import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
 from noria.client.maps.input_meter import InputMeter, are_small
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.market.requester.scheduling.lot import SeatLot

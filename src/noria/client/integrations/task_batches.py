@@ -15,7 +15,8 @@ from noria.client.files.errors import NeedsOwnUnit
 from noria.client.integrations.sklearn_tasks import Task, portable
 from noria.client.local_executor import LocalExecutor
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture, ChunkSizer
+from noria.client.maps.chunk_sizes import ChunkSizer
+from noria.client.maps.chunks import CALL_SOME, Arguments, ChunkFuture
 from noria.client.network_executor import Executor
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.execution.spec.parameters import DEVNET

@@ -12,7 +12,8 @@ from noria.client.dispatch.submissions import Submissions
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState
-from noria.market.requester.status import JobView, closing_lines, progress_note
+from noria.market.requester.closing_report import closing_lines
+from noria.market.requester.status import JobView, progress_note
 
 if TYPE_CHECKING:
     from rich.console import Console

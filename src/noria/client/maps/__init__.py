@@ -7,10 +7,10 @@ may be queued or running, which bounds its memory. A *lazy* map consumes its ite
 and any other map reads them all at the start.
 
 `reading.py` reads the items. `MapRun` (`mapping.py`) keeps the window full, and yields the results in order.
-`chunks.py` sizes automatic chunks by what `call_costs.py` remembers of their function. It splits a chunk
-whose calls cannot run together, and shares out the rest of one that stops early. `input_meter.py` shrinks
-chunks and windows if the items are large. `call_kinds.py` says which calls count as the same function, and
-`call_counter.py` counts them for the progress bar.
+`chunk_sizes.py` sizes automatic chunks by what `call_costs.py` remembers of their function. `chunks.py`
+splits a chunk whose calls cannot run together, and shares out the rest of one that stops early.
+`input_meter.py` shrinks chunks and windows if the items are large. `call_kinds.py` says which calls count as
+the same function, and `call_counter.py` counts them for the progress bar.
 
 An automatic chunk must not change any outcome: each call keeps its own result, exception and traceback, and
 `noria.work.preludes.groups` keeps calls from changing each other's values. A map copies its function once,

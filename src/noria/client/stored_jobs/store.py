@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from noria.bindings.market.values import JobState
 from noria.client.providers.saved_network import node_for
 from noria.client.wallet import Wallet, open_wallet
+from noria.market.requester.closing_report import audit_lines, charge_lines
 from noria.market.requester.detached_view import describe_calls_and_prepayment, describe_how_to_collect
 from noria.market.requester.errors import OPENING_MAY_COME
 from noria.market.requester.journal import (
@@ -30,8 +31,6 @@ from noria.market.requester.status import (
     Explanation,
     JobView,
     Reason,
-    audit_lines,
-    charge_lines,
     explain,
     linger_note,
     native_lines,

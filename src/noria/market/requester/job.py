@@ -16,6 +16,7 @@ from noria.market.requester.assignment.exchange import exchange_messages
 from noria.market.requester.assignment.orders import AssignmentOrders
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.assignment.state import AssignmentState
+from noria.market.requester.closing_report import describe_charge
 from noria.market.requester.confidential.sealed_units import SealedFolder
 from noria.market.requester.errors import (
     JobClosed,
@@ -31,7 +32,7 @@ from noria.market.requester.lifecycle.notices import NO_NOTICES, JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.rebalancing import Rebalancer
 from noria.market.requester.scheduling.scheduler import Scheduler
-from noria.market.requester.status import JobView, describe_charge
+from noria.market.requester.status import JobView
 from noria.market.requester.transfer.handover import quicker_miners
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import LocalExecution

@@ -29,7 +29,7 @@ from noria.client.job.shared_parts import BUFFERS_MAX, SharedParts
 from noria.client.job.verified import WINDOW
 from noria.client.maps.call_costs import CallCosts
 from noria.client.maps.call_kinds import kind_of
-from noria.client.maps.chunks import CHUNKS_PER_WORKER, GROWN_SECONDS_MAX, TARGET_SECONDS, ChunkSizer
+from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER, GROWN_SECONDS_MAX, TARGET_SECONDS, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
 from noria.market.requester.scheduling.lot import SeatLot

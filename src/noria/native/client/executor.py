@@ -39,8 +39,9 @@ from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, 
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
+from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
-from noria.market.requester.status import JobView, closing_lines
+from noria.market.requester.status import JobView
 from noria.native.client.backend import NativeBackend, NativeCalls
 from noria.native.client.connections.option import Entries, owner_list, require_narrower, user_entries
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid

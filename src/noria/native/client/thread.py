@@ -21,7 +21,7 @@ from noria.client.job.thread import JobThread
 from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
-from noria.client.maps.chunks import CHUNKS_PER_WORKER
+from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER
 from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMachine

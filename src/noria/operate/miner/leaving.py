@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from noria.bindings.access import CallReverted, ChainAccessError
+from noria.bindings.access import CallReverted
 from noria.bindings.attestation_registry import ATTESTATION_REGISTRY, read_enclave, retire_call
 from noria.bindings.market.views import has_wages, read_miner_terms
 from noria.bindings.miner_list import read_miner_addresses
@@ -32,17 +32,14 @@ from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount, format_amount
 from noria.primitives.errors import OperationError
-from noria.primitives.hexes import parse_data
 from noria.primitives.keys import PrivateKey
-from noria.primitives.times import format_duration, format_untrusted_time
+from noria.primitives.times import format_untrusted_time
 from noria.primitives.types import Address
 
 ENDS_THE_CHAIN: Final = (
     "no other miner is active, so this would end the chain: its blocks would stop before the bond is free,"
     " and nobody could withdraw or register again. Let another miner join first"
 )
-LEAVING_EPOCHS: Final = 14
-"""Twice the time in which an unbonded miner leaves both voting sets."""
 _NOT_FREE: Final = ("MinerRegistry: still bound", "MinerRegistry: a case is open")
 
 
@@ -166,36 +163,6 @@ async def is_last_miner(access: RpcAccess, miner: Address) -> bool:
             if other.bond >= least and other.epoch >= other.jailed_until_epoch and not other.is_inactive:
                 return False
     return True
-
-
-async def read_voters(access: RpcAccess) -> set[bytes]:
-    """Return the miners whose votes count now, or will count because a snapshot is already fixed."""
-    status = await access.ask("noria_status", kind=dict)
-    now = status["headSlot"] // access.facts.number("epoch_slots")
-    # The last final epoch supplies voters, unless it is too old. Later ones follow as they become final.
-    final = status["finalised"]["epoch"]
-    first = final if now - final <= access.facts.number("leak_epochs") else now
-    epochs = {first, *range(max(first, now - LEAVING_EPOCHS), now + 2)}
-    # Their predecessors vote too. A node without this field cannot have the fork ``handover``.
-    epochs.update(status.get("votingEpochs", ()))
-    snapshots = [await access.ask("noria_weights", epoch, kind=dict) for epoch in epochs]
-    return {parse_data(row["address"]) for each in snapshots for row in each["miners"]}
-
-
-async def describe_voting(access: RpcAccess, standing: MinerStanding) -> str:
-    """Tell a miner that has unbonded everything when it may stop its node."""
-    usual = format_duration(LEAVING_EPOCHS // 2 * standing.epoch_seconds)
-    wait = f"for about {usual} after unbonding, and longer if finality pauses"
-    try:
-        voters = await read_voters(access)
-    except ChainAccessError:
-        return f"the node does not tell whether finality needs the miner's votes: keep it running {wait}"
-    if standing.address in voters:
-        return (
-            f"keep the miner running: finality needs its votes {wait}. `noria miner exit` tells you when it"
-            " may stop"
-        )
-    return "finality no longer needs the miner's votes: it may stop once its earnings are paid"
 
 
 async def pay_out(access: RpcAccess, account: PrivateKey, report: Report) -> int:

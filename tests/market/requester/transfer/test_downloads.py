@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria.market.messages import possession_proof
-from noria.market.requester.status import progress_note, shortfalls
+from noria.market.requester.closing_report import shortfalls
+from noria.market.requester.status import progress_note
 from noria.market.requester.transfer.assembly import Assembly
 from noria.network.errors import RequestRefused
 from noria.primitives.amounts import short_amount
