@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -198,6 +199,15 @@ def test_a_likely_mistake_stops_only_a_terminal(node, key_file, capsys, monkeypa
     assert balance(node, address(1)) == before
     outcome = noria_here(capsys, *command, "--node", node.url)
     assert (outcome.returncode, danger in outcome.stderr) == (0, True)
+
+
+def test_a_payment_on_a_child_is_checked_too(node, key_file, capsys, monkeypatch):
+    # The development chain also plays the operator.
+    monkeypatch.setattr("noria.cli.child.payment.find_child", lambda *_: Mock(url=node.url))
+    monkeypatch.setattr("noria.cli.child.payment.child_chain_id", lambda parent, _: parent)
+    command = ("send", "--to", "0x" + "cd" * 20, "--amount", "1 wei", "--private-key-file", key_file)
+    outcome = noria_here(capsys, *command, "--child", "shop", "--node", node.url)
+    assert (outcome.returncode, "may be mistyped" in outcome.stderr) == (0, True)
 
 
 def test_a_pending_payment_is_named_before_another(node, key_file, capsys):

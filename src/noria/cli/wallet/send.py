@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Final
 
@@ -105,19 +106,19 @@ def send(
         payment = Payment(address_option(to, "--to"), parse_amount(value), parse_data(data))
         expected = address_option(sender, "--from") if sender is not None else None
     keys = KeyOptions(sender, private_key_file, keystore, password_file)
+    check = partial(_check, payment, to, waits=wait_seconds > 0 and not no_wait, yes=yes or json_output)
     if child is not None:
         from noria.cli.child.payment import send_on_child
 
         limit = amount_option(max_fee, "--max-fee")
         key = asyncio.run(keys.key())
-        _heed([dead_end_danger(payment)], yes=yes or json_output)
-        node, transaction_hash = asyncio.run(send_on_child(child, rpc, key, payment, limit))
+        node, transaction_hash = send_on_child(child, rpc, key, payment, limit, partial(check, key))
     elif max_fee != MAX_FEE:
         raise BadArgument("--max-fee applies to a child chain: name it with --child")
     else:
         signer, rpc = asyncio.run(_signer_and_node(keys, expected, rpc))
         node = Endpoint(rpc_url(rpc, pays=True))
-        _heed(_dangers(node, signer, payment, to, waits=wait_seconds > 0), yes=yes or json_output)
+        check(signer, node)
         if isinstance(signer, PrivateKey):
             transaction_hash = send_signed(node, signer, payment)
         else:
@@ -131,18 +132,14 @@ def send(
         raise OperationError(f"the transaction {transaction_hash} was included in a block but reverted")
 
 
-def _dangers(
-    node: Endpoint, signer: PrivateKey | Address, payment: Payment, typed: str, *, waits: bool
-) -> list[str | None]:
+def _check(
+    payment: Payment, typed: str, signer: PrivateKey | Address, node: Endpoint, *, waits: bool, yes: bool
+) -> None:
+    """Print a payment's dangers, and let a user at a terminal decide. A script goes on."""
     dangers = [dead_end_danger(payment) or typing_danger(node, payment, typed)]
     # A user who does not wait for blocks queues transactions on purpose.
     if waits:
         dangers.append(repeat_danger(node, signer.address if isinstance(signer, PrivateKey) else signer))
-    return dangers
-
-
-def _heed(dangers: list[str | None], *, yes: bool) -> None:
-    """Print the dangers, and let a user at a terminal decide. A script goes on."""
     for danger in filter(None, dangers):
         warn(danger)
     if any(dangers) and sys.stdin and sys.stdin.isatty() and sys.stderr.isatty():
