@@ -137,3 +137,10 @@ def test_the_sample_of_a_workbook_keeps_nan_and_whole_floats(tmp_path):
     _, x, y = openpyxl.load_workbook(io.BytesIO(sample)).active.iter_cols(min_row=2, values_only=True)
     assert "NaN" in x
     assert set(map(repr, y)) == {"0.0", "1.0"}
+
+
+def test_a_bare_number_among_percentages_is_reported_until_it_is_declared(tmp_path):
+    cells = [*(f"{n}.5%" for n in NUMBERS), "0", "0.25"]
+    (warning,) = Study(tmp_path, cells).warnings
+    assert ("without %, first in row 33" in warning, "0.25" in warning) == (True, False)
+    assert Study(tmp_path, cells, meanings={"0.25": 25.0}).warnings == []

@@ -50,6 +50,8 @@ class NumberColumnCheck:
         number with the other mark.
     code_rows, ordinary
         The first row of each of `_CODES`, and the least and the greatest of all other numbers.
+    bare_row
+        In a column of percentages, the first row whose number lacks the sign and may be a plain fraction.
     """
 
     name: str
@@ -66,6 +68,7 @@ class NumberColumnCheck:
     first_rows: dict[str, int] = field(default_factory=dict)
     proofs: int = 0
     ambiguous_row: int = 0
+    bare_row: int = 0
     has_fractions: bool = False
     code_rows: dict[float, int] = field(default_factory=dict)
     ordinary: tuple[float, ...] = ()
@@ -82,6 +85,7 @@ class NumberColumnCheck:
                 if not self.reader.is_left_out_on_purpose(text.strip()):
                     self._note_unreadable(text.strip(), count, first_rows[text])
         self._compare_marks(cells, values, first_row)
+        self.bare_row = self.bare_row or self._find_bare(cells, values, first_row)
         different = set(numbers)
         for code in different & _CODES:
             self.code_rows.setdefault(code, first_row + values.index(code))
@@ -116,6 +120,18 @@ class NumberColumnCheck:
             kind = self.reader.kind_of(text)
             self.unreadable[kind] += count
             self.first_rows.setdefault(kind, row)
+
+    def _find_bare(self, cells: Cells, values: list[float | None], first_row: int) -> int:
+        sign = self.reader.form.suffix.strip()
+        if sign not in ("%", "‰"):
+            return 0
+        for row, (text, value) in enumerate(zip(cells.column(self.position), values, strict=True), first_row):
+            # Zero is the same in both readings.
+            if not value or sign in text or text.strip() in self.reader.meanings:
+                continue
+            if self.reader.form.parse(text) == value:
+                return row
+        return 0
 
     def _compare_marks(self, cells: Cells, values: list[float | None], first_row: int) -> None:
         if self.proofs >= _PROOFS_MIN and self.ambiguous_row:
@@ -157,9 +173,17 @@ class NumberColumnCheck:
 
     def misreadings(self) -> list[Misreading]:
         """Return each kind of cell that the rules should explain."""
-        return [
-            Misreading(self.name, text) for text in (*self._describe_unreadable(), *self._describe_codes())
-        ]
+        texts = (*self._describe_unreadable(), *self._describe_codes(), *self._describe_bare())
+        return [Misreading(self.name, text) for text in texts]
+
+    def _describe_bare(self) -> Iterator[str]:
+        if self.bare_row:
+            sign = self.reader.form.suffix.strip()
+            yield (
+                f"{self.name!a:.40} has numbers without {sign}, first in row {self.bare_row:,}, and tables "
+                f"take a cell such as 0.5 for 0.5{sign}, not for a half: write these cells with {sign}, or "
+                "give each a number in [tables.values]"
+            )
 
     def _describe_unreadable(self) -> Iterator[str]:
         for kind, count in self.unreadable.items():
