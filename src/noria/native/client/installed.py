@@ -61,6 +61,8 @@ class Installed:
         Whether the system's package manager has installed it, under a name that the index may not share.
     is_for_mac
         Whether it works only on macOS. It is then neither pinned nor sent.
+    is_private
+        Whether it has a classifier such as ``Private :: Do Not Upload``, which PyPI refuses.
     """
 
     name: str
@@ -72,6 +74,7 @@ class Installed:
     has_label: bool = False
     is_system: bool = False
     is_for_mac: bool = False
+    is_private: bool = False
 
 
 def family(name: str) -> str:
@@ -167,6 +170,7 @@ def _read(distribution: Distribution, folder: str, built: Collection[tuple[str, 
         pin=form.format(version.public),
         has_label=version.local is not None,
         is_system=bool(SYSTEM_FOLDERS.fullmatch(folder)),
+        is_private=any(each.startswith("Private ::") for each in fields.get_all("Classifier") or ()),
     )
 
 

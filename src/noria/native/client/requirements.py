@@ -20,6 +20,7 @@ from noria.native.calls import PLATFORMS, SENT, Call
 from noria.native.client.installed import UNRECORDED, Installed, family, installed_in, providers
 from noria.native.client.installed import PackageOrigin as PackageOrigin
 from noria.native.client.installed import places as places
+from noria.native.client.private_indexes import warn_of_private
 from noria.work.capture.origins import CannotTravel
 from noria.work.distributions import Platform, applies, normalised, parse, parse_all, required
 from noria.work.results.notices import SandboxWarning
@@ -249,7 +250,10 @@ class PackageResolver:
             reached = [walk.reached(platform) for platform in PLATFORMS]
         entries = {name: _RequirementEntry(_Rank.NAMED, pin) for name, pin in self._pins.items()}
         modules: set[str] = set()
-        for name in sorted(set().union(*reached)):
+        used = sorted(set().union(*reached))
+        confirmed = {"", *self._pins.values()}
+        warn_of_private([known[name] for name in used if known[name].pin not in confirmed])
+        for name in used:
             one = known[name]
             if one.pin:
                 rank = _Rank.FOUND if all(name in names for names in reached) else _Rank.FOR_ONE_PROCESSOR
