@@ -6,7 +6,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -149,6 +149,10 @@ class MapRunner(ABC):
         """
         return unit_id(self.program, blob_id(archive), fuel or self.fuel)
 
+    def take_void(self) -> set[str]:
+        """Return the ids of the records that have become void since the last call."""
+        return set()
+
     @abstractmethod
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Start a call. `label` names it in `noria web`."""
@@ -255,11 +259,15 @@ def map_lines(
         is_streaming = isinstance(results, StreamResults)
         try:
             with (
+                ExitStack() as after_runner,
                 opened as runner,
                 reporter.progress(request.script.name, inputs.total, is_streaming=is_streaming) as progress,
             ):
+                line_map = LineMap(called, runner, results, counts, progress, reporter)
+                # A result can become void until the job has closed.
+                after_runner.callback(line_map.drop_void)
                 run = supervise or LineMap.run
-                run(LineMap(called, runner, results, counts, progress, reporter), inputs)
+                run(line_map, inputs)
         except KeyboardInterrupt:
             again = "; run the same command again to resume" if output is not None else ""
             reporter.note(f"interrupted: {counts}{again}")
@@ -397,9 +405,22 @@ class LineMap:
         """Wait up to one refresh interval for calls to finish, and write their results."""
         wait(self.in_flight, REFRESH_SECONDS, FIRST_COMPLETED)
         self.write_finished()
+        self.drop_void()
         if self._reporter.shows_progress:
             total = f"{self.counts.finished:,} lines, {self.counts.failed:,} failed"
             self.runner.show(self.progress, self.counts.finished, total)
+
+    def drop_void(self) -> None:
+        """Remove void records from the results file, so that the next run repeats their lines."""
+        if not isinstance(self.results, FileResults) or not (units := self.runner.take_void()):
+            return
+        for line, entry in self.results.discard(units=units).items():
+            self.counts.finished -= 1
+            self.counts.not_run += 1
+            if entry.failed:
+                self.counts.failed -= 1
+            advice = ": delete the files that it wrote" if entry.has_files else ""
+            self._reporter.note(f"the void result of line {line} is removed from the output{advice}")
 
     def write_finished(self) -> None:
         """Write the results of finished calls."""

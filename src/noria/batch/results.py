@@ -166,9 +166,13 @@ class FileResults:
             str(name) for name in json.loads(os.pread(self._descriptor, entry.size, entry.start))["files"]
         ]
 
-    def discard(self, miners: Set[str]) -> dict[int, Entry]:
-        """Remove the records that name one of these miners, and return them by line."""
-        found = {line: each for line, each in self._entries.items() if not miners.isdisjoint(each.miners)}
+    def discard(self, miners: Set[str] = frozenset(), units: Set[str] = frozenset()) -> dict[int, Entry]:
+        """Remove the records that name one of these miners or units, and return them by line."""
+        found = {
+            line: each
+            for line, each in self._entries.items()
+            if each.unit in units or not miners.isdisjoint(each.miners)
+        }
         if found:
             self._rewrite(sorted(self._entries.keys() - found))
         return found

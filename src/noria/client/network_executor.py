@@ -281,6 +281,7 @@ class Executor(BudgetFirst, futures.Executor):
         self._job_thread = self._job.thread
         if run is not None:
             run.view = self._job_thread.view
+            self._job.corrections.on_void = run.checks.void
             self._job.calls.run = run
         self._backend = NetworkBackend(sandbox, self._job)
         self._dispatcher: CallDispatcher[AnyNetworkFuture] = dispatcher_for(self._backend)

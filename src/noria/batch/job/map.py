@@ -60,6 +60,8 @@ class ExecutorRunner(MapRunner):
         self.streams = executor.streams
         self.folder = folder
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
+        self._record_units: dict[bytes, UnitId] = {}
+        """The id in each record, by the id in its receipt."""
         self.job = executor.job
         self._notes = notes
         self._protection = executor.job.view().confidential
@@ -88,6 +90,7 @@ class ExecutorRunner(MapRunner):
         assert future.settled is not None
         # A rerun has no archive. It is never sealed, so its receipt names the plain input.
         unit = self._unit_ids.pop(future, None) or unit_id(self.program, future.settled.input_id, self.fuel)
+        self._record_units[receipt.unit_id] = unit
         record = result_record(answer, future.fuel, unit.hex(), future.files) | {
             "cost_wei": str(future.cost),
             "miners": [checksum_address(miner) for miner in receipt.miners],
@@ -96,6 +99,11 @@ class ExecutorRunner(MapRunner):
             # `protected_results` expects the protection at the end of the record.
             record |= {"sealed_unit": receipt.unit_id.hex(), "confidential": self._protection}
         return record
+
+    def take_void(self) -> set[str]:
+        """Return the ids of the records that a late miner has made void since the last call."""
+        reported = self._record_units
+        return {reported.pop(unit).hex() for unit in self.job.void_units() if unit in reported}
 
     def show(self, progress: BatchProgress, done: int, note: str) -> None:
         """Show the job's progress."""

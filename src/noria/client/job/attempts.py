@@ -136,8 +136,7 @@ class UnitAttempts:
             offset=self._offset,
             lot=self._lot,
         )
-        if corrector is not None:
-            unit.reviser = Reviser(corrector)
+        unit.reviser = Reviser(corrector or self._job.corrections.void_unless_confirmed)
         self._job.warnings.check_input(unit.input_bytes)
         future.canceller = thread.stop_unit
         future.unit = unit

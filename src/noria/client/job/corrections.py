@@ -114,10 +114,16 @@ class Corrections:
     ----------
     watchers
         Called with a finished future for each unit that ran again, changed or not.
+    void_units
+        In a job without audits: the ids of the units whose returned results a late miner has made void.
+    on_void
+        Called with each of these ids.
     """
 
     def __init__(self) -> None:
         self.watchers: list[Callable[[AnyNetworkFuture], None]] = []
+        self.void_units: frozenset[bytes] = frozenset()
+        self.on_void: Callable[[bytes], None] = lambda _: None
         self._lock = threading.Lock()
         self._found: dict[tuple[int, int], Correction] = {}
 
@@ -125,6 +131,14 @@ class Corrections:
         """Record a correction. It replaces an earlier one of the same call."""
         with self._lock:
             self._found[correction.submission, correction.index or 0] = correction
+
+    def void_unless_confirmed(self, rerun: Rerun) -> None:
+        """Take a rerun of a job without audits. Such a job keeps no decoders, so it corrects nothing."""
+        if rerun.is_confirmed:
+            return
+        with self._lock:
+            self.void_units |= {rerun.unit_id}
+        self.on_void(rerun.unit_id)
 
     def in_order(self) -> list[Correction]:
         """Return the corrections in the order of their calls."""

@@ -65,6 +65,10 @@ class JobHandle:
         """Pass a finished future to `watcher` whenever a caught miner's unit has run again."""
         self._corrections.watchers.append(watcher)
 
+    def void_units(self) -> frozenset[bytes]:
+        """Return the ids of the units whose returned results are void, in a job without audits."""
+        return self._corrections.void_units
+
     def connection(self) -> tuple[str, ChainFacts]:
         """Return the node that answered first, or a light client's folder, and the facts of its chain."""
         return self._job_thread.url, self._job_thread.facts

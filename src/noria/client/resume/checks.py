@@ -28,10 +28,12 @@ if TYPE_CHECKING:
 SCHEMA: Final = """
 create table if not exists audited (run blob primary key);
 create table if not exists bans (chain blob, miner blob, until real, primary key (chain, miner, until));
+create table if not exists void (run blob, unit blob, primary key (run, unit));
 """
 WEAKER: Final = "weaker checks"
 UNAUDITED: Final = "unfinished or failed audits"
 BANNED: Final = "a banned miner"
+CONTRADICTED: Final = "a result that another miner contradicted"
 
 
 class VerificationRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -71,6 +73,10 @@ class ReuseChecks:
             self.run, policy.sample if policy else 0, policy.audit if policy else 0, time.time()
         )
 
+    def void(self, unit: bytes) -> None:
+        """Keep later runs from reusing this run's result of a unit, whether or not it is saved yet."""
+        self._query("insert or ignore into void values (?, ?)", self.run, unit)
+
     def rerun_reason(self, checked: VerificationRecord, result: VerifiedResult) -> str:
         """Return why a stored result must run again; empty if it need not."""
         # This machine has computed the result itself, so it depends on no miner.
@@ -86,6 +92,8 @@ class ReuseChecks:
         # An audit can void a result until its job closes, so only `conclude` marks a run as audited.
         if checked.audit and not self._query("select 1 from audited where run = ?", checked.run):
             return UNAUDITED
+        if self._query("select 1 from void where run = ? and unit = ?", checked.run, result.unit_id):
+            return CONTRADICTED
         miners = {(signed.receipt.genesis_root, signed.receipt.miner) for signed in result.replicas}
         # A ban that has expired since still counts. Only one that ended before the result does not.
         if any(self._banned_until(*miner) > checked.at for miner in miners):

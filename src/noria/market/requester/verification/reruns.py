@@ -171,7 +171,7 @@ class Reruns:
             with suppress(OSError):
                 output = self._spool.read(returned.output)
                 former = Outcome(signed.receipt.status, output, b"", signed.receipt.fuel, 0.0)
-        returned.reviser.on_rerun(Rerun(result, is_confirmed, former))
+        returned.reviser.on_rerun(Rerun(result, is_confirmed, former, signed.receipt.unit_id))
 
     def fail_all(self, error: Exception) -> None:
         """Report the waiting units as unchecked."""

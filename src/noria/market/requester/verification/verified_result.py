@@ -111,11 +111,14 @@ class Rerun:
         Whether the new result equals the returned one.
     former
         The returned result; None if it is confirmed or could not be kept.
+    unit_id
+        The unit of the returned result.
     """
 
     result: VerifiedResult | Exception
     is_confirmed: bool
     former: Outcome | None
+    unit_id: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
