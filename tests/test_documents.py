@@ -142,7 +142,7 @@ def step_exists(file: str, functions: str) -> bool:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("heading", ["A unit", "A block", "A transaction"])
+@pytest.mark.parametrize("heading", ["A unit", "A block", "A transaction", "A native call"])
 def test_each_step_of_the_journey_exists(heading: str) -> None:
     steps = [(file, functions) for _, file, functions, _ in table_rows(section(JOURNEY, heading))]
     assert len(steps) > 10
@@ -227,9 +227,9 @@ def test_a_missing_test_is_noticed() -> None:
     assert not is_defined("tests/network/test_peers.py::test_a_missing_test_is_noticed")
 
 
-def test_each_threat_cites_a_test() -> None:
-    rows = table_rows(read(DOCS / "protocol/threats.md"))
-    assert len(rows) > 20
+def test_each_invariant_cites_a_test() -> None:
+    rows = table_rows(section(DOCS / "protocol/threats.md", "Invariants"))
+    assert {f"invariant {row[0]}" for row in rows} == {name for name in citable() if "invariant" in name}
     assert [row for row in rows if not TEST_NAME.search(row[-1])] == []
 
 

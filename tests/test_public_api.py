@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import noria
-from tests.documents import CODE_SPAN, DOCS, DOCUMENTS, REPOSITORY, read, table_rows
+from tests.documents import DOCUMENTS, REPOSITORY, read
 
 PYTHON_BLOCK = re.compile(r"^ *```py\w*\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 IMPORT = re.compile(r"^ *(?:from noria\b\S* import (?:\([^)]*\)|.*)|import .*\bnoria\b.*)", re.MULTILINE)
@@ -37,10 +37,6 @@ def private_imports(code: str) -> list[str]:
         found += re.findall(r"(?<![\w\"'./])noria\.\w+", code)
     public = {"noria", "noria.joblib", *(f"noria.{name}" for name in noria.__all__)}
     return [name for name in found if name.partition(".")[0] == "noria" and name not in public]
-
-
-def documented() -> list[str]:
-    return [row[0] for row in table_rows(read(DOCS / "reference/python-api.md"))]
 
 
 def definition(module: str, name: str) -> tuple[str, ast.stmt] | None:
@@ -95,16 +91,6 @@ def test_every_returned_class_is_public() -> None:
     assert ("Executor.stats", "noria.market.requester.status", "JobView") in returned
     assert ("ChildChain.leave", "noria.childchain.client.leaving", "Departure") in returned
     assert {member for member, module, name in returned if (module, name) not in exported} == INTERNAL_MEMBERS
-
-
-def test_the_page_lists_each_public_name_once() -> None:
-    assert sorted(name for cell in documented() for name in CODE_SPAN.findall(cell)) == noria.__all__
-
-
-def test_the_page_names_the_right_base_classes() -> None:
-    families = [[getattr(noria, n) for n in CODE_SPAN.findall(cell)] for cell in documented() if ":" in cell]
-    assert len(families) > 3
-    assert [kind for base, *kinds in families for kind in kinds if not issubclass(kind, base)] == []
 
 
 def test_each_public_name_resolves_and_has_a_docstring() -> None:

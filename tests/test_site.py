@@ -10,7 +10,7 @@ import typer
 import noria
 from docs.site import pages, references
 from noria.node.config import NodeConfig
-from tests.documents import DOCS, PACKAGE, read, table_rows
+from tests.documents import PACKAGE, read, section, table_rows
 
 
 def write(folder: Path, files: dict[str, str]) -> None:
@@ -100,8 +100,15 @@ def test_each_setting_has_its_default_and_meaning() -> None:
     assert ["`mdns`, `NORIA_MDNS`", "`false`", "Whether to discover peers on the local network."] in rows
 
 
+def test_the_committed_settings_are_current() -> None:
+    page = read(references.SETTINGS_PAGE)
+    assert page == references.with_current_settings(page), "run `python -m docs.site.references`"
+    assert references.settings() in page
+
+
 def test_the_page_lists_each_other_variable() -> None:
     sources = "".join(read(path) for path in PACKAGE.rglob("*.py") if "_example-files" not in path.parts)
     used = set(re.findall(r'"(NORIA_[A-Z_]*[A-Z])"', sources))
-    listed = {row[0].strip("`") for row in table_rows(read(DOCS / "reference/settings.md"))}
+    rows = table_rows(section(references.SETTINGS_PAGE, "Environment variables"))
+    listed = {row[0].strip("`") for row in rows}
     assert listed <= used <= listed | {f"NORIA_{field.name.upper()}" for field in fields(NodeConfig)}

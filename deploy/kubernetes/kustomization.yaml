@@ -1,4 +1,4 @@
-# See docs/reference/operate/deployment.md. Apply with `kubectl apply -k` and this folder.
+# See docs/operate/deployment.md. Apply with `kubectl apply -k` and this folder.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: noria

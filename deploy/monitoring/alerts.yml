@@ -1,4 +1,4 @@
-# Prometheus rules for Noria's nodes. See docs/reference/operate/metrics.md.
+# Prometheus rules for Noria's nodes. See docs/operate/node.md.
 groups:
   - name: noria
     rules:

@@ -20,7 +20,6 @@ FOLDER: Final = REPOSITORY / "build" / "docs"
 GENERATED: Final = {
     "reference/commands.md": references.commands,
     "reference/python-api.md": references.python,
-    "reference/settings.md": references.settings,
 }
 """The pages that generated text continues."""
 BUILD_SECONDS_MAX: Final = 600

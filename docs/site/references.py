@@ -1,4 +1,7 @@
-"""Generate the references for commands, Python and settings from the code."""
+"""Generate the references for commands, Python and settings from the code.
+
+Only the settings are committed. ``python -m docs.site.references`` refreshes their page.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import fields
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import typer
 
@@ -15,6 +18,10 @@ import noria
 from noria.cli.main import app
 from noria.node.config import NodeConfig
 from noria.node.config_sources import ENVIRONMENT_PREFIX
+
+SETTINGS_PAGE: Final = Path(__file__).resolve().parents[1] / "reference" / "settings.md"
+BEGIN: Final = "<!-- begin generated: python -m docs.site.references -->"
+END: Final = "<!-- end generated -->"
 
 
 def commands() -> str:
@@ -62,6 +69,15 @@ def settings() -> str:
     return _table(("Setting and variable", "Default", "Meaning"), rows)
 
 
+def with_current_settings(page: str) -> str:
+    """Return the page with the table of `settings` between its markers."""
+    before, _, rest = page.partition(BEGIN)
+    _, end, after = rest.partition(END)
+    if not end:
+        raise SystemExit(f"{SETTINGS_PAGE} lacks its markers: add the lines {BEGIN} and {END}")
+    return f"{before}{BEGIN}\n\n{settings()}\n{END}{after}"
+
+
 def _default(value: object) -> str:
     match value:
         case None | ():
@@ -83,3 +99,8 @@ def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 def _prose(text: str) -> str:
     """Escape the characters that would start a tag or a cell, except in code."""
     return re.sub(r"`[^`]*`|[<|]", lambda found: {"<": "&lt;", "|": "&#124;"}.get(found[0], found[0]), text)
+
+
+if __name__ == "__main__":
+    refreshed = with_current_settings(SETTINGS_PAGE.read_text(encoding="utf-8"))
+    SETTINGS_PAGE.write_text(refreshed, encoding="utf-8")

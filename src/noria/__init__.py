@@ -15,7 +15,7 @@ This module and `noria.joblib` are the Python API, and all other modules are int
 classes that its functions, methods and properties return. `old_paths.py` keeps the module paths of earlier
 releases importable.
 
-``docs/reference/python-api.md`` describes all public names, and ``docs/internals/architecture.md`` the
+``docs/reference/python-api.md`` introduces the public names, and ``docs/internals/architecture.md`` the
 packages behind them. The table of these names is ``__init__.pyi``: type checkers read it, and so does this
 module, which imports each name on first use.
 """

@@ -1,4 +1,4 @@
-# The public names of `noria`. Each is a promise, and has a row in docs/reference/python-api.md.
+# The public names of `noria`. Each is a promise, and the manual's site shows its docstring.
 # `__init__.py` reads this file, so it may hold only imports.
 
 from noria._core import InvalidProgram as InvalidProgram

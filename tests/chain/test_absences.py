@@ -55,6 +55,11 @@ def stray_vote(node, epoch, target=b"\x11" * 32):
 
 
 def test_a_restored_miner_waits_for_its_peers_and_keeps_its_bond(tmp_path):
+    """Attack: a miner is restored from a backup, and finds no peers or only stale ones.
+
+    It votes only from a recent source, or with witnesses that hold most other weight.
+    """
+
     async def story(network, node):
         await network.run_until(lambda: node.miner.status.votes)
         await node.stop()

@@ -240,6 +240,11 @@ def test_a_block_that_comes_early_is_held_until_its_slot(tmp_path: Path) -> None
 
 @pytest.mark.long
 def test_a_block_older_than_the_final_block_is_ignored(tmp_path: Path) -> None:
+    """Attack: a long-range fork signed with old keys.
+
+    A node never reverts a final block. New nodes and light clients need a recent checkpoint.
+    """
+
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         node = network.nodes[0]

@@ -23,7 +23,11 @@ def network_of(folder, *percents):
 
 
 def test_a_faulty_minority_cannot_hide_finality_behind_a_partition_shorter_than_leak(tmp_path):
-    """It finalises with the larger side, and then makes a majority only with the smaller one."""
+    """It finalises with the larger side, and then makes a majority only with the smaller one.
+
+    Attack: a minority finalises a private branch after a long stall. Nodes disregard a branch that the
+    majority has deserted, but never a finality that a majority has reached.
+    """
 
     async def story():
         network = network_of(tmp_path, 48, 20, 32)

@@ -90,6 +90,11 @@ STORIES = [
 @pytest.mark.parametrize(("grants", "story"), STORIES)
 @pytest.mark.parametrize("fork_epoch", [0, 16.5])
 def test_a_chain_makes_final_blocks_again(tmp_path, grants, story, fork_epoch):
+    """Attack: absent miners halt the chain or keep their seats.
+
+    Every bond gives some weight, and inactive miners return after a gap. Any account can suspend an inactive
+    miner.
+    """
     assert live(tmp_path, grants, fork_epoch, story) > 0
 
 

@@ -40,6 +40,11 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.long
 def test_two_blocks_for_one_slot_cost_the_bond(tmp_path: Path) -> None:
+    """Attack: nothing at stake.
+
+    Votes finalise blocks, and a miner that equivocates loses its bond.
+    """
+
     async def story() -> None:
         network = await running(fast_network(tmp_path))
         await network.run_to(20)
@@ -155,6 +160,12 @@ def test_votes_of_strangers_forgeries_and_old_ones_are_not_kept(tmp_path: Path) 
 
 @pytest.mark.long
 def test_a_false_certificate_is_refuted_by_all_nodes_and_never_becomes_final(tmp_path: Path) -> None:
+    """Attack: claiming weight for fabricated work.
+
+    A block must present a randomly drawn receipt, if nodes can repeat the unit and its requester has approved
+    it. Nodes re-execute it and abandon the block if it is invalid.
+    """
+
     async def story() -> None:
         network = await running(lying_network(tmp_path))
         liar, honest = network.nodes[3], network.nodes[:3]
@@ -187,6 +198,11 @@ def test_a_false_certificate_is_refuted_by_all_nodes_and_never_becomes_final(tmp
 def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
     tmp_path: Path, is_right: bool
 ) -> None:
+    """Attack: an invalid result that is slow to refute, so that many blocks build on it.
+
+    A node does not build on a suspect block while its second engine runs.
+    """
+
     async def story() -> None:
         network = await running(fast_network(tmp_path) if is_right else lying_network(tmp_path))
         looks, others = network.nodes[0], network.nodes[1:]
@@ -227,6 +243,12 @@ def test_nothing_is_built_on_a_block_while_a_slow_second_engine_is_asked(
 
 @pytest.mark.long
 def test_a_liar_with_slow_units_is_reported_at_once_and_its_later_blocks_are_held(tmp_path: Path) -> None:
+    """Attack: a liar postpones its own refutation, or waits for a restart.
+
+    The first mismatch raises the alarm and is stored. The node then checks all of the proposer's certificates
+    and holds its new blocks.
+    """
+
     async def story() -> None:
         network = await running(lying_network(tmp_path))
         *honest, liar = network.nodes

@@ -194,6 +194,10 @@ def test_what_the_next_epoch_can_punish_waits_and_what_is_paid_for_goes() -> Non
 
 
 def test_a_repeat_offender_cannot_crowd_out_other_evidence() -> None:
+    """Attack: an offender floods the evidence pool to protect another.
+
+    A node keeps four items per offender and neither verifies nor forwards more.
+    """
     pool = EvidencePool()
     pool.add(DEVNET, twice(0, target=3))
     for which in range(1, 1_000):

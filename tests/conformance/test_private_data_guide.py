@@ -6,9 +6,10 @@ import pytest
 
 from tests.conftest import REPOSITORY
 from tests.documents import section
+from tests.guides.page import SKIPPED
 from tests.guides.reader import Reader, missing_requirement, offline_machine
 
-PAGE = REPOSITORY / "docs/reference/compute/private-data-enclaves.md"
+PAGE = REPOSITORY / "docs/guide/private-data.md"
 MARK = b"Invented Patient"
 
 
@@ -18,7 +19,7 @@ MARK = b"Invented Patient"
 def test_a_reader_fits_a_regression_and_only_the_owner_stores_a_record(tmp_path) -> None:
     if reason := missing_requirement():
         pytest.skip(reason)
-    text = section(PAGE, "Try it in simulated enclaves")
+    text = SKIPPED.sub("", section(PAGE, "Try it in simulated enclaves"))
     home = tmp_path / "reader"
     with offline_machine(tmp_path / "machine") as machine, closing(Reader(machine, home)) as reader:
         reader.follow(text)

@@ -1,4 +1,8 @@
-"""Certificates: a draw selects receipts in proportion to weight, and only the selected one is valid."""
+"""Certificates: a draw selects receipts in proportion to weight, and only the selected one is valid.
+
+Attack: hiding fabricated work under a cap or behind other receipts. Each value of the draw selects exactly
+one position in the miner's credit.
+"""
 
 from collections import Counter
 from dataclasses import replace
@@ -213,6 +217,11 @@ def test_credit_without_commitment_or_ledger_cannot_win() -> None:
 
 
 def test_another_miners_receipt_is_refused() -> None:
+    """Attack: copying another miner's result, receipt or root.
+
+    Receipts contain the chain, job, assignment and miner. A miner can commit a root once. Result commitments
+    precede reveals.
+    """
     theirs = unit_batch(address(1), FUELS)
     with pytest.raises(WrongReceipt, match="miner"):
         check(0, certificate_at(theirs, 0))
@@ -276,6 +285,11 @@ def test_the_unit_must_be_the_receipts() -> None:
     ],
 )
 def test_the_units_limits_hold(fuel: int, limit: int, status: Status, right: bool) -> None:
+    """Attack: slow or large certificates that use up the checks of others.
+
+    Fuel and input are bounded. Each block brings its own part of the budget. Slow units and the second engine
+    have their own workers.
+    """
     batch = build_batch([unit_receipt(MINER, 0, fuel, fuel_limit=limit, status=status)])
     certificate = replace(certificate_at(batch, 0), fuel_limit=limit)
     if right:

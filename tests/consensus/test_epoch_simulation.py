@@ -25,6 +25,11 @@ def test_without_customers_the_grants_earn_every_block() -> None:
 
 
 def test_hostile_bonds_stop_finality_as_the_grants_fade_until_the_founders_buy_work() -> None:
+    """Attack: a stranger takes all of the faucets' bonds, to stop finality or to buy juries.
+
+    They hold 8 % of the seats, and the coins for wallets add a bond every 13 days. Once the grants have
+    faded, only the founders' paid work outweighs them.
+    """
     [(start, end)] = EpochSimulation(HOSTILE, SHORT, seed=1).run().stalls
     assert 55 < start < end < start + 4
     assert EpochSimulation(replace(HOSTILE, defence_cores=0), SHORT, seed=1).run().open_stall_days > 30

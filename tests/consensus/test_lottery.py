@@ -1,4 +1,7 @@
-"""The lottery: randomness, proofs, and chances that depend only on weight."""
+"""The lottery: randomness, proofs, and chances that depend only on weight.
+
+Attack: Sybil identities. Weight requires paid work and a bond, and the lottery is linear in weight.
+"""
 
 import hashlib
 from dataclasses import replace
@@ -105,6 +108,10 @@ def test_the_message_covers_chain_randomness_and_slot() -> None:
 
 
 def test_a_real_proof_is_unique_and_verifiable() -> None:
+    """Attack: grinding randomness.
+
+    Lottery proofs are unique. The last third of an epoch adds no randomness. Snapshots are two epochs old.
+    """
     key = BlsSecretKey.from_seed(bytes(32))
     message = vrf_message(ROOT, ROOT, 1)
     assert key.sign(message) == key.sign(message)

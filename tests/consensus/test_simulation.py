@@ -180,6 +180,10 @@ def test_three_of_ten_of_any_kind_change_nothing(kind: str) -> None:
 
 @pytest.mark.long
 def test_each_forged_message_gets_a_named_rejection() -> None:
+    """Attack: spam and malformed messages.
+
+    Decoding is bounded. Peers have budgets and scores and can be banned.
+    """
     simulation = run(Plan(10, 20, seed=8, byzantine=dict.fromkeys(range(3), Forger())))
     expected = {
         "LotteryLost",
@@ -232,6 +236,11 @@ def test_blocks_that_show_work_never_done_are_left_behind() -> None:
 
 @pytest.mark.long
 def test_false_alarms_cost_one_run_per_inactivity_window() -> None:
+    """Attack: false alarms that force re-execution.
+
+    Alarms rank by their signers' weight and take turns with the sample. After a false alarm, nodes ignore its
+    signer for LEAK epochs.
+    """
     leak = 4
     plan = Plan(
         8,
@@ -371,6 +380,10 @@ def test_nodes_stop_and_start_at_any_time_and_sign_nothing_twice() -> None:
 
 @pytest.mark.long
 def test_inactive_weight_stops_finality_only_for_leak_epochs() -> None:
+    """Attack: offline miners stall finality.
+
+    After LEAK epochs without a vote, a miner has no weight until it reactivates.
+    """
     leaky = replace(DEVNET, leak_epochs=4)
     plan = Plan(10, 14, seed=14, byzantine=dict.fromkeys(range(4), Silent()), parameters=leaky)
     simulation = run(plan)

@@ -130,6 +130,11 @@ async def test_only_the_owner_manages_and_replies(chain, cardio):
 
 
 async def test_a_price_that_changes_ahead_of_a_request_stops_it(chain, cardio):
+    """Attack: a data set's owner raises the price ahead of a request, or a researcher cancels ahead of an
+    answer.
+
+    A request carries exactly the price. It is refundable only after its deadline, and ends once.
+    """
     earlier = await chain.ask(cardio)
     for price in (PRICE + 1, PRICE - 1):
         await chain.send(OWNER, calls.set_price_call(cardio, price))
@@ -190,6 +195,10 @@ async def test_the_limits_hold_to_the_second_and_to_the_byte(chain, cardio):
 
 
 async def test_a_reply_cannot_land_on_the_request_that_takes_its_number(chain, cardio):
+    """Attack: a question or answer is copied, or lands on another request after a reorganisation.
+
+    Ids are hashes of the content. An envelope binds its chain, data set, account and request.
+    """
     fork = chain.chain.head.hash
     lost = await chain.ask(cardio)
     await chain.revert_to(fork)

@@ -85,6 +85,10 @@ def test_all_questions_have_one_length_and_keep_their_values(arguments):
 
 
 def test_the_length_of_a_reply_shows_neither_the_result_nor_a_failure():
+    """Attack: the length of an envelope shows an argument, a result or a failure.
+
+    All questions have one length, and so do a data set's answers and failures.
+    """
     texts = [b"", b"\0", b"1", b"9" * 64]
     answers = [sealed_reply("answer", text) for text in texts]
     failure = sealed_reply("failed", b"KeyError: a record")

@@ -83,6 +83,10 @@ def prune(monkeypatch, below: int) -> None:
 
 
 async def test_tables_skip_review_repeat_their_answer_and_end_with_the_budget(clinic):
+    """Attack: researchers average away a table's noise, or strangers use up its budget.
+
+    Only named accounts ask. A question keeps its first answer, and nothing frees its row.
+    """
     clinic.allow(ASKER, STRANGER)
     first = await clinic.get(ages(0))
     assert all(abs(count - 30) < 25 for count in json.loads(first)[:18])
@@ -98,6 +102,10 @@ async def test_tables_skip_review_repeat_their_answer_and_end_with_the_budget(cl
 
 
 def test_a_reader_who_knows_all_records_cannot_compute_their_public_hash(tmp_path):
+    """Attack: a reader tests guessed records against the public hash.
+
+    The hash includes 32 secret random bytes.
+    """
     (tmp_path / "patients.csv").write_text(RECORDS)
     (tmp_path / "rules.toml").write_text(RULES.format(2))
     files = tmp_path / "patients.csv", SAMPLE, tmp_path / "rules.toml"
@@ -190,6 +198,10 @@ async def test_after_a_kill_at_any_step_a_question_has_one_answer_and_one_row(tm
 
 @pytest.mark.long
 async def test_after_four_answers_and_the_restoration_of_an_empty_log_a_fifth_is_refused(tmp_path):
+    """Attack: a researcher asks again after the owner restores a backup.
+
+    Answers on the chain count against the budget, and so does what the node cannot show.
+    """
     async with open_clinic(tmp_path) as clinic:
         empty = clinic.back_up()
         clinic.allow()
@@ -331,6 +343,10 @@ async def test_an_edited_folder_makes_no_table(clinic, edit):
 
 @pytest.mark.long
 async def test_failures_refuse_nothing_and_cannot_probe_the_records_beyond_the_budget(clinic, monkeypatch):
+    """Attack: a researcher probes the records through failures of a table.
+
+    A question is spent before a record is read.
+    """
     counted = []
 
     def fail(question, *_):
@@ -350,6 +366,11 @@ async def test_failures_refuse_nothing_and_cannot_probe_the_records_beyond_the_b
 
 @pytest.mark.long
 async def test_open_requests_are_read_again_only_after_a_foreign_transaction(clinic, monkeypatch):
+    """Attack: strangers leave many open requests to delay tables.
+
+    Each reply takes one nonce of the owner, so the budget's audit ends when it has found them all. Some
+    events, such as a start, still read every request.
+    """
     numbers = []
 
     async def read_numbered(access, set, number):

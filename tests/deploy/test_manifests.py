@@ -21,4 +21,4 @@ def test_an_agent_lends_what_its_pod_has_and_the_autoscaler_assumes():
 
 def test_the_autoscaler_sizes_the_agents_by_a_documented_metric():
     assert AUTOSCALER["scaleTargetRef"]["name"] == manifest("agents.yaml")["metadata"]["name"]
-    assert f"`{METRIC['metric']['name']}`" in (ROOT / "docs/reference/operate/metrics.md").read_text()
+    assert f"`{METRIC['metric']['name']}`" in (ROOT / "docs/operate/node.md").read_text()

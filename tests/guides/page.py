@@ -9,6 +9,7 @@ r"""Reads the steps of a page: the files that its reader saves, the commands, an
 - A ``text`` block shows output of the ``sh`` block before it: some lines, in order, with ``…`` for anything.
   If the paragraph before it says "vary", any number or hexadecimal string matches any other.
 - A block is a file if the paragraph before it ends with the file's name and a colon.
+- The reader skips a block after the line ``<!-- tested by FILE::TEST -->`` or ``<!-- not run: REASON -->``.
 """
 
 import re
@@ -16,6 +17,7 @@ from dataclasses import dataclass, replace
 
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 FILE_NAME = re.compile(r"\b(?:[Ss]ave|[Ww]rite)\b.*`([\w./-]+\.\w+)`:\Z", re.DOTALL)
+SKIPPED = re.compile(r"<!-- (?:tested by (\S+)|not run: .+) -->")
 NUMBER = re.compile(r"0x[0-9a-fA-F]+|\d+(?:[.,]\d+)*")
 
 
@@ -68,6 +70,8 @@ def steps(text: str) -> list[File | Commands]:
     for block in BLOCK.finditer(text):
         language, content = block.groups()
         paragraph = text[: block.start()].rstrip().rpartition("\n\n")[2]
+        if SKIPPED.fullmatch(paragraph.rpartition("\n")[2]):
+            continue
         if name := FILE_NAME.search(paragraph):
             found.append(File(name[1], content))
         elif language == "sh":

@@ -1,4 +1,4 @@
-"""The opening of every guide does what it says. `page.py` describes how a page states its steps."""
+"""Every guide, and the opening of every example, does what it says. `page.py` describes their steps."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -8,15 +8,11 @@ import pytest
 
 from tests.client.runtime import python_runtime
 from tests.conftest import REPOSITORY
-from tests.documents import section
 from tests.guides.page import Commands, File, opening, steps
 from tests.guides.reader import Reader, missing_requirement, offline_machine
 from tests.lab.machines import Machine
 from tests.native.jails import require_jail
 
-FOLLOWED_TO_THE_END = ("README.md", "docs/guide/getting-started.md")
-CONTINUED_IN = {"docs/guide/private-data.md": ("docs/reference/private-data.md", "Rehearse a refund")}
-"""Guides whose steps go on in a section of their reference."""
 CANNOT_RUN = {
     "docs/guide/join.md": "it needs a public network",
     "docs/operate/launch.md": "it needs public host names and certificates",
@@ -52,9 +48,14 @@ PAGES_WITH_MARK = {
     "soak": ONLY_IN_SOAK,
 }
 PATTERNS = ("README.md", "docs/guide/*.md", "docs/operate/*.md", "examples/*/README.md")
-PAGES = sorted(str(path.relative_to(REPOSITORY)) for each in PATTERNS for path in REPOSITORY.glob(each))
+PAGES = sorted(
+    str(path.relative_to(REPOSITORY))
+    for pattern in PATTERNS
+    for path in REPOSITORY.glob(pattern)
+    if "\n\n```sh\n" in path.read_text()
+)
 NETWORK_LINK = "getting-started.md#start-a-network"
-"""An opening with this link expects a running network. Such pages share one, and must leave it intact."""
+"""A page with this link expects a running network. Such pages share one, and must leave it intact."""
 FIXTURES = {
     "--science": "science",
     "python-science": "science",
@@ -92,10 +93,8 @@ def shared_network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[M
 )
 def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     text = (REPOSITORY / page).read_text()
-    text = text if page in FOLLOWED_TO_THE_END else opening(text)
-    if page in CONTINUED_IN:
-        reference, heading = CONTINUED_IN[page]
-        text += section(REPOSITORY / reference, heading)
+    if page.startswith("examples/"):
+        text = opening(text)
     typed = "\n".join(line for step in steps(text) if isinstance(step, Commands) for line in step.lines)
     for word, fixture in FIXTURES.items():
         if word in typed:
@@ -114,7 +113,7 @@ def test_a_reader_can_follow(page: str, tmp_path: Path, request: pytest.FixtureR
 
 
 def test_the_exceptions_are_pages() -> None:
-    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *FOLLOWED_TO_THE_END, *ONLY_IN_SOAK} <= set(PAGES)
+    assert {*CANNOT_RUN, *RUN_ELSEWHERE, *ONLY_IN_SOAK} <= set(PAGES)
     assert all((REPOSITORY / other).exists() for other in RUN_ELSEWHERE.values())
 
 

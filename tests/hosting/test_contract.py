@@ -152,6 +152,10 @@ async def test_an_owner_that_refuses_its_refund_claims_it_once(tmp_path):
 
 
 async def test_a_change_needs_two_seated_hosts_and_counts_once(chain, app):
+    """Attack: a host repeats a change or a draw, or collects after it has left.
+
+    Each digest covers the term's hash. A former host collects and vouches only for its own time.
+    """
     a, b, _ = app.hosts
     assert (app.term, app.term.hash) == (Term(app.lease, app.hosts), app.lease)
     term = Term(app.lease, (b, a), 1, app.lease, b"h" * 32)

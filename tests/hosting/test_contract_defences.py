@@ -30,6 +30,10 @@ async def reset_to(chain, hosts) -> views.App:
 
 @pytest.mark.parametrize("kept", [0, 1], ids=["both are dismissed", "one is seated again"])
 async def test_dismissed_hosts_cannot_make_a_new_lease_look_begun(tmp_path, kept):
+    """Attack: dismissed hosts stop the new lease.
+
+    Only hosts of a lease can mark it as begun.
+    """
     async with chain_with(tmp_path, (*BEFORE_DEFENCES, (DEFENCES, GENESIS_TIME + FORK_SECONDS))) as chain:
         miners = list(chain.miners)
         pair = miners[:2]

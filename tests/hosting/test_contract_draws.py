@@ -39,6 +39,10 @@ async def test_the_hosts_are_the_winners_of_a_race_at_the_rates_of_their_capacit
 
 
 async def test_the_caller_of_assign_chooses_nothing_and_a_loser_cannot_move_the_winners(tmp_path):
+    """Attack: a host chooses its successor.
+
+    The seed comes from the block after the request. A miner that withdraws gives up only its own chance.
+    """
     async with hosting_chain(tmp_path, 7) as chain:
         await next_epoch(chain)
         await chain.send(OWNER, calls.open_call("notes", PRICE, USE), BUDGET)

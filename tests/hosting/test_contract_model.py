@@ -112,7 +112,11 @@ class World:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 12))])
 async def test_spending_stays_within_its_bound_and_no_wei_is_stranded(tmp_path, seed):
-    """Even seeds have the fork ``repairs``."""
+    """Even seeds have the fork ``repairs``.
+
+    Attack: a visitor or a host drains an application's budget. Each seat has a token bucket, which a
+    successor inherits. Use never touches the last seven days' rent.
+    """
     async with hosting_chain(tmp_path, 6, forks=BEFORE_REPAIRS if seed % 2 else FORKS_AT_GENESIS) as chain:
         world = World(chain, seed)
         for _ in range(300):

@@ -49,6 +49,10 @@ def grow(chain, *arguments, **options) -> HeaderChain:
 
 
 def test_one_miner_forges_the_head_but_confirms_nothing_of_its_own() -> None:
+    """Attack: a miner signs a forged state for a light client.
+
+    The client reads only confirmed blocks.
+    """
     forged = grow(grow(start(FOUR[:3]), FOUR[1:2], 3), FOUR[:1], 200)
     assert (forged.confirmed.height, forged.head.height) == (3, 203)
     assert not forged.is_fresh(forged.head.slot)

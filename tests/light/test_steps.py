@@ -1,4 +1,8 @@
-"""Each rule of anchors and steps refuses a step that breaks only that rule."""
+"""Each rule of anchors and steps refuses a step that breaks only that rule.
+
+Attack: a peer invents a checkpoint, with its own miners or with keys that cancel the real ones. Only
+aggregates of known keys count, and they need over two thirds of the trusted weight.
+"""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -122,6 +126,12 @@ def test_a_rogue_key_cannot_sign_for_the_known_miners() -> None:
 
 @pytest.mark.parametrize("own_keys", [range(100, 140), [3] * 40], ids=["invented", "repeated"])
 def test_invented_keys_and_repeated_rows_cost_the_verifier_nothing(own_keys) -> None:
+    """Attack: a peer stalls the search for a checkpoint with costly signatures, or with early or slow
+    answers.
+
+    Known keys are verified first, so only a forger with many of them causes many verifications. Only a
+    current or the sought checkpoint cuts off slower peers, and verified steps are kept.
+    """
     # The forger holds the key of miner 3. Its own valid aggregates precede the one that it cannot sign.
     own = [
         replace(row, bls_key=key(n).public_key) for row, n in zip(miners(range(4, 44)), own_keys, strict=True)

@@ -50,6 +50,10 @@ async def test_a_miner_without_consent_runs_no_native_code(world):
 
 
 async def test_only_a_member_gets_an_offer_and_a_session(world):
+    """Attack: a native call reaches for the miner's keys or network.
+
+    Only members run native code, on machines that consent, in a jail. A kernel bug defeats the jail.
+    """
     offer = await world.offer(command="true")
     assert (offer.cores, offer.pythons, offer.has_command) == (2, ["3.12"], True)
     with pytest.raises(Declined, match=r"not-member: .*noria network admit 0x"):

@@ -110,6 +110,11 @@ def test_a_mirror_helps_when_the_first_place_is_stale_or_gone(tmp_path):
 
 
 def test_a_server_cannot_exceed_the_limits(tmp_path):
+    """Attack: a network file or its server exhausts or misleads its reader.
+
+    A file has at most 256 KiB, and its strings suit shells and terminals. A download has 10 s and five
+    redirects.
+    """
     has_ended = threading.Event()
 
     def endless(handler):

@@ -205,6 +205,11 @@ def test_only_dialled_or_advertised_addresses_are_shared() -> None:
 
 
 async def test_six_nodes_that_know_one_find_each_other() -> None:
+    """Attack: an eclipse surrounds a node with the attacker's peers.
+
+    A node dials several peers in addition to inbound ones. Peer lists are bounded hints, and a dialled peer
+    must prove the listed identity.
+    """
     async with AsyncExitStack() as stack:
         nodes: list[Transport] = []
         for number in range(1, 7):

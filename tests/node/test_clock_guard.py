@@ -142,6 +142,12 @@ def claim_time(network: Networked, name: str, like: GuardedNode, seconds: Callab
 
 @pytest.mark.parametrize("ahead", [DAY, EPOCH + 2])
 def test_a_running_miner_that_jumps_ahead_signs_nothing_and_resumes(tmp_path: Path, ahead: int) -> None:
+    """Attack: a clock that jumps ahead makes a miner vote for the future, and strangers confirm the wrong
+    time.
+
+    The clock guard holds its signing. Only seeds, bootstrap nodes and genesis miners count, each once.
+    """
+
     async def story(network: Networked) -> None:
         *others, node = await started(network, 0, 1, 2, 3)
         await network.run_to(24)
@@ -375,6 +381,12 @@ def test_answers_from_before_a_suspension_do_not_count(tmp_path: Path) -> None:
 
 
 def test_hostile_witnesses_cannot_stop_a_miner_while_blocks_come(tmp_path: Path) -> None:
+    """Attack: witnesses stop a right clock by false times or silence.
+
+    They have no say while trusted blocks come. Silence, one liar or reset clocks delay a miner by at most 30
+    s.
+    """
+
     async def story(network: Networked) -> None:
         seeds = [f"/ip4/127.0.0.1/tcp/1/p2p/seed{number}" for number in range(4)]
         (node,) = await started(network, 0, addresses=lambda: seeds)

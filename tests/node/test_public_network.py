@@ -188,6 +188,12 @@ async def test_a_founder_without_a_file_gets_it_from_a_founder_but_not_from_a_st
 
 @pytest.mark.slow
 async def test_a_node_that_missed_an_upgrade_learns_of_it_before_the_seeds_part(tmp_path, monkeypatch):
+    """Attack: a server forges a network file, or serves an old one.
+
+    Only a higher serial with the pinned root and the signatures of more than half of the founders replaces
+    the stored copy. A newcomer whose places all withhold the newest file gets an old one. A node then gets
+    the newest from the first honest seed, but a client does not.
+    """
     monkeypatch.setattr(public_network, "POLL_SECONDS", 3_600)
     spec, founder_id, settings = founded(tmp_path)
     new, old = tmp_path / "new.json", tmp_path / "old.json"

@@ -77,6 +77,10 @@ async def copies_of(letter, fault, child, liar, neighbour):
 async def test_no_copy_hides_a_message_from_the_relayer(
     farm, child, neighbour, liar, fault, is_first, restarts
 ):
+    """Attack: a false child copies an id, to hide an honest message.
+
+    The relayer follows a forwarded message by its hash. The commands carry only what is shown to own the id.
+    """
     letter = neighbour.letter(child.number, child.client)
     copies = await copies_of(letter, fault, child, liar, neighbour)
     await neighbour.release(letter)
@@ -142,6 +146,10 @@ async def test_a_search_lists_doubtful_letters_and_asks_the_known_children(farm,
 
 
 async def test_the_relayer_delivers_again_if_the_main_chain_drops_a_strangers_delivery(farm, child):
+    """Attack: a stranger delivers a message, and a reorganisation drops that delivery.
+
+    The relayer looks again at what it has recently finished.
+    """
     written = await child.message(farm)
     await farm.rounds(3)
     await farm.parent.advance(4 * 3_600)

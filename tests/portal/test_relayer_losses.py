@@ -125,6 +125,10 @@ async def resent_by_a_stranger(farm, child, asked):
 
 @pytest.mark.parametrize("deliverer", ["relayer", "stranger"])
 async def test_a_stranger_cannot_stop_a_sound_callback_by_resending(farm, child, deliverer):
+    """Attack: a stranger relays first, and resends a sound answer to stop its callback.
+
+    Anybody can repeat the callback, and the operator's relayer does so once.
+    """
     asked = await child.ask()
     copy = await resent_by_a_stranger(farm, child, asked)
     if deliverer == "stranger":
@@ -240,6 +244,10 @@ def test_ten_different_refusals_stop_all_relays():
     ],
 )
 async def test_a_callback_buys_no_gas_below_the_operators_price(farm, price, gas, message, answer):
+    """Attack: messages buy a child's gas below the operator's price.
+
+    The relayer leaves a callback that its entry does not pay for.
+    """
     child = await farm.child(price=price)
     written, asked = await farm.message(child, gas=gas), await child.ask(gas=gas)
     await farm.until((await child.ask()).id)

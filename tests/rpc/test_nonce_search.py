@@ -41,6 +41,10 @@ async def test_an_edited_nonce_hides_no_transaction(rpc, alice):
 
 @pytest.mark.long
 async def test_a_real_node_reads_one_block_and_names_removed_history(serve, rpc, alice, monkeypatch):
+    """Attack: a client asks for a transaction by sender and nonce, to make the node search its history.
+
+    The search reads one account for each doubling of the chain, and one block.
+    """
     sent = []
     for _ in range(2):
         sent.append(await rpc("eth_sendTransaction", {"from": alice, "to": alice}))

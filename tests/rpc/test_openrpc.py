@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
@@ -10,7 +9,6 @@ import pytest
 from noria.rpc.methods import registry_for
 from noria.rpc.params import QUANTITY, TextArg
 from noria.rpc.registry import Registry
-from tests.fixtures import REPOSITORY
 from tests.rpc.conftest import Rpc
 
 FOR_UNLOCKED_ACCOUNTS = {
@@ -79,17 +77,6 @@ def test_only_development_nodes_have_development_methods() -> None:
     assert len(controls) > 100
     assert everything - names(development=False) == controls | FOR_UNLOCKED_ACCOUNTS
     assert not names(development=False, consensus=True) & (controls | FOR_UNLOCKED_ACCOUNTS)
-
-
-def test_the_manual_lists_every_method() -> None:
-    pages = ("reference/rpc.md", "reference/contracts/dev-chain.md")
-    text = "".join((REPOSITORY / "docs" / page).read_text() for page in pages)
-    listed = set(re.findall(r"`(\w+)", text))
-    actions = {name.partition("_")[2] for name in listed if name.startswith(CONTROLS)}
-    for name in names(development=True) - listed:
-        assert name.startswith("eth_getUncle") or (
-            name.startswith(CONTROLS) and name.partition("_")[2] in actions
-        )
 
 
 def test_names_are_unique() -> None:

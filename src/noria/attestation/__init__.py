@@ -23,5 +23,5 @@ Invariants:
 - The chain's precompile uses the same Rust verifier, so validity and claims are consensus rules.
 
 Only `download` uses the network. It blocks, and makes its requests in a daemon thread so that its deadline
-holds. `simulated_reports` has a thread of its own. ``docs/protocol/attestation.md`` has the formats.
+holds. `simulated_reports` has a thread of its own. ``docs/protocol/enclave-formats.md`` has the formats.
 """

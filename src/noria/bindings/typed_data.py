@@ -1,6 +1,6 @@
 """Signed messages and hashes that the contracts, miners and requesters must compute identically.
 
-Signatures that a contract may verify use EIP-712 (``docs/protocol/market.md``). The domain's salt is the
+Signatures that a contract may verify use EIP-712 (protocol 5.2). The domain's salt is the
 genesis root, so a signature is invalid on any other chain, even one with the same chain id.
 """
 

@@ -29,6 +29,6 @@ Invariants:
 - Pruning counts from the final block, never from the clock.
 
 The chain belongs to one event loop, and imports one block or segment at a time. Signature checks, contract
-reads, execution and disk access run in threads, and units in worker processes. ``docs/internals/chain.md``
-gives the limits.
+reads, execution and disk access run in threads, and units in worker processes. ``docs/internals/design.md``
+explains the design.
 """

@@ -93,7 +93,7 @@ class LocalExecutor(Executor):
         Unpickle each returned object at once, instead of keeping it closed in a `Remote`.
     resume
         A folder that keeps finished calls, so that the next run of the script reuses them. See
-        `docs/reference/compute/resume.md`.
+        `docs/guide/resuming.md`.
     changed
         ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     initializer, initargs

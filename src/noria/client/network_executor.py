@@ -109,7 +109,7 @@ class Executor(BudgetFirst, futures.Executor):
         ``"lot"`` gives each call to miners at random, so that colluders cannot seek each other. ``"best"``
         prefers miners with room, which is faster among unequal machines. The default is ``"lot"`` on open
         networks, and ``"best"`` on a local network, in a group, and for named miners or enclaves. See
-        `docs/reference/compute/choosing-miners.md`.
+        `docs/guide/guarantee.md`.
     deadline
         Seconds from now after which any account may close the job.
     patience
@@ -129,7 +129,7 @@ class Executor(BudgetFirst, futures.Executor):
         Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     logs
         Print what the calls print on standard error: while they run on a local network or a group's, and
-        otherwise with their results. Nothing verifies the lines. See `docs/reference/compute/logs.md`.
+        otherwise with their results. Nothing verifies the lines. See `docs/guide/long-jobs.md`.
     wallet
         The paying account; defaults to the user's wallet.
     public
@@ -154,7 +154,7 @@ class Executor(BudgetFirst, futures.Executor):
         miners run code on this machine.** See `docs/guide/objects.md`.
     resume
         A folder that keeps finished calls, so that the next run of the script reuses them. See
-        `docs/reference/compute/resume.md`.
+        `docs/guide/resuming.md`.
     changed
         ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     initializer, initargs

@@ -24,5 +24,5 @@ The files follow the life of a block:
 This package uses no clock, socket, disk, database or floating point. Each function depends only on its
 arguments, so all nodes get the same result, and any thread may call it. `noria.chain` supplies the state and
 the time. Docstrings cite the section of ``docs/protocol/protocol.md`` that they implement (protocol 4).
-``docs/protocol/consensus.md`` gives an overview.
+``docs/protocol/consensus.md`` gives the formats, the reasons and the known limits.
 """

@@ -26,6 +26,6 @@ Invariants:
 - Anybody can connect and can create peer ids, so inbound peers may all belong to one attacker.
 
 The swarm runs on its own threads. Call a `Transport` only from the event loop that started it, on which it
-also runs validators and handlers. The functions of ``file_sources.py`` block. ``docs/internals/network.md``
-describes the swarm.
+also runs validators and handlers. The functions of ``file_sources.py`` block. ``docs/internals/design.md``
+explains the design, and gives the framing of messages.
 """

@@ -7,7 +7,7 @@
     with Pool(budget="2 NOR") as pool:
         areas = pool.map(simulate, grids)
 
-`docs/reference/compute/pool.md` lists the differences from the standard library.
+`docs/guide/futures.md` lists the differences from the standard library.
 """
 
 from __future__ import annotations

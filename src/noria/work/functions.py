@@ -7,7 +7,7 @@ A function is sent as source text and copied data, never as pickled code::
     output = run_somewhere(call.archive)
     decode_result(output, call.classes)
 
-`docs/reference/functions.md` describes how each kind of object is sent.
+`docs/guide/functions.md` describes how each kind of object is sent.
 """
 
 from __future__ import annotations

@@ -149,6 +149,11 @@ def test_a_body_has_one_form(block: Block) -> None:
 
 @pytest.mark.long
 def test_a_false_signature_does_not_lock_out_the_true_one(tmp_path: Path) -> None:
+    """Attack: suppressing a valid block with a corrupted version.
+
+    A node marks a root as invalid only for data that the root covers.
+    """
+
     async def story() -> None:
         node, [data, *_] = await observer_of(tmp_path, 20)
         true = decode_sent_block(data, PARAMETERS)

@@ -121,6 +121,11 @@ def common_verdict(child, proof, entries):
 
 @pytest.mark.long
 def test_both_accept_or_refuse_a_block_that_no_builder_has_made(child):
+    """Attack: a child's operator posts a block that a follower and the hub judge differently.
+
+    Both run one implementation of the rules. A watcher proves every block whose proof fits into a call, and
+    challenges the others.
+    """
     complete, verdicts = complete_proof(child), set()
 
     @settings(max_examples=150 * CASES, deadline=None)

@@ -95,6 +95,10 @@ def test_11000_full_blocks_cost_110_nor_and_a_million_buy_fewer_than_27000(world
 
 
 def test_a_flood_stays_dear_until_it_is_final_even_if_it_is_committed_and_slashed(world):
+    """Attack: a flood of entries or empty batches buries a child's exits.
+
+    Entries get dearer while many are not final, and the pending batches are bounded.
+    """
     child, other = world.create(), world.create()
     other.deposit()
     other.commit(other.draft([other.withdrawal(chain=1)]))
@@ -251,6 +255,10 @@ def test_the_pending_batches_of_a_child_are_bounded(tmp_path, fields, pending, s
 
 
 def test_a_true_proof_costs_the_operator_nothing(world, child):
+    """Attack: false challenges and costly proofs.
+
+    Half of the challenger's deposit pays for the proof. `EXECUTE` requires the gas before it does the work.
+    """
     draft = child.commit(child.draft([], [child.sign(b"", data=b"\xfe", gas=MAX_WORK)]))
     for _ in range(200):  # The base fee of a quiet chain.
         world.mine()

@@ -56,6 +56,11 @@ async def test_a_normal_day_on_two_children(tmp_path: Path, cast_path: Path) -> 
     "fraud", ["mint", *(pytest.param(each, marks=pytest.mark.soak) for each in ("too-large", "outbox-root"))]
 )
 async def test_a_thief_loses_its_bond_and_users_lose_nothing(tmp_path: Path, fraud: str) -> None:
+    """Attack: a child's operator commits a false batch.
+
+    A watcher challenges it. Without a proof, the hub removes the batch and takes the bond. Each child's money
+    is accounted for separately.
+    """
     async with scenario(tmp_path) as world:
         shop, alice = await world.start("shop"), world.actor("alice")
         await shop.deposit(alice, 50 * NOR)
@@ -129,6 +134,10 @@ async def test_an_operator_is_killed_at_each_step_of_a_batch(tmp_path: Path) -> 
 
 
 async def test_an_operator_that_ignores_a_user_is_forced_and_then_replaced(tmp_path: Path) -> None:
+    """Attack: a child's operator censors or disappears.
+
+    Users force transactions through the hub. The main chain executes them if the child has no operator.
+    """
     async with scenario(tmp_path) as world:
         shop = await world.start("shop")
         alice, bob = world.actor("alice"), world.actor("bob", funded=False)

@@ -155,6 +155,10 @@ def test_the_status_names_the_founders_that_do_not_vote(tmp_path: Path) -> None:
 @pytest.mark.soak
 @pytest.mark.usefixtures("runtime")
 def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(computer: Computers) -> None:  # noqa: F811
+    """Attack: a public network's invitation leaks after genesis.
+
+    No node answers it, and no miner runs native code for members.
+    """
     first, *others = founders = [computer(f"founder-{number}") for number in range(4)]
     creating = first.start("create", "open-1", "--public", "--rehearsal", "--machines", "4", *LOCAL)
     line = line_with(creating, "noria network join").split()[-1]

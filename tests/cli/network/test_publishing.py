@@ -100,6 +100,10 @@ def test_three_founders_publish_a_file_and_then_change_it(founders):
 
 
 def test_a_founder_signs_one_text_for_each_serial_even_across_a_crash(founders, monkeypatch):
+    """Attack: a founder collects signatures for two files with one serial, or for hidden content.
+
+    Each founder records a text before it signs it, and signs only what it can show.
+    """
     founders.offer(serial=5)
     write = signing.write_atomically
 

@@ -84,6 +84,11 @@ def finished(executor, function, *arguments):
 
 
 def test_no_frame_log_or_file_holds_plaintext_or_the_key(world, monkeypatch, tmp_path, caplog, capfd):
+    """Attack: a miner reads a confidential job.
+
+    Only verified enclaves get the job's key. Fuel and sizes are reported in steps.
+    """
+
     async def no_local_worker(self):
         pass
 
@@ -396,6 +401,12 @@ def test_a_miner_cannot_sign_another_outcome_than_its_enclave(world, monkeypatch
     ids=["fuel limit", "dropped part", "other function"],
 )
 def test_an_altered_unit_never_runs(world, tamper):
+    """Attack: an enclave's host alters or repeats units.
+
+    The closing part authenticates the input and the fuel limit, the enclave signs the outcome, and deliveries
+    of the key are limited.
+    """
+
     async def host(number, request):
         if isinstance(request, Order):
             world.host = world.forward

@@ -89,6 +89,11 @@ def choose(world, rule=SIMULATED, warn=print, **options):
     ],
 )
 def test_a_bad_quote_gets_no_key_and_no_money(world, changes, reason):
+    """Attack: a node or miner offers a false enclave.
+
+    The requester verifies each quote with its own root and clock, and requires the signature of the miner's
+    account.
+    """
     offer(world, {0: world.attestation(0, **changes)})
     assert reason in refusal(world)
 

@@ -158,6 +158,11 @@ def convict_itself_after_the_victims_ask(world):
 
 
 def test_a_liar_that_convicts_itself_first_still_repays_the_case(world):
+    """Attack: a liar convicts itself first, or has a poor accomplice use its victim's case.
+
+    A case's costs stay due until a miner has repaid them. A convicted assignment repays one further case of
+    the requester's own choice.
+    """
     unit = world.accuse()
     convict_itself_after_the_victims_ask(world)
     [dispute] = world.pursue()

@@ -1,4 +1,8 @@
-"""Withheld votes: finality continues if an attacker publishes its votes only in its own blocks."""
+"""Withheld votes: finality continues if an attacker publishes its votes only in its own blocks.
+
+Attack: withholding votes to revert blocks or delay finality. A chain through the highest justified checkpoint
+loses to a justification that it lacks only once that is two epochs old.
+"""
 
 from __future__ import annotations
 

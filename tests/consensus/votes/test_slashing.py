@@ -134,6 +134,11 @@ def test_two_signatures_of_one_block_are_not_an_offence() -> None:
 
 
 def test_forged_headers_convict_no_miner() -> None:
+    """Attack: forged evidence or a faulty machine incriminates an honest miner.
+
+    Signatures cover the chain's identity. An alarm proves nothing, and two engines must agree before a node
+    refutes a block.
+    """
     right = signed(header())
     for forged in (
         signed(header(payload=1), 1),

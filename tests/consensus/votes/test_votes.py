@@ -89,6 +89,10 @@ def test_the_message_covers_chain_source_and_target() -> None:
 
 
 def test_a_real_vote_is_its_voters_and_for_this_chain_only() -> None:
+    """Attack: replaying messages from another network.
+
+    Signatures cover the genesis root. Nodes disconnect peers of other networks.
+    """
     vote = real_vote(0)
     check_signed_vote(BLS, ROOT, REAL, vote)
     with pytest.raises(WrongVoteSignature):

@@ -30,6 +30,10 @@ def test_no_jury_runs_an_input_that_an_enclave_would_decrypt(court, parts):
 
 
 def test_no_jury_runs_a_unit_with_a_folder(court):
+    """Attack: a requester frames a miner with a folder, or a block publishes its unit.
+
+    The unit has a derived program id, which no chain pins. Its receipt has weight 0.
+    """
     derived = folder_program(PINNED, EMPTY_FOLDER.id)
     with refused("not pinned"):
         court.ask(program=derived)
@@ -61,6 +65,11 @@ def decide_together(court, numbers):
     "cases", [8, pytest.param(1_000, marks=[pytest.mark.soak, pytest.mark.timeout(1800)])]
 )
 def test_false_cases_cost_only_the_asker(court, cases):
+    """Attack: a requester takes an honest receipt to court.
+
+    A false case costs its asker. The court refuses sealed inputs and jobs from before its rules. Shortened
+    receipts are exact.
+    """
     job = court.hire(0, NOR)
     before = [court.network.balance(address(each)) for each in (0, REQUESTER)]
     for first in range(1, cases + 1, CASES_AT_ONCE):

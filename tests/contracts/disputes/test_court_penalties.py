@@ -52,6 +52,11 @@ def changes(court, before):
     "claimed", [FALSE, replace(TRUE, status=Status.FAILED), replace(TRUE, fuel=TRUE.fuel - 1)]
 )
 def test_a_conviction_refunds_the_requester_and_repays_the_asker(court, claimed, wages):
+    """Attack: a miner sells an invalid result, and never commits its receipt.
+
+    The signed receipt suffices for the court. The requester gets the refund and the reward, whoever opens the
+    case.
+    """
     job, second = court.hire(0, 12 * NOR, public=False), court.hire(0)
     unit = court.decide(sender=ASKER)
     case, before = court.case(unit), money(court)

@@ -30,6 +30,11 @@ before_the_fork = pytest.mark.parametrize(
 
 
 def test_a_case_gets_a_whole_phase_after_the_longest_runs_of_all_earlier_cases(court):
+    """Attack: long cases use up the phase of another, whose deposit burns.
+
+    Each draw reserves the time of its runs, and the phases count from the case's turn. Jurors run the
+    earliest deadline first.
+    """
     units = [court.ask(b"%d" % limit, fuel_limit=limit) for limit in (LONGEST, FUEL_LIMIT, TRUE.fuel)]
     jury = [court.draw(unit) for unit in units][-1]
     first, second, third = map(court.case, units)

@@ -56,6 +56,11 @@ def test_one_period_repays_the_requester_and_the_asker_of_the_longest_unit(court
     [(0, FUEL_LIMIT), (FUEL_LIMIT - 1, FUEL_LIMIT), (FUEL_LIMIT + 1, FUEL_LIMIT + 1), (U_COURT, U_COURT)],
 )
 def test_a_seat_is_paid_for_the_fuel_limit_and_for_at_least_u_max(court, fuel_limit, paid):
+    """Attack: jurors copy answers, or an asker wastes their time.
+
+    A commitment covers its juror. The fee follows the fuel limit, and a case without a result burns its
+    deposit.
+    """
     court.grow_to(20)
     price = court.read(views.read_deposit, fuel_limit, 0)
     with refused("below the deposit"):

@@ -144,6 +144,10 @@ def test_a_job_that_waits_takes_no_batches(market: Market) -> None:
 
 
 def test_an_assignment_charges_at_most_its_cap_and_its_voucher(market: Market) -> None:
+    """Attack: inventing units to drain a budget.
+
+    An assignment can charge no more than its cap and the total that the requester has signed.
+    """
     job, drawn = market.running(share=100_000)
     miner = drawn[0]
     with pytest.raises(Reverted, match="more than the requester has allowed"):

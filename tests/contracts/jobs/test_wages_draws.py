@@ -78,6 +78,11 @@ def change(network, call):
     ("slots", "seconds", "first_late"), [(8, 1, 6), (9, 1, 7), (10, 3, 8), (1024, 2, 768)]
 )
 def test_no_capacity_changes_in_the_last_quarter_of_an_epoch(start, call, slots, seconds, first_late):
+    """Attack: a miner that knows the seed steers a job's draw.
+
+    Draws use the capacities at the start of the epoch and skip miners that have changed their terms since.
+    Terms are fixed in an epoch's last quarter, and the seed omits the job's number.
+    """
     parameters = replace(SMALL, epoch_slots=slots, slot_seconds=seconds)
     network = start(up_to_wages(network_spec(parameters=parameters)))
     let_sleep(network, 0b0001)
@@ -191,6 +196,11 @@ COVERED = GROUP.bond_min_wei // GROUP.bond_per_capacity_wei
     "court", [lambda: court_spec(parameters=GROUP, bond=GROUP.bond_min_wei, capacity=COVERED)], indirect=True
 )
 def test_a_fifth_of_the_bonds_does_not_own_the_jury(court):
+    """Attack: packing a jury.
+
+    Seats are linear in capacity, which is fixed before the seed. Honest miners declare all that their bonds
+    cover. A result convicts at most four assignments, and a penalty removes no vote.
+    """
     with pytest.raises(Reverted, match="does not cover"):
         court.network.register(4, bond=GROUP.bond_min_wei, capacity=COVERED + 1)
     court.network.register(4, bond=GROUP.bond_min_wei, capacity=COVERED)

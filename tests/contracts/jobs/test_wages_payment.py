@@ -77,6 +77,11 @@ def drawn_job(court, cap=100 * NOR):
 
 
 def test_a_commit_pays_and_credits_at_once(court):
+    """Attack: withholding payment or results.
+
+    The miner commits with its latest voucher and is paid at once. Closing a job leaves time to commit. The
+    requester can draw more miners.
+    """
     network, batch = court.network, made(1, fuel=FUEL + 7, weight=5, count=3)
     court.market.publish(333)
     terms = {"program_id": PROGRAM, "developer": address(DEVELOPER), "max_price": PRICE + 333}
@@ -116,6 +121,10 @@ def test_a_refunded_job_and_its_paid_batch_stay_in_the_state(court):
 
 
 def test_an_approval_pays_nothing_beyond_the_voucher(court):
+    """Attack: collecting twice for the same work.
+
+    Only the voucher authorises money.
+    """
     job, voucher = court.hire(0), 100 * FUEL * PRICE
     rest = made(2, fuel=99 * FUEL, count=99, first_index=1)
     signed = approval(court, job, rest)
@@ -185,6 +194,10 @@ def test_a_royalty_earns_credit_only_before_the_fork_handover(court):
 @pytest.mark.parametrize("named", [None, [0, 1]], ids=["drawn", "directed"])
 @pytest.mark.parametrize("chosen", [None, REQUESTER, DEVELOPER])
 def test_a_job_pays_a_royalty_only_to_the_developer_that_it_names(court, named, chosen):
+    """Attack: a stranger publishes another's program to tax or block it.
+
+    A job pays only the developer that it names.
+    """
     market = court.market
     market.publish(7 * PRICE)
     terms = {"program_id": PROGRAM, "developer": chosen and address(chosen), "max_price": 8 * PRICE}
@@ -269,6 +282,11 @@ def test_hiring_oneself_pays_where_bonds_cap_the_honest_miners(court):
 
 @pytest.mark.parametrize(("fee", "earned"), [(0, []), (49, []), (50, [1]), (99, [1]), (10**9, [2 * 10**7])])
 def test_each_wei_of_fee_buys_the_same_credit(start, fee, earned):
+    """Attack: hiring oneself for weight.
+
+    Each wei of fee buys the same credit, at the time of payment, and the pool returns only a part. The bond
+    caps weight.
+    """
     network = start(up_to_wages(network_spec()))
     assert SMALL.floor_min_wei * FEE // 10_000 == 50
     network.as_settlement(WORK_LEDGER, CREDIT_FEE, address(0), root(1), fee)

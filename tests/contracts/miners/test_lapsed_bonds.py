@@ -49,6 +49,11 @@ def leave_one_wei(network, miner):
 
 
 def test_an_added_bond_must_reach_the_minimum(start):
+    """Attack: one recycled bond fills the registry.
+
+    An added bond must reach the minimum, and a bond below half of it lapses. An offence without a bond renews
+    no place.
+    """
     network = begin(start)
     network.send(0, MINER_REGISTRY, "unbond(uint256)", BOND_MIN)
     with pytest.raises(Reverted, match="below the least one"):

@@ -38,6 +38,10 @@ def broken(world):
 
 
 def test_a_stranger_earns_no_reward_for_making_a_sound_callback_fail(world, child):
+    """Attack: a stranger delivers inside the recipient's own lock, where a sound callback fails.
+
+    On the main chain, only a caller without code can record a failed attempt.
+    """
     letter = arrived(child, world.install("guarded"))
     with refused(HAS_CODE):
         deliver_inside_the_lock(world, letter)

@@ -158,6 +158,10 @@ def test_a_failed_letter_stays_until_it_succeeds(way, mode):
 
 @pytest.mark.long
 def test_the_first_attempt_gives_the_declared_gas_or_reverts(way):
+    """Attack: starving or repeating a callback of `Portal`.
+
+    A callback gets its declared gas. A message is marked before the call, and stays if the call fails.
+    """
     chain, send = way
     client = chain.install("client")
     chain.deliver(send(client, gas=1_500_000))
@@ -235,6 +239,10 @@ def test_only_portals_outbox_messages_arrive(world, child):
 
 
 def test_a_false_child_touches_no_letter_of_another(world, child):
+    """Attack: a child forges a cross-chain message of another chain, or takes its tokens.
+
+    The main chain trusts a child only about itself, and keeps each child's tokens apart.
+    """
     liar = world.start()
     letter = child.message(0, world.install("client"))
     own = replace(letter, source=0)

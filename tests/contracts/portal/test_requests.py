@@ -171,7 +171,11 @@ def test_the_relayer_gets_its_cost_and_the_requester_the_rest(world, child, erro
 
 @pytest.mark.parametrize("has_fork", [False, True])
 def test_a_requester_cannot_earn_the_relayers_advance_when_the_base_fee_falls(tmp_path, has_fork):
-    """The requester forwards its own answer. The fork also protects a request that was relayed before it."""
+    """The requester forwards its own answer. The fork also protects a request that was relayed before it.
+
+    Attack: a requester earns the relayer's advance after the base fee falls. The answer's cost uses the
+    higher of the two prices.
+    """
     fork_time = GENESIS_TIME + 3_700
     forks = (*BEFORE_DEFENCES, (DEFENCES, fork_time)) if has_fork else BEFORE_DEFENCES
     with World(tmp_path, forks=forks, base_fee_per_gas=1_000 * GWEI) as world:
@@ -206,6 +210,10 @@ def test_a_gift_to_portals_credit_does_not_stop_an_answer(world, child):
 
 
 def test_an_answer_to_an_invented_request_calls_nobody(world, child):
+    """Attack: a message relayer answers another question, or overcharges.
+
+    The id covers all of a request's fields. The main chain computes the cost, and the budget limits it.
+    """
     asked = child.request(child.install("client"), world.source)
     with refused("no such open request"):
         child.deliver(world.forwarded(child, replace(asked, input=b"city=Sahara")))

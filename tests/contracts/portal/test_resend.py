@@ -37,6 +37,10 @@ def resend(world, letter, key=RELAYER, value=BUDGET) -> list:
 
 
 def test_a_requester_cannot_take_the_relayers_money_with_a_callback_that_fits_no_block(world, child):
+    """Attack: a requester keeps the relayer's repayment with a callback that fits no block.
+
+    The relayer resends the answer without its callback. Only one of the two messages closes the request.
+    """
     source = world.publish(replace(PAGE, owner=ALICE.address, fee=SOURCE_FEE_MAX))
     reader = child.install_heavy()
     asked = child.request(reader, source)

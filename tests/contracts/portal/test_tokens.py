@@ -202,6 +202,10 @@ def test_a_false_child_takes_only_its_own_tokens(world, child, token, local):
 
 @pytest.mark.parametrize("outer", ["lock", "release"])
 def test_a_token_can_neither_lock_nor_release_nor_deliver_while_it_runs(world, child, token, local, outer):
+    """Attack: a hostile token re-enters `Portal` or lies about a transfer.
+
+    `Portal` counts what arrives, under a lock, and bounds the gas and the output of other queries.
+    """
     client = world.install("client")
     message = child.message(0, client)
     child.bring(message)
@@ -305,6 +309,10 @@ def test_a_child_bears_what_its_token_charges_and_its_last_leaver_takes_less(wor
 
 
 def test_a_whole_letter_does_not_spend_the_tokens_of_another_child(world, child, token, local):
+    """Attack: a token's charges spend another child's tokens.
+
+    A release subtracts what `Portal` has really lost from its own child's balance.
+    """
     world.start()
     world.send_token(2, token, 500)
     letter = leave(child, local, 100)

@@ -81,6 +81,11 @@ def test_a_ranges_end_does_not_follow_one_persons_value(invent):
 @pytest.mark.long
 @pytest.mark.parametrize("size", [250, 1_500])
 def test_real_dates_are_missing_as_often_as_other_dates(tmp_path, monkeypatch, size):
+    """Attack: a reader finds real values in the gaps or ranges of a sample.
+
+    The sample is drawn once, evenly, and without avoiding the records. A range's end is rounded from the
+    tenth declared person. Categories and ranges carry no noise.
+    """
     chance = random.Random(size)
     days = [str(date(2023, 1, 1) + timedelta(day)) for day in range(365)]
     real = chance.choices(chance.sample(days, 180), k=size)

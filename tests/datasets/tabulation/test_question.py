@@ -60,6 +60,10 @@ def test_the_spellings_of_a_question_have_one_text(tmp_path):
     ids=lambda value: ascii(value[:30]),
 )
 def test_a_wrong_question_is_refused(tmp_path, text, words):
+    """Attack: a researcher sends a malformed or huge question for a table.
+
+    Its bounds, cells and length are checked against the public sample, before any record is read.
+    """
     (tmp_path / "q.toml").write_text(text)
     with pytest.raises(BadQuestion, match=words):
         read_question(tmp_path / "q.toml")
@@ -117,6 +121,10 @@ def test_a_listing_without_tables_keeps_its_released_note():
 
 
 def test_the_offer_of_tables_is_bounded_and_covered_by_the_note(tmp_path):
+    """Attack: an owner sends a malformed table, or a sample or terms that exhaust the researcher's machine.
+
+    The terms and the unpacked sample are bounded. An answer that no records can give is a failure.
+    """
     path = tmp_path / "a.dataset"
     listing = replace(LISTING, tables=TableOffer("a.csv", 2, 4))
     write_listing(path, listing)

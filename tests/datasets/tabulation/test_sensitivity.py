@@ -76,6 +76,10 @@ def generated_file(chance):
     "count", [pytest.param(300, marks=pytest.mark.long), pytest.param(10_000, marks=pytest.mark.soak)]
 )
 def test_removing_a_person_changes_at_most_the_sensitivity(count, tmp_path, monkeypatch):
+    """Attack: one person's row changes how others are read, or a question's extreme bounds magnify it.
+
+    Each row is read by itself, or `publish` refuses the file. A sum's term is clipped as an integer.
+    """
     monkeypatch.setattr(rows, "PIECE", 40)  # A removal then moves the edges of the pieces.
     chance = random.Random(count)
     path = tmp_path / "records"

@@ -313,9 +313,7 @@ def test_dev_spec_refuses_an_address_of_another_length() -> None:
 
 
 def test_the_documented_example_is_a_specification() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "reference/chain-specification.md").read_text(
-        encoding="utf-8"
-    )
+    text = (Path(__file__).parents[3] / "docs/operate/deployment.md").read_text(encoding="utf-8")
     spec = ChainSpec.from_json(text.split("```json\n", 1)[1].split("```", 1)[0].encode())
     assert spec.name == "example-testnet"
     assert len(spec.alloc) == 2

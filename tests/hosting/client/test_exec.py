@@ -119,6 +119,10 @@ async def test_a_command_changes_the_state_and_the_memory_but_not_the_versions(h
 
 @pytest.mark.long
 async def test_an_order_counts_only_from_the_owner_in_time_and_once(hosted, monkeypatch):
+    """Attack: a visitor or a host forges or repeats an owner's command.
+
+    The sandbox checks the owner's signature, and a ticket serves one run.
+    """
     assert (await hosted.run(f"{ADD}; open('ready')"))[0] == 1
     assert (await hosted.run("open('ready', 'w')"))[0] == (await hosted.run(ADD))[0] == 0
     orders, files = hosted.orders[:], await hosted.files()

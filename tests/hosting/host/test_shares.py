@@ -36,6 +36,11 @@ async def waits_beside(run_seconds, *, is_read) -> list[tuple[float, float]]:
 
 @pytest.mark.parametrize("is_read", [False, True])
 def test_endless_runs_hold_the_last_worker_only_at_first(is_read):
+    """Attack: a stranger's application starves a host or a gateway.
+
+    Applications share workers and calls by their measured time. Chunks have their stated sizes, and former
+    stores are limited.
+    """
     waits = run_virtually(waits_beside(WALL_SECONDS, is_read=is_read))
     late = [seconds for asked, seconds in waits if asked > 2 * STRANGERS * FIRST_RUN_SECONDS]
     assert len(late) > 300

@@ -103,6 +103,10 @@ def signed_roots(lease, state=WHOLE, key=STRANGER) -> Roots:
 
 
 async def test_a_host_joins_only_a_head_that_it_could_have_computed(cluster):
+    """Attack: a stranger's application stops a host.
+
+    A joining host checks the head that it copies, and an error ends only its own application.
+    """
     victim, replica = await open_trap(cluster)
     lease = replica.app.lease
     for roots, problem in {
@@ -223,6 +227,10 @@ async def test_a_flood_of_uploads_holds_two_threads_and_lets_another_application
     "is_marked", [pytest.param(True, marks=pytest.mark.soak), False], ids=["this release", "release 0.4.0"]
 )
 async def test_a_stranger_that_takes_the_name_gets_none_of_the_owners_data(cluster, is_marked):
+    """Attack: a stranger takes a name after a reorganisation, with its data or a top-up.
+
+    Each store and each top-up names the owner.
+    """
     chain = cluster.chain
     before = chain.chain.head.hash
     chain.finality_lag = 10**6

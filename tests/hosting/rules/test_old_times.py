@@ -40,6 +40,10 @@ def forward(world, sender, receiver, write) -> None:
 
 @pytest.mark.parametrize(("has_rule", "old_host"), [(True, None), (True, C), (False, None)], ids=bool)
 def test_a_leader_whose_heads_stay_old_is_dropped(monkeypatch, has_rule, old_host):
+    """Attack: a host denies the others their rent with old times.
+
+    When the head is an hour old, a follower submits a write, and a leader that ignores it is dropped.
+    """
     if not has_rule:
         monkeypatch.setattr(rules, "LAG_SECONDS_MAX", math.inf)
     world = idle_with_released(old_host)

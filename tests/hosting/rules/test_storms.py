@@ -63,6 +63,10 @@ def name(value):
 @pytest.mark.long
 @pytest.mark.parametrize("plot", FRAMES + VETOES, ids=name)
 def test_a_liar_gains_no_second_seat(plot):
+    """Attack: a lying host of a wary application takes a second seat.
+
+    Followers run no decoys and dismiss no ready host. A vacancy counts from a confirmed head.
+    """
     for seed in range(FIRST_SEED, FIRST_SEED + 3 * CASES, 2):
         assert Usurper(seed, plot=plot).play() == "one seat"
 

@@ -138,6 +138,10 @@ def rival_changes(rules, *, is_wary=True):
     ],
 )
 def test_rival_changes_and_a_reorganisation_lose_no_confirmed_write(rules, is_third_blind, fails):
+    """Attack: a lying host of a wary application splits the history with rival changes.
+
+    Members wait until the change is final, or until the dropped host has accepted it.
+    """
     world, first, second = rival_changes(rules)
     world.cut(C, "chain", FOREVER if is_third_blind else 0)
     world.cut(C, B, FOREVER if is_third_blind else 0)

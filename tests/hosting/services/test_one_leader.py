@@ -60,6 +60,10 @@ class NeedsNoPromise(Member):
 
 @pytest.mark.long
 def test_partitions_suspends_crashes_and_reorganisations_never_leave_two_servers():
+    """Attack: two hosts run one service at once.
+
+    The leader moves bytes only while another member has promised not to replace it.
+    """
     takeovers = sum(len(Watched(seed).rage(60)) - 1 for seed in range(12 * CASES))
     assert takeovers >= 4 * CASES
 

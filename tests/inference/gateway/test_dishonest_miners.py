@@ -76,6 +76,11 @@ async def test_a_false_checker_is_banned_and_the_honest_miner_keeps_its_orders(s
 
 @pytest.mark.long
 async def test_no_majority_of_miners_bans_one_if_this_machine_fails(serve, honest, smaller):
+    """Attack: a model's checkers frame an honest miner, or confirm a lie while the gateway's machine fails.
+
+    Only a local run bans. If it fails, the check stays undecided. A machine that has never finished one
+    trusts a confirmation, and no bound holds there.
+    """
     served = await serve(honest, smaller, smaller)
     served.local.behaviour = broken
     served.client = served.client.with_options(max_retries=2)

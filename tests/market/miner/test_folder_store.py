@@ -184,6 +184,11 @@ async def test_a_long_manifest_is_refused_before_its_upload(uploads: Uploads) ->
 
 
 async def test_a_false_size_pins_nothing(uploads: Uploads) -> None:
+    """Attack: hostile manifests fill a miner's disk or memory.
+
+    Open folders count against the job's share. The miner pins only chunks of the declared size, and limits
+    the memory of manifests.
+    """
     understated = Folder([Entry("a", 1, (blob_id(chunk("a")),))])
     assert await uploads.announce(understated) == "a"
     (await uploads.with_unit("a", OTHER)).remove_unit()
@@ -193,6 +198,10 @@ async def test_a_false_size_pins_nothing(uploads: Uploads) -> None:
 
 
 async def test_a_folders_id_gives_another_job_nothing(uploads: Uploads) -> None:
+    """Attack: a requester reads another job's files through an id from a receipt.
+
+    A manifest serves only the assignment that uploaded it. An output never counts as an upload.
+    """
     folder = (await uploads.with_unit("ab")).source.folder
     assert await uploads.query(folder.id, len(folder.manifest), "folder", OTHER) == Stored(0, False)
     assert await declined(uploads.open_folder(OTHER, folder.id)) == "folder-missing"

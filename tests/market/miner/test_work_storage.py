@@ -15,6 +15,12 @@ BATCH_BYTES = SIZE + 3 * FILE_OVERHEAD_BYTES
 async def test_cheap_inputs_take_half_of_the_archive_until_they_leave_the_window(
     tmp_path, pool, pinned, spin
 ):
+    """Attack: cheap jobs with large inputs fill a miner's work archive.
+
+    A quota refuses new batches and deletes none. A refused batch is paid and credited without its approval.
+    Half of the quota needs a million fuel per byte. Other batches below that rate can be crowded out for one
+    window, and lose a fifth of their block rewards.
+    """
     window = set()
     limits = {"work_bytes": 4 * BATCH_BYTES, "roots_in_window": lambda: window}
     async with a_miner(tmp_path, pool, pinned, **limits) as miner:

@@ -166,6 +166,10 @@ def start(tmp_path, monkeypatch):
 @both_rules
 @pytest.mark.parametrize("jobs", [3, pytest.param(100, marks=pytest.mark.soak)])
 def test_all_jobs_finish_although_nine_in_ten_miners_are_absent(start, choose, jobs):
+    """Attack: absent miners fill the registry.
+
+    The client draws up to 384 times among the miners that answer, and warns if fewer than half do.
+    """
     world = start(50)
     for miner in world.miners[5:]:
         miner.is_up = False

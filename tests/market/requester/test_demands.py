@@ -66,6 +66,12 @@ async def test_an_honest_call_that_takes_the_whole_budget_is_paid(replicas, has_
 
 @pytest.mark.parametrize("replicas", [1, 2])
 async def test_a_bill_without_a_voucher_moves_no_money(replicas, monkeypatch):
+    """Attack: a cartel stalls a job by silence, refusals or demands for money.
+
+    A late miner is overtaken or gets duplicates, and sits out after three strikes. A failure or a refusal is
+    final only if too few other miners are left. A demand excuses only its own miner, and a large one needs a
+    witness.
+    """
     release = FakeAssignment.release
 
     def release_unpaid(assignment):

@@ -96,6 +96,11 @@ async def until(chain, condition):
 @pytest.mark.long
 @pytest.mark.parametrize("inserted", [1, 20])
 async def test_a_stranger_who_copies_the_key_captures_no_job(chain, monkeypatch, inserted):
+    """Attack: a stranger copies a session key, and takes the job's number in a reorganisation.
+
+    A client identifies its job by requester and key, and searches the wallet's own openings. It checks each
+    new miner together with both. `close` and `refund` name the key.
+    """
     runner = runner_among_liars(chain, monkeypatch)
     before = chain.mark()
     running = asyncio.create_task(runner.run())

@@ -199,6 +199,10 @@ async def test_without_a_runtime_a_late_seat_passes_on_with_a_warning():
 
 @RULES
 async def test_a_colluder_and_its_replacement_have_one_vote(choose):
+    """Attack: colluders outvote an honest replica, or have it banned or benched.
+
+    Each seat has one vote, and a commitment that is never revealed brings a local run. Only a local run bans.
+    """
     harness = Harness(3, 2, TruthfulRuns(), choose=choose)
     harness.add()
     leaver, honest = holders(harness)

@@ -131,6 +131,13 @@ def test_the_tickets_end_before_a_seventeenth_holder():
 
 
 def test_a_miner_that_raises_its_capacity_just_after_its_draw_gains_no_share():
+    """Attack: a cartel gets several chances at one call, or gains from the sizes of its miners.
+
+    All units that hold a call share one order. A unit redraws the tickets so that each order stays as likely
+    as in a fresh draw, and a miner that raises its capacity after its draw gains nothing. Claimed running
+    times do not change how many miners a job uses.
+    """
+
     class Warned(Market):
         async def capacity(self, miner):
             self.miners[0] = Miner(capacity=1_000, is_eligible=False)
@@ -169,6 +176,11 @@ def test_a_miner_that_raises_its_capacity_when_it_is_asked_keeps_the_drawn_one()
 @both_rules
 @pytest.mark.parametrize("seed", range(5))
 def test_a_quick_answer_gains_no_ticket(rules, seed):
+    """Attack: a cartel wins tickets by answering first, or forces new draws by making openings revert.
+
+    Tickets count in the order of their draws. If a job under `"best"` stops waiting early, slow miners keep
+    their places. After a revert, the client removes only the miners that have changed their terms.
+    """
     dice = random.Random(seed)
     even = [dice.choice([Miner(), REFUSING]) for _ in range(200)]
     uneven = [replace(each, seconds=dice.choice([0, 0.1, 2, 4.9])) for each in even]
@@ -254,6 +266,11 @@ def test_best_takes_the_first_miners_that_answer_and_fills_up_with_silent_ones()
 
 @pytest.mark.long
 def test_among_fifty_miners_one_at_eight_times_the_floor_gets_under_a_twentieth_of_its_share():
+    """Attack: a miner asks eight times the floor, or raises its price after the draw.
+
+    The lot discards the dearest eighth of the tickets, so one such miner among 50 gets under 5 % of its
+    share. A miner above its drawn price gets no units.
+    """
     outcomes = draws(Market([Miner(price=8 * FLOOR), *[Miner()] * 49]), LOT, 500)
     shares = [numbers(outcome.tickets).count(0) / len(outcome.tickets) for outcome, _ in outcomes]
     assert sum(0 in order[:16] for _, order in outcomes) > 100
@@ -278,6 +295,11 @@ def chance_of_all_seats(holders, cartel, replicas):
     ids=["cheap cartel", "with confidence", "equal prices"],
 )
 def test_a_cartel_that_undercuts_everybody_gains_the_stated_factor(honest_price, rules, factors):
+    """Attack: a cartel undercuts everybody.
+
+    Its chance to get one, two or three replicas rises by at most 1.14, 1.32 and 1.54 times. With
+    `confidence`, the lot discards nothing.
+    """
     outcomes = draws(Market([Miner()] * 3_000 + [Miner(price=honest_price)] * 7_000), rules, 200)
     for replicas, factor in enumerate(factors, 1):
         # Dividing by the same draws without a discard removes the noise.

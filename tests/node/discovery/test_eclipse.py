@@ -85,6 +85,11 @@ def test_address_groups() -> None:
 
 
 def test_inbound_peers_neither_stop_discovery_nor_choose_the_outbound_peers() -> None:
+    """Attack: inbound peers steer a node's dials, stored peers or sync.
+
+    The node dials until eight outbound peers count, two per address group, and asks them first. It returns to
+    its seeds when blocks or finality stop. Reachable nodes in four groups can still take all eight places.
+    """
     stub, policy = Surrounded(HONEST, in_groups(16, 2), ["/ip4/"]), OutboundPolicy(16)
     stub.infos += STRANGERS
     exchanged(stub, policy)

@@ -68,6 +68,12 @@ async def full_lobby():
 
 
 def test_a_flood_from_one_group_replaces_only_itself() -> None:
+    """Attack: inbound peers fill a node, so that newcomers and requesters stay out.
+
+    The node drops a peer of the largest address group for each newcomer, and spares useful and old peers. New
+    peer ids from many groups, or silent handshakes from eight addresses, can still keep newcomers out.
+    """
+
     async def story() -> None:
         async with full_lobby() as lobby:
             await lobby.connect("neighbour", "9.9.200.1")

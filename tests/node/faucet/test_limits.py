@@ -68,6 +68,11 @@ async def test_a_client_gets_five_payments_a_day_however_it_asks(founder, spelli
 
 @pytest.mark.long
 async def test_a_crowd_shrinks_the_payments_and_gets_less_than_the_bucket(founder):
+    """Attack: strangers drain a faucet, or fill its disk.
+
+    A bucket, counts for each client and a least cost bound the payments and the ledger. A crowd can still
+    take all that it gives.
+    """
     amounts = []
     for number in range(100):
         amounts += paid(await founder.batch(stranger(number), *[CALL] * 6))
@@ -189,6 +194,10 @@ async def test_a_recipients_code_gets_no_gas(founder):
 
 
 async def test_a_flood_leaves_the_miner_its_gas(founder, monkeypatch):
+    """Attack: a faucet's clients starve its miner of gas or nonces.
+
+    The faucet keeps a reserve, limits its waiting payments, and gives a recipient's code no gas.
+    """
     account = founder.key.address
     spare = await founder.access.balance(account) - RESERVE_WEI - 25 * NOR
     await send_transaction(founder.access, founder.key, Address(b"s" * 20), b"", value=spare)

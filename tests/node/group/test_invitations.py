@@ -92,6 +92,10 @@ async def test_an_invitation_pays_exactly_its_allowance(issuer: Issuer) -> None:
 async def test_expired_revoked_and_unknown_invitations_get_nothing(
     issuer: Issuer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Attack: a leaked invitation to a group.
+
+    It expires, has an allowance and can be revoked.
+    """
     for message in (request(1, b"x" * 32), request(1)[:-2] + b"9}", b""):
         with pytest.raises(WrongCode):
             await issuer.ask(message)

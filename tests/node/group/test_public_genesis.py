@@ -54,6 +54,11 @@ async def test_four_founders_compute_one_public_genesis(room: Room) -> None:
 
 
 async def test_a_founder_that_claims_the_work_of_a_grant_loses_its_seat(room: Room) -> None:
+    """Attack: a founder claims weight for genesis work that it has not done.
+
+    A public lobby accepts at most the fuel of four units.
+    """
+
     def boasting(timestamp: int):
         honest = founder(1, timestamp)
         return replace(honest, work=replace(honest.work, fuel=10**18, weight=10**18))
@@ -102,6 +107,11 @@ def test_a_lobby_founds_the_same_group_as_before() -> None:
 async def test_a_founder_signs_no_genesis_time_far_from_its_clock(
     room: Room, monkeypatch, shift_seconds
 ) -> None:
+    """Attack: the lobby's machine backdates a public genesis, or adds founders of its own.
+
+    A founder signs only a time within 60 s of its clock. No rule stops added founders: each machine prints
+    the root and the accounts, which people must compare.
+    """
     monkeypatch.setattr(lobby, "START_SECONDS", shift_seconds)
     joining = asyncio.create_task(room.join(1))
     await room.lines.get()

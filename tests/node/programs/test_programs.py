@@ -81,6 +81,10 @@ async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
 
 
 async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tmp_path: Path) -> None:
+    """Attack: a peer serves an altered pinned program.
+
+    A program's id is its hash, and the node verifies each piece on arrival.
+    """
     async with connected(SETTINGS, SETTINGS, SETTINGS) as (reader, liar, honest):
         programs = shelf(tmp_path)
         server = BlobServer(ProgramFiles(programs))

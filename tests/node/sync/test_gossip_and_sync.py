@@ -206,6 +206,11 @@ def blocks_of(node: NetworkedNode) -> list[bytes]:
 )
 @pytest.mark.long
 def test_a_lying_peer_costs_time_and_nothing_else(tmp_path: Path, kind: str) -> None:
+    """Attack: serving a false chain to a new node.
+
+    The node validates synced blocks like all others and drops peers that send invalid ones.
+    """
+
     async def story() -> None:
         network = await started(Networked(tmp_path, 2), 2)
         await network.run_to(60)

@@ -127,6 +127,12 @@ def test_large_inputs_finalise_and_a_new_node_fetches_their_data_set_once(tmp_pa
 def test_a_proposer_gains_nothing_by_choosing_whom_it_serves(
     tmp_path: Path, served: str, is_false: bool
 ) -> None:
+    """Attack: withholding a large input, or serving it to chosen nodes.
+
+    A node imports and forwards the block only when it holds the input, and then serves it. Downloads have
+    time limits and share no quota.
+    """
+
     async def story() -> None:
         async with mining(tmp_path, 4, liars={3: claims_another_output} if is_false else {}) as network:
             *honest, proposer = network.speakers

@@ -141,6 +141,11 @@ async def test_the_commands_show_the_values_or_else_the_bytes(world):
 
 
 async def test_two_of_four_reporters_cannot_turn_an_exact_0_into_a_1(world):
+    """Attack: a minority shifts an id or a flag by one unit.
+
+    An exact result is a text, on which a quorum must agree in every byte. Its pages are counted, and never
+    averaged.
+    """
     chain = world.chain
     source = Source("https://api.test/match", path="$.goals", returns="int256").document
     await chain.publish(source.terms, source.data)

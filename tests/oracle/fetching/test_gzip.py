@@ -122,6 +122,10 @@ def test_packed_and_unpacked_bytes_must_both_fit():
 
 
 def test_unpacking_stops_at_the_limit():
+    """Attack: a website sends a gzip bomb.
+
+    Unpacking stops at the limit of the content, and empty blocks are cheap.
+    """
     # A reader that went on would find that the end of the stream is missing.
     assert refusal(gzip.compress(bytes(4 * CONTENT_BYTES_MAX))[:-12])[0] == "size"
 

@@ -91,6 +91,10 @@ def test_an_accepted_source_gives_exactly_one_request(end, value):
 
 
 async def test_one_address_that_is_not_public_refuses_the_name():
+    """Attack: a source points into a reporter's private network.
+
+    Reporters connect only to public addresses that they have checked, and follow no redirect.
+    """
     for address in NOT_PUBLIC.split():
         network = Offline([PUBLIC, PUBLIC_6, "11.0.0.1", address])
         with broken("address"):

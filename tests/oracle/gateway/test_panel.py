@@ -162,6 +162,11 @@ async def test_a_request_causes_one_call_and_even_a_slow_api_gives_an_answer(sto
 
 @virtual
 async def test_whoever_does_not_pay_causes_no_call(story):
+    """Attack: a stranger uses a gateway's API without paying.
+
+    Only an open request for its own source, with exact arguments, causes a call. An hourly limit bounds all
+    calls.
+    """
     async with story() as it:
         net = it.net
         copy = SIGNATURE.source(URL, OWNER, "0 NOR")
@@ -187,6 +192,11 @@ async def test_whoever_does_not_pay_causes_no_call(story):
 @pytest.mark.parametrize(("gap", "lags"), [(10, False), (60, False), (10, True), (60, True)])
 @virtual
 async def test_a_later_request_never_gets_the_value_of_an_earlier_one(story, gap, lags):
+    """Attack: a bettor has a gateway repeat a known value.
+
+    A fetch names its request. An older reporter's waits for the head, and gets the newest equal request's
+    result.
+    """
     # A quorum needs both kinds of reporter, so both must get the right value.
     async with story(older_reporters=2) as it:
         first = await it.ask()
@@ -327,6 +337,11 @@ async def test_a_request_that_a_reorganisation_moves_gets_a_new_value(story):
 
 @virtual
 async def test_strangers_who_fill_the_waiting_room_do_not_displace_the_reporters(story):
+    """Attack: fetches hold a gateway's connections.
+
+    At most 512 wait, for four seconds. The address with the most gives way, so 512 addresses can displace any
+    reporter.
+    """
     async with story() as it:
         it.api.seconds = 3
         sizes = []

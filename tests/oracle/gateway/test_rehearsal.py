@@ -89,6 +89,10 @@ async def test_a_request_survives_a_restart_but_does_not_wait_for_a_gateway_that
 
 
 async def test_an_exception_that_quotes_the_key_returns_the_fee_and_shows_the_key_nowhere(dev, api):
+    """Attack: a stranger provokes an error that quotes a gateway's key.
+
+    A failure gives an empty 404. The log omits the exception's message.
+    """
     async with (
         running_gateway(dev.node_url, dev.owner, api.delay) as gateway,
         RpcAccess(dev.node_url) as node,

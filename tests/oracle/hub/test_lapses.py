@@ -46,6 +46,10 @@ def pass_term(world, working):
 
 @pytest.mark.parametrize(("seats", "working", "size"), [(6, 4, 4), (4, 3, 4), (5, 3, 4), (6, 6, 6)])
 def test_the_panel_recovers_from_absent_members_and_keeps_four_seats(tmp_path, seats, working, size):
+    """Attack: absent reporters stop the oracle.
+
+    Seats lapse unless they are renewed in each term.
+    """
     with World(tmp_path, seats) as world:
         for _ in range(3):
             pass_term(world, range(working))

@@ -96,6 +96,11 @@ def test_a_report_is_neither_early_nor_late_and_time_only_increases(world, every
 
 
 def test_ten_liars_cannot_move_the_median_but_a_quorum_can(world):
+    """Attack: a minority of reporters signs false values.
+
+    A report needs more than two thirds of the signers, and its median counts. Two values for one question and
+    time cost the bond.
+    """
     feed = world.named(31)
     assert world.post(feed, [1000] * 11 + [1050] * 10).value == 1000
     assert world.post(feed, [960] * 10 + [1000] * 11).value == 1000

@@ -77,6 +77,11 @@ async def test_a_proof_outlives_its_anchor_but_never_turns_the_mirror_back(world
 
 @pytest.mark.long
 async def test_only_this_feeds_round_in_an_anchor_counts(world):
+    """Attack: a forged mirror or update.
+
+    An update needs a Merkle proof against the child's anchor. A mirror's address commits to its creation code
+    and its feed.
+    """
     mirror, other = (await world.keep()).address, replace(FEED, args=b"BTC-USD")
     empty = world.proof()
     await world.shop.parent.open(other)

@@ -95,6 +95,11 @@ class Web:
 @pytest.mark.parametrize("steps", ["name dial body shared", "name", "shared"])
 @virtual
 async def test_255_requests_that_stall_at_any_step_delay_no_other_site(monkeypatch, steps, seed):
+    """Attack: a stranger floods the panel with slow requests or downloads.
+
+    The pages of 256 requests are fetched at once. Messages are paced, feeds first, and never wait behind
+    records.
+    """
     web, dice, hostile = Web(monkeypatch), random.Random(seed), []
     for request in range(255):
         block = dice.choice((0, 0, 0, 4))

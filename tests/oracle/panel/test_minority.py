@@ -69,6 +69,10 @@ def leave_out(monkeypatch, signers):
 async def test_a_third_that_collects_first_delays_a_report_by_40_seconds(
     tmp_path, monkeypatch, size, seed, every
 ):
+    """Attack: members with chosen keys collect first and post nothing.
+
+    The first eleven collectors pull the observations of a stalled round.
+    """
     async with panel_network(tmp_path, size, oracle=MAIN) as net:
         cartel = Cartel(net, size - quorum(size), seed + every, monkeypatch)
         cartel.collect(first=True)
@@ -138,6 +142,10 @@ async def test_one_more_than_a_third_stops_a_feed(tmp_path, monkeypatch, size):
 @pytest.mark.parametrize(("size", "seed"), PANELS)
 @virtual
 async def test_cheats_displace_no_more_honest_members_than_their_number(tmp_path, monkeypatch, size, seed):
+    """Attack: a member chooses who is paid.
+
+    Observations are private while their collector posts. It waits a second for members that have earned less.
+    """
     async with panel_network(tmp_path, size, oracle=MAIN) as net:
         count = random.Random(seed).randint(1, size - quorum(size)) if seed else 1
         cartel = Cartel(net, count, seed, monkeypatch)

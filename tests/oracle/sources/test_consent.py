@@ -42,6 +42,10 @@ def oracle(site, capsys):
 
 @pytest.mark.long
 def test_only_the_consent_to_a_secret_publishes_it(oracle, site, monkeypatch):
+    """Attack: a source's author publishes a key while accepting another warning.
+
+    Each warning has its own consent. The checks are heuristics, and can miss a key.
+    """
     Source(site.url(f"/flight?access_key={KEY}"), path="$.delay").save("delay.json")
     Source(*[site.url("/match")] * 3, path="$.winner", decimals=0).save("winner.json")
     Path("model.py").write_text(f"API_KEY = '{KEY}'\ndef f(x: int) -> int: return x")

@@ -150,6 +150,11 @@ def test_five_pages_of_60_kb_fit_the_default_fuel(sandbox):
     ids=["longer lies", "shorter lies", "the dearest pages", "little fuel"],
 )
 def test_two_lying_sites_of_five_cannot_burn_the_fuel(sandbox, fuel, honest, lie_bytes):
+    """Attack: a minority of sites burns the fuel of an exact source with paths.
+
+    The shortest pages are read first, until a majority agrees. With honest pages above 30 KB or less than the
+    default fuel, liars may still cause an error, but no wrong value.
+    """
     # Empty objects are the dearest content.
     pages = [padded(8, b"{}", lie_bytes)] * 2 + [honest] * 3
     reading = observed(with_paths("int256", 5, fuel=fuel), *pages, sandbox=sandbox)

@@ -74,6 +74,10 @@ async def test_only_a_public_server_raises_the_usual_limit_of_open_files(serve):
 
 
 async def test_a_forged_header_from_another_address_changes_nothing(serve, http):
+    """Attack: a client forges its address, or passes for the owner behind a proxy.
+
+    Only a trusted proxy's last value names a client. A public server has no owner's methods.
+    """
     async with serve(is_public=True, proxies=("192.0.2.0/24",), **NO_REFILL, client_burst=2) as server:
         with capture_logs() as logs:
             assert await refusals(http, server, ONE, 2) == []
@@ -97,6 +101,12 @@ def test_a_proxy_without_any_settings_is_not_local():
 
 
 async def test_every_path_draws_on_one_allowance(serve, http):
+    """Attack: one client uses up a public RPC server.
+
+    Each client has an allowance of calls, filters and WebSockets. The operator's programs have their own
+    places. All WebSockets share a limit on unread messages. Many clients together can still fill the server,
+    and one client's costly calls can keep its worker threads busy.
+    """
     async with serve(**PUBLIC, **NO_REFILL, client_burst=9) as server, socket_of(server, ONE) as socket:
 
         async def single(headers):

@@ -53,6 +53,11 @@ ATTACKS = {
 
 @pytest.mark.parametrize("attack", ATTACKS)
 def test_an_attack_fails(attack):
+    """Attack: a model's miner steers a check to its accomplice, or goes on lying while the check is delayed.
+
+    The checker is drawn by lot and never replaced, and answers wait for earlier checks. A checked lie passes
+    with at most 0.9 p, and a liar delivers about 20 / (1 − 0.9 p) sampled answers.
+    """
     outcome = SCENARIO.run(1, ATTACKS[attack][2])
     assert not outcome.invariant, str(outcome)
 

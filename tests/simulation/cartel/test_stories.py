@@ -91,6 +91,10 @@ def events_of(story, *names):
 
 
 def test_a_late_refutation_is_pardoned_and_every_miner_keeps_voting():
+    """Attack: a liar delays its refutation until the others have voted from its branch.
+
+    After two epochs, nodes pardon the blocks without which miners could not vote.
+    """
     assert events_of(LATE_REFUTATION, "block_pardoned", "vote_withheld") == {"block_pardoned"}
 
 
@@ -103,6 +107,10 @@ def test_pardons_do_not_let_two_flagged_branches_take_turns():
 
 
 def test_nodes_stay_on_the_branch_that_they_have_voted_for():
+    """Attack: two branches take turns, because a cartel includes the honest votes late.
+
+    A target with two thirds of the pooled votes counts as justified.
+    """
     assert events_of(BRANCHES_TAKE_TURNS, "the cartel sends")
 
 
@@ -111,6 +119,10 @@ def test_a_private_branch_does_not_become_final_after_a_long_stall():
 
 
 def test_an_early_block_silences_no_winner():
+    """Attack: an early block silences the slot's other winners.
+
+    A winner builds on the head of the earlier slots.
+    """
     assert events_of(EARLY_BLOCKS, "the cartel sends")
 
 
@@ -121,6 +133,10 @@ async def _stall_ends(world, steps, epochs):
 
 @pytest.mark.parametrize("aim", [FREEZE - 0.34, VOTE - 0.34, VOTE - 0.1, DEADLINE - 0.34])
 def test_an_honest_leader_ends_split_votes_wherever_the_cartel_aims(aim):
+    """Attack: a cartel splits every vote by the timing of one block.
+
+    In a stall, miners follow a leader's vote, and judge it by their view from before it.
+    """
     # The first honest leader comes in epoch 5. Its checkpoint is final by the end of the next epoch.
     outcome = simulate(_stall_ends, split_votes_aimed_at(aim), 5, seed=2)
     assert not outcome.invariant, str(outcome)

@@ -69,6 +69,11 @@ CATCHES = {
 
 @pytest.mark.parametrize("name", STORIES)
 def test_that(name):
+    """Attack: an operator removes its own batch and commits it again, with its closed challenges.
+
+    The hub refuses a removed batch's hash. Followers read every sequence of the hub's events. A search lets a
+    stranger make any calls.
+    """
     outcome = SCENARIO.run(1, STORIES[name])
     assert not outcome.invariant, str(outcome)
 

@@ -63,6 +63,11 @@ def soak(*arguments):
     ],
 )
 def test_the_lot_keeps_its_bound(share, contest, jobs):
+    """Attack: a cartel takes a job's units by announced room, speed, silence or absence.
+
+    Under `"lot"`, only a secret order gives seats, so a result is wrong with at most p^r · (1 − s). Under
+    `"best"` with n hired miners, the bound is C(n, r) times that.
+    """
     bound = wrong_probability(contest.replicas, contest.sample, share)
     check(contest, Population(share), jobs, bound, least=0.75)
 
@@ -112,6 +117,12 @@ def test_the_best_miners_keep_their_bound(share, contest, jobs):
     ],
 )
 def test_audits_leave_few_wrong_results_for_each_colluder(monkeypatch, colluders, audit, tactic, jobs):
+    """Attack: a liar picks its auditor by stalling, or by inheriting a unit from its accomplice.
+
+    The client cancels duplicates and draws a new order after the claim. With 5 % audits among four miners,
+    one liar leaves 7 wrong units on average, two colluders at most 22, and three at most 66. A liar expects
+    to lose 450 times its gain.
+    """
     # Early audits are more frequent, so a liar waits until the probability has fallen to its share.
     monkeypatch.setattr(audits, "audit_probability", lambda share, _: share)
     secret = random.Random(2)
@@ -138,6 +149,12 @@ def test_audits_leave_few_wrong_results_for_each_colluder(monkeypatch, colluders
 
 @pytest.mark.long
 def test_five_lies_all_pass_a_sample_as_often_as_stated():
+    """Attack: a miner raises a fuel limit by a false shortage or a full bill, or shares one draw of the
+    sample among several lies.
+
+    A local run confirms the shortage first. Each attempt has its own draw, so n lies all pass with (1 − s)^n.
+    """
+
     async def passes(dice):
         return await LightJob(Contest(sample=0.2, units=5), [True, True], [0, 1], dice).wrong_results() == 5
 

@@ -56,6 +56,10 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
 
 @pytest.mark.long
 def test_fixed_seeds():
+    """Attack: strangers ask a public data set while gas is cheap, and the owner answers when it is dear.
+
+    Above 3 gwei, their answers wait until the price covers the gas.
+    """
     assert_holds(SCENARIO, range(1, 7))
 
 

@@ -95,7 +95,7 @@ async def check_holdings(stage: Stage) -> None:
 
 
 async def check_relayers_money(stage: Stage) -> None:
-    """The bounds of "What it can lose" in docs/reference/operate/child-nodes.md."""
+    """The bounds of "What it can lose" in docs/operate/child-operating.md."""
     engine, require = stage.dev.engine, stage.world.require
     budgets = {each.id: each.budget for each in await stage.requests()}
     own = {each.id for each, _ in await stage.events(Relayed) if each.courier == stage.relayer}

@@ -64,6 +64,10 @@ def test_a_story_that_broke_an_earlier_version_holds(steps):
 @pytest.mark.parametrize("gwei", [2, 20, 200])
 @pytest.mark.parametrize("blocks", range(9))
 def test_a_spike_between_any_two_steps_stays_within_the_bounds(gwei, blocks):
+    """Attack: cheap work drains the relayer in a spike of the base fee.
+
+    No transaction offers more than its step earns. One that is priced out is cancelled.
+    """
     work = [Ask(1), Ask(20), Send("up", 1), Send("tokens"), Call("ask", CHILD, 4), Call("relay")]
     check(play, [*work, Blocks(blocks), Price(gwei), Blocks(8)])
 

@@ -62,6 +62,11 @@ STORIES = {
 
 @pytest.mark.parametrize("variant", SCENARIO.variants)
 def test_a_story_holds_only_with_its_rule(variant):
+    """Attack: a lying host blocks the checks of its reads.
+
+    Both other hosts are asked, and the reader's answers wait. After an unconfirmed check, each needs a
+    confirmation.
+    """
     invariant, steps = STORIES[variant]
     mended, broken = SCENARIO.run(1, steps), SCENARIO.run(1, steps, variant)
     assert not mended.invariant, str(mended)

@@ -1,8 +1,7 @@
-"""The table of libraries agrees with the libraries, with the sandbox and with the reference."""
+"""The table of libraries agrees with the libraries and with the sandbox."""
 
 import importlib.util
 import pkgutil
-import re
 import subprocess
 import sys
 
@@ -10,30 +9,8 @@ import pytest
 
 from noria.work.capture.analysis import libraries
 from noria.work.capture.state.settings import SENDERS
-from tests.fixtures import REPOSITORY
 
-PAGE = (REPOSITORY / "docs/reference/library-changes.md").read_text()
 INSTALLED = [one for one in libraries.SETTINGS if importlib.util.find_spec(one.library)]
-
-
-def names_between(start, end):
-    return set(re.findall(r"`([\w.]+)`", PAGE.partition(start)[2].partition(end)[0]))
-
-
-def test_the_reference_has_the_settings():
-    rows = [
-        f"| {one.title} | `{'`, `'.join((one.setter, *one.others))}` | {', '.join(one.tiers)} |"
-        for one in libraries.SETTINGS
-    ]
-    assert "|---|\n" + "\n".join(rows) + "\n\n" in PAGE
-
-
-def test_the_reference_has_the_harmless_names():
-    standard = sys.stdlib_module_names
-    assert names_between("**Nothing warns**", "A native call") == libraries.PROCESS_LEVEL_NAMES
-    assert names_between("**Only assignments", "So it is") == libraries.WITHOUT_STATE - standard
-    exceptions = (standard - libraries.WITHOUT_STATE) | libraries.WITH_STATE
-    assert names_between("The exceptions are", "##") == exceptions
 
 
 def test_the_sandbox_can_send_each_of_its_settings():

@@ -275,6 +275,11 @@ def test_a_worker_killed_while_idle_costs_nothing(single: WorkerPool, folder: Pa
 @pytest.mark.parametrize("how", ["running", "stopped"])
 @pytest.mark.long
 def test_what_hangs_is_ended(folder: Path, how: str) -> None:
+    """Attack: malicious programs and inputs.
+
+    The sandbox allows only deterministic features and limits resources. Each worker is a separate process.
+    Nodes compile programs themselves.
+    """
     with WorkerPool(1, cache=folder / "cache", wall_seconds=1.5) as pool:
         place(folder, SPIN)
         pool.submit(place(folder, SPIN), turns(1), MUCH).result(PATIENCE)

@@ -106,7 +106,8 @@ async def try_source(
     """Show what reporters would answer, without a node and free of charge.
 
     Warns of a wrong value, stale pages, secrets, the clock, and values on which a panel would not agree.
-    The exit code is then 1.
+    A warning gives exit code 1, unless you accept it, it only guesses at a secret, or its kind is clock,
+    average, quorum or slow.
     """
     if gateway:
         return (await try_gateway(file, options.arg, as_hex=as_hex)).print(as_json=json_output)

@@ -2,7 +2,7 @@
 
 Batch systems are slow, their commands fail or hang, and their listings may omit a job that exists. This
 package supplies machines nevertheless, within the operator's limits.
-`docs/reference/operate/batch-systems.md` describes the settings and the reaction to each failure.
+`docs/operate/batch-systems.md` describes the settings and the common failures.
 
 Terms:
 

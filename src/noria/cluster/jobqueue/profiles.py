@@ -52,7 +52,7 @@ class InvalidProfile(BadArgument):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Profile:
-    """One checked table. ``docs/reference/operate/batch-systems.md`` explains each setting."""
+    """One checked table. ``docs/operate/batch-systems.md`` explains each setting."""
 
     name: str
     system: str

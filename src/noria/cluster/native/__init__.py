@@ -1,4 +1,4 @@
-"""Native calls as a kind of work for a fleet. See `docs/reference/operate/native-agents.md`.
+"""Native calls as a kind of work for a fleet. See `docs/operate/clusters.md`.
 
 A miner must say which calls it takes before any agent is connected, and compute nodes often reach no package
 index. The miner therefore keeps a *roster* of the machines that it can expect, and downloads wheels for its

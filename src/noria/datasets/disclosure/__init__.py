@@ -2,7 +2,7 @@
 
 An honest frequency table, maximum or error message can identify one patient. The check compares a result with
 the records, and gives the result's reviewer a few reasons for doubt. Its rules are heuristics, so a result
-without findings can still disclose a person. ``docs/reference/disclosure.md`` lists the known misses.
+without findings can still disclose a person. ``docs/guide/samples.md`` lists the known misses.
 
 - A count is *small*, and a value is *rare*, if it stands for at least one person and fewer than the owner's
   `smallest_group`. All rows of one person count as one *record*.

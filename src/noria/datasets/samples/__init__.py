@@ -2,7 +2,7 @@
 
 Researchers write their scripts against the sample, and everybody can read it. It must therefore have the
 data's *form* (its file format, headers, and ways of writing numbers, dates and missing values), and none of
-its records. ``docs/reference/samples.md`` gives the rules and their limits.
+its records. ``docs/guide/samples.md`` gives the rules and their limits.
 
 A value is *shared* if at least `people.GROUP` people have it, and *rare* otherwise. An *excerpt* is a bounded
 random choice of a table's rows. An *agreement* is the set of columns in which a row of the sample equals a

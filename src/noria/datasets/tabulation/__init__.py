@@ -1,4 +1,4 @@
-"""Tables of counts and means with differential privacy. ``docs/reference/tables.md`` is their reference.
+"""Tables of counts and means with differential privacy. ``docs/guide/tables.md`` is their reference.
 
 No inspection of results can keep a person secret, because two harmless results can differ by one person. So a
 table is no script's result: Noria itself counts, and adds noise that hides any one person.

@@ -19,5 +19,5 @@ Invariants:
 
 `Mempool` does no I/O and reads no clock: its caller supplies the accounts, the base fee and the time. It is
 not thread-safe, and belongs to the chain's event loop. Admission does its slow work in the chain's reader
-threads. ``docs/internals/mempool.md`` gives the limits.
+threads. ``docs/internals/design.md`` explains the design.
 """

@@ -20,6 +20,6 @@ Invariants:
 - Equal specifications make equal genesis blocks.
 - A released fork never changes, because chains have executed it. A new fork is appended to `FORKS`.
 
-A specification is immutable, so any thread may use it. ``docs/reference/chain-specification.md`` describes
+A specification is immutable, so any thread may use it. ``docs/operate/deployment.md`` describes
 the format.
 """

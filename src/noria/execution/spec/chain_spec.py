@@ -1,6 +1,6 @@
 """The chain specification: a JSON file that defines a chain and its genesis state.
 
-``docs/reference/chain-specification.md`` describes the format. This module validates the whole file before
+``docs/operate/deployment.md`` describes the format. This module validates the whole file before
 use and raises a `SpecError` for the first invalid field.
 """
 

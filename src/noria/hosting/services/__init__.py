@@ -33,5 +33,5 @@ Invariants:
 - Hosts and owners of release 0.4.0 may take part, so messages only gain fields at their end.
 
 The host's and the gateway's parts run on their process's event loop, and the owner's on that of its command.
-Scans, installations and jails use further threads. ``docs/protocol/services.md`` has the rules.
+Scans, installations and jails use further threads. ``docs/protocol/hosting.md`` has the rules.
 """

@@ -1,4 +1,4 @@
-"""Units that run a language model (``docs/protocol/inference-units.md``).
+"""Units that run a language model (``docs/protocol/model-format.md``).
 
 The client converts between text and tokens. The *guest*, the C program in ``guest/``, only samples, hashes
 and stops, so a miner never states a text, a count or a finish reason.

@@ -1,4 +1,7 @@
-"""The chat format of Llama 3. The fixed wording is what the models were trained on."""
+"""The chat format of Llama 3. The fixed wording is what the models were trained on.
+
+Each call of an earlier message gets its own turn, whereas the maker's template refuses several calls.
+"""
 
 from __future__ import annotations
 

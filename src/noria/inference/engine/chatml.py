@@ -1,4 +1,9 @@
-"""The chat template ChatML. A model's own template is untrusted code, so Noria never runs it."""
+"""The chat template ChatML. A model's own template is untrusted code, so Noria never runs it.
+
+The prompts differ from the makers' templates in three points. A Thinking model writes the opening ``<think>``
+itself. Noria does not double the braces of the sample call, as one revision of Qwen 2.5's template does. Nor
+does it edit earlier thoughts, as one revision of the 2507 Instruct template does.
+"""
 
 from __future__ import annotations
 

@@ -22,5 +22,5 @@ Invariants:
   miner is only avoided for a while, and its unit fails with `MinerLost`.
 - The job checks receipts and fuel. Its owner must check whether the output is correct.
 
-Everything runs on one event loop. ``docs/protocol/streaming.md`` has the messages and limits.
+Everything runs on one event loop. ``docs/protocol/market.md`` has the messages and limits.
 """

@@ -90,7 +90,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         Each call's time, such as ``"6h"``, or seconds; one hour by default.
     gpus, gpu_memory
         Whole GPUs for each call, and the least memory of each, such as ``"24 GB"``. They are experimental:
-        see `docs/reference/operate/gpus.md`.
+        see `docs/operate/native.md`.
     gpu_price
         What you pay for a GPU, as a number of cores; by default the least that a suitable miner asks.
     retries
@@ -120,19 +120,19 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         a copy as they are at `submit`.
     resume
         A folder that keeps finished calls, so that the next run of the script reuses them. See
-        `docs/reference/compute/resume.md`.
+        `docs/guide/resuming.md`.
     changed
         ``"rerun"`` or ``"keep"`` the results of a changed function. By default it raises `RunChanged`.
     detach
         Prepays all calls, so that they go on without this process for a time such as ``"3d"``. It needs
-        `resume`. A miner could take its share without working. See `docs/reference/compute/detaching.md`.
+        `resume`. A miner could take its share without working. See `docs/guide/long-jobs.md`.
     initializer, initargs
         A function and its arguments, which each of a miner's processes calls before its first call.
     env
         Environment variables for calls and commands. They get none of this process's.
     connect
         The servers that calls may reach, such as ``["*.hf.co", "db.lab.example:5432"]``; the default port is
-        443. Only miners that allow them all get the calls. See `docs/reference/compute/connections.md`.
+        443. Only miners that allow them all get the calls. See `docs/guide/packages.md`.
     secrets
         Further variables, whose values Noria stores only in a detached job's orders. Miners can read them.
 

@@ -1,6 +1,6 @@
 """Decide which packages miners install for a call, and which are sent as source.
 
-See `docs/reference/native-packages.md`.
+See `docs/guide/packages.md`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""GPUs for native calls. See `docs/reference/operate/gpus.md`.
+"""GPUs for native calls. See `docs/operate/native.md`.
 
 A call gets whole GPUs, and its jail has no device nodes for the others. `discovery.py` finds those that the
 owner lends, `devices.py` chooses a call's, and `claims.py` keeps two jails from having the same one.

@@ -1,6 +1,6 @@
 """A public network's chain: its parameters and its specification.
 
-docs/reference/operate/public-networks.md gives the reason for each value.
+docs/operate/launch.md gives the reason for each value.
 """
 
 from __future__ import annotations

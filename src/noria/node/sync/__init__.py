@@ -24,5 +24,5 @@ Invariants:
 - Peers take turns, so that one which claims a high head cannot hide another's branch.
 
 All services are tasks of the node's event loop. They read the stores and verify proofs in threads.
-``docs/internals/chain.md`` gives the limits.
+``docs/internals/design.md`` explains the design.
 """

@@ -51,7 +51,7 @@ class Source:
         ``"bool[]"`` or ``["bool", "string"]``. Use an exact type for ids, counts and states, because
         reporters' numbers may differ a little, and two pages give their mean.
     title, need, headers, body, fuel, owner, fee
-        The fields of the document (``docs/reference/contracts/oracle-sources.md``). Every page gets the
+        The fields of the document (``docs/guide/oracle-sources.md``). Every page gets the
         headers and the body. Only ``noria oracle serve`` and ``try --private`` send a body.
     accept
         The kinds of warnings that `try_here` leaves out, as for ``--accept``: for example ``["stale"]``.

@@ -1,8 +1,8 @@
 """A source's document: which pages reporters fetch and how they get a value, or what they compute.
 
 A document is JSON, followed by a zero byte and code if it has any. Any account can publish one, so this
-module never compiles the code. ``docs/reference/contracts/oracle-sources.md`` and
-``docs/protocol/oracle-computations.md`` list the fields.
+module never compiles the code. ``docs/guide/oracle-sources.md`` and
+``docs/protocol/oracle-hub.md`` list the fields.
 """
 
 from __future__ import annotations

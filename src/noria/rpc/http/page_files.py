@@ -1,4 +1,9 @@
-"""Serves the files of the web pages, with headers that confine them."""
+"""Serves the files of the web pages, with headers that confine them.
+
+The pages are the ES modules in ``noria/rpc/pages``, formatted with Prettier at a width of 120. They have no
+build step, but the server must restart to show an edit. Other people's text must pass through ``untrusted``
+in ``text.js``. ``tests/pages`` checks the pages in Chromium.
+"""
 
 from __future__ import annotations
 

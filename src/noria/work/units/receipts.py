@@ -1,7 +1,7 @@
 """Receipts: a miner's claim about one unit, and the stateless checks on it (protocol 3).
 
 A receipt's leaf is ``K(encoding)``. The encoding has 192 bytes and fixed-width integers, so a contract can
-hash it and slice out fields directly. ``docs/protocol/receipts.md`` gives the layout.
+hash it and slice out fields directly. ``docs/protocol/protocol.md`` gives the layout.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""What only an event tells, a light client marks as unverified or leaves out."""
+"""What only an event tells, a light client marks as unverified or leaves out.
+
+Attack: a node invents events for a light client. Events are only hints. Commands mark what has no other
+source.
+"""
 
 import pytest
 from msgspec.structs import replace as changed

@@ -218,6 +218,11 @@ async def test_a_node_refuses_what_it_cannot_answer(world):
 
 @in_world()
 async def test_a_host_name_is_resolved_at_each_dial_and_must_lead_to_the_named_peer(world, monkeypatch):
+    """Attack: a seed's name leads to a stranger, or the file's server hangs or replays an older file.
+
+    A client checks the peer id, refreshes beside its job, and keeps the higher serial. A server can still
+    withhold a newer file.
+    """
     seed, other = world.servers[:2]
     answers = [DialFailed("Name or service not known"), other.address, seed.address]
 
@@ -248,6 +253,10 @@ async def test_a_host_name_is_resolved_at_each_dial_and_must_lead_to_the_named_p
 @pytest.mark.long
 @in_world(miners=2, leak_epochs=10)
 async def test_finality_that_returns_without_a_trusted_miner_is_not_called_stopped(world):
+    """Attack: a node claims finality to hide a stall from a light client.
+
+    An unproven claim needs most answering nodes, and only changes the warning's words.
+    """
     stays, leaves = world.nodes
     servers = world.servers[::2]
 

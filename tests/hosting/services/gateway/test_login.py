@@ -68,6 +68,10 @@ async def test_a_link_becomes_a_cookie_that_no_application_sees_or_sets(start, a
 
 
 async def test_other_tickets_set_no_cookie_and_open_nothing(start, ask, page):
+    """Attack: a stranger or another application uses a service's login.
+
+    The host checks each ticket, which names one service and one gateway.
+    """
     scene = await start(running_uvicorn(page), is_public=False)
     tickets = {
         "": 401,

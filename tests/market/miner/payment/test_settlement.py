@@ -433,6 +433,10 @@ async def test_reverted_commits_are_repeated(miner: Miner, echo: ProgramId) -> N
 @pytest.mark.long
 @pytest.mark.parametrize("has_wages", [True], ids=["wages"])
 async def test_a_payment_that_has_moved_is_not_final_at_its_old_number(miner: Miner, echo: ProgramId) -> None:
+    """Attack: a reorganisation moves a payment or a job's ending, and drops it once its old number is final.
+
+    Miners, guards and wallets compare the hashes of the blocks in which they have read it.
+    """
     requester = await done(miner, echo)
     chain = miner.chain
     chain.gas_price_wei = 0

@@ -125,6 +125,10 @@ class SendsSingleBytes(LineMiner):
 @pytest.mark.parametrize("cheat", [CopiesId, CopiesProof, SpoilsOnce, SendsSingleBytes])
 @virtually
 async def test_a_cheat_is_banned_without_an_approval_and_its_partner_is_not(cheat):
+    """Attack: a miner copies an output's id, and lets the other replica send the bytes.
+
+    It must prove that it has the output, with a hash that names it.
+    """
     line = Line(down=Wire(8 * MEGABIT))
     async with job_of(cheat(0, line, SIZE), LineMiner(1, line, SIZE), local_runs=SizedRuns(SIZE)) as job:
         await assert_right(job.order(b"unit"))

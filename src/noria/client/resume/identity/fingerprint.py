@@ -1,4 +1,4 @@
-"""What identifies a call. `docs/reference/compute/resume-changes.md` has the rules."""
+"""What identifies a call. `docs/guide/resuming.md` has the rules."""
 
 from __future__ import annotations
 

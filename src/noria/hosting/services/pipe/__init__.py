@@ -20,5 +20,5 @@ Invariants:
 - A channel ends cleanly only if all its bytes have arrived. A lost pipe aborts its channels.
 - A peer that breaks a rule loses its whole pipe.
 
-Both ends run entirely on their process's event loop. ``docs/protocol/services.md`` gives the limits.
+Both ends run entirely on their process's event loop. ``docs/protocol/hosting.md`` gives the limits.
 """

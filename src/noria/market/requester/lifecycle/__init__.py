@@ -2,7 +2,7 @@
 
 A job locks its budget on a chain that can reorganise, and its process can die at any time. This package opens
 the job, keeps its view of the chain current, and gets the unspent budget back. It knows no units: each kind
-of job supplies them as a `JobWorkload`. ``docs/internals/job-life-cycle.md`` lists the states.
+of job supplies them as a `JobWorkload`. ``docs/internals/design.md`` lists the states.
 
 A *draw* selects miners at random, by capacity. In the client's draw, each draw of a miner that answers is a
 *ticket*, and that miner is its *holder*. A *parked* job stays open when its program ends, and another process

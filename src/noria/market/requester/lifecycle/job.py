@@ -1,6 +1,6 @@
 """Open a job, follow the chain, move the job's money and close it (protocol 5.2).
 
-`docs/internals/job-life-cycle.md` gives the states, and the rule for each kind of reorganisation.
+`docs/internals/design.md` gives the states, and the rule for each kind of reorganisation.
 """
 
 from __future__ import annotations

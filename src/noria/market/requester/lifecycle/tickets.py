@@ -1,4 +1,4 @@
-"""The client's draw: tickets for miners that answer (`docs/reference/compute/choosing-miners.md`).
+"""The client's draw: tickets for miners that answer (`docs/guide/guarantee.md`).
 
 The client draws miners by capacity with secret seeds, and asks each of them once. Every draw of a miner that
 offers a worker is a *ticket*, so a large miner can hold several. A cartel with a share p of the answering

@@ -1,4 +1,4 @@
-"""Native jobs that go on without their client. See `docs/reference/compute/detaching.md`.
+"""Native jobs that go on without their client. See `docs/guide/long-jobs.md`.
 
 An ordinary job needs its client for each order and each payment. A detached job gives its miners all calls
 and their whole pay in advance, so the user can close the laptop. A later process continues from the resume

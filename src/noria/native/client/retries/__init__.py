@@ -1,4 +1,4 @@
-"""Repeats a failed native call, from its last checkpoint. See `docs/reference/compute/checkpoints.md`.
+"""Repeats a failed native call, from its last checkpoint. See `docs/guide/resuming.md`.
 
 Each *attempt* is an ordinary paid unit with a nonce of its own. `series.AttemptSeries` orders the attempts,
 and decides whether another is due. `record.AttemptRecord` keeps their count and the latest checkpoint, on
