@@ -27,7 +27,8 @@ def tier(request, science):
     return request.param
 
 
-@pytest.fixture(params=["own", "newest"])
+# All other tests of calls run on the own interpreter, so CI samples both tiers on the newest one.
+@pytest.fixture(params=[pytest.param("own", marks=pytest.mark.soak), "newest"])
 def python(request):
     if request.param == "own":
         return sys.executable
@@ -46,7 +47,6 @@ def assert_no_fault(python, tier, *options):
     assert done.stdout.endswith(" 0 needless, 0 crash, 0 silent\n")
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.timeout(1200)
 def test_a_sample_has_no_fault(python, tier):
     assert_no_fault(python, tier, "--count", str(100 * (CASES - 1)))
