@@ -9,7 +9,7 @@ SHELL := /bin/bash -euo pipefail
 MAKEFLAGS += --no-print-directory --no-builtin-rules
 
 SYSTEM := $(shell uname -sm)
-LINUX_ONLY := bench condor conformance contract-tools deployment enclave kubernetes multicall portability postgres real-clusters real-pools real-servers servers
+LINUX_ONLY := bench condor conformance contract-tools deployment enclave figures kubernetes multicall portability postgres real-clusters real-pools real-servers servers
 
 ifeq ($(firstword $(SYSTEM)),Darwin)
 $(foreach goal,$(filter $(LINUX_ONLY),$(MAKECMDGOALS)),$(error `make $(goal)` runs only on Linux))
@@ -44,6 +44,8 @@ REPORTS ?= build/reports
 BASE ?= main
 # Arguments for every benchmark program, for example BENCH_ARGUMENTS=--quick.
 BENCH_ARGUMENTS ?=
+# Arguments for `make figures`, for example FIGURES_ARGUMENTS='--only start call'.
+FIGURES_ARGUMENTS ?=
 # Arguments for `noria enclave build`, for example ENCLAVE_ARGUMENTS='--size 8GiB'.
 ENCLAVE_ARGUMENTS ?=
 # Cargo runs tests in their crate's folder, so a relative path would not do.
@@ -59,6 +61,7 @@ BIN := $(VENV)/bin
 STAMPS := build/stamps
 PEERS := build/npm
 DOCS_VENV := build/docs-tools
+FIGURES_VENV := build/figures
 NEWEST_VENV := build/newest
 SERVERS_VENV := build/real-servers
 POOLS_VENV := build/real-pools
@@ -91,7 +94,7 @@ need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1;
 conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
 	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave kubernetes multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests science servers soak wheel
+.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave figures kubernetes multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests science servers soak wheel
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -172,6 +175,9 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 	@for file in $$(grep -l '^if __name__ ==' benchmarks/{compute,chain,networks}/*.py); do \
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
+
+figures: build peers science contract-tools servers $(STAMPS)/figures ## Record the main results in docs/benchmarks/index.md (about 25 minutes on an idle machine; one row needs root)
+	@$(FIGURES_VENV)/bin/python -m benchmarks.figures $(FIGURES_ARGUMENTS)
 
 conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/indexer ## Run Hardhat, viem, Foundry, Ponder and Aave's oracle, the full Ethereum suites, ten times as many random programs, real libraries, servers and batch systems, and the checks of portability and deployment
 	$(call say,Hardhat$(comma) viem and Foundry on every kind of chain and on anvil)
@@ -323,9 +329,22 @@ rust-tests: $(STAMPS)/extension
 runtime: $(STAMPS)/extension
 	@$(BIN)/noria runtime install python
 
-# Dask, Ray and the benchmarks' other baselines.
+# Dask and the benchmarks' other baselines.
 $(STAMPS)/bench: requirements/bench.lock $(STAMPS)/python
 	@$(PIP_INSTALL) $<
+	@touch $@
+
+# Noria and the peers of the main results, all on the optimised interpreter.
+$(STAMPS)/figures: requirements/runtime.lock requirements/bench.lock $(STAMPS)/dev $(STAMPS)/extension | cpython
+	$(call say,The peers on an optimised Python (llama.cpp compiles for several minutes))
+	@build/cpython/bin/python -m venv --clear $(FIGURES_VENV)
+	@$(BIN)/uv pip install -q --compile-bytecode --python $(FIGURES_VENV) -r $< -c requirements/dev.lock -c requirements/bench.lock \
+		distributed flask gguf gunicorn httpx llama-cpp-python pandas pytest uvicorn websockets
+	@# A grid search needs the version that python-science has.
+	@$(BIN)/uv pip install -q --compile-bytecode --python $(FIGURES_VENV) scikit-learn==1.9.1
+	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(FIGURES_VENV)/lib/python*/site-packages/
+	@sed 's|/$(BIN)/|/$(FIGURES_VENV)/bin/|' $(BIN)/noria > $(FIGURES_VENV)/bin/noria
+	@chmod +x $(FIGURES_VENV)/bin/noria
 	@touch $@
 
 # The site's builder stays out of .venv, where tests would find its packages.

@@ -1,11 +1,13 @@
-"""Dask as a baseline for transfers. As a program, it runs a part of a cluster on a machine of the lab.
+"""Dask as a baseline. As a program, it runs a part of a cluster on a machine of the lab.
 
 dask_peer.py OWN_ADDRESS SCHEDULER_ADDRESS WORKERS THREADS
 """
 
 import asyncio
 import sys
-from typing import Final
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Final
 
 PORT: Final = 8786
 WITHOUT_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
@@ -16,6 +18,24 @@ def stay_local() -> None:
     import distributed.utils
 
     distributed.utils._get_ip = lambda *_, **__: "127.0.0.1"
+
+
+@contextmanager
+def local_client(workers: int) -> Iterator[Any]:
+    """Run a cluster on loopback. Its workers import the main module, which must call `stay_local` there."""
+    from distributed import Client, LocalCluster
+
+    stay_local()
+    cluster = LocalCluster(
+        n_workers=workers,
+        threads_per_worker=1,
+        host="127.0.0.1",
+        dashboard_address=None,
+        scheduler_kwargs=WITHOUT_DASHBOARD,
+        silence_logs=50,
+    )
+    with cluster, Client(cluster) as client:
+        yield client
 
 
 async def serve(own: str, scheduler: str, workers: int, threads: int) -> None:

@@ -18,7 +18,7 @@ from benchmarks.peers import PeerMissing
 class LlamaCpp:
     """A GGUF file in llama.cpp, with one thread."""
 
-    def __init__(self, path: Path, **options: bool) -> None:
+    def __init__(self, path: Path, **options: int) -> None:
         try:
             import llama_cpp
         except ImportError:

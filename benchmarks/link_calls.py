@@ -1,4 +1,14 @@
-"""The rows of `links.py` that carry almost no data: round trips, generations and an idle executor."""
+"""The rows of `links.py` that carry almost no data: round trips, generations and an idle executor.
+
+These rows have their own links, and the laptop is a light client. Dask runs each call once.
+
+- `trips`, `native-trips`: Time divided by a round trip of 800 ms. The first result counts from the executor's
+  creation, with the wait for blocks.
+- `generations`, `replicated-generations`: One map after another on the home link. The calls sleep, because
+  the 16 places share the cores.
+- `idle`, `native-idle`: The bytes of five minutes in both directions, with all headers, scaled to a day. They
+  begin 90 s after a call.
+"""
 
 from __future__ import annotations
 

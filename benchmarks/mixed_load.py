@@ -12,7 +12,7 @@ from typing import Final
 
 import httpx
 
-from benchmarks.compute.executor import work
+from benchmarks.tasks import work
 from noria import Executor
 from noria.client.wallet import WALLET_VARIABLE, open_wallet
 from noria.execution.spec.parameters import mainnet_parameters

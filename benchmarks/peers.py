@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parent.parent
+CPYTHON: Final = ROOT / "build" / "cpython" / "bin" / "python"
+"""An interpreter with profile-guided optimisation, which ``make cpython`` installs."""
 CHAIN_ID: Final = 5132114
 INSTALL_SECONDS: Final = 300.0
 START_SECONDS: Final = 180.0

@@ -1,4 +1,4 @@
-"""Print result tables, and record them with the machine and date in the pages of ``docs/benchmarks``."""
+"""Print result tables, and record them with the machine and date in ``benchmarks/results``."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import datetime
 import os
 import platform
 import re
+import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,7 @@ from typing import Final
 from benchmarks.peers import ROOT
 
 PAGES: Final = ROOT / "docs" / "benchmarks"
+RESULTS: Final = ROOT / "benchmarks" / "results"
 LOAD_BEFORE: Final = os.getloadavg()[0]
 """The one-minute load average at start-up. A high load makes the results less reliable."""
 
@@ -37,13 +39,6 @@ class Table:
             lines.append("  ".join(cells).rstrip())
         return "\n".join(lines)
 
-    def markdown(self) -> str:
-        """Format the table as Markdown."""
-        rule = ["---", *["---:"] * (len(self.columns) - 1)]
-        lines = [f"## {self.title}", ""]
-        lines += ["| " + " | ".join(row) + " |" for row in (self.columns, rule, *self.rows)]
-        return "\n".join(lines)
-
 
 def machine() -> str:
     """Describe the hardware, operating system and Python version in one line."""
@@ -55,37 +50,26 @@ def machine() -> str:
     return f"{model}, {os.cpu_count()} cores, {memory:.0f} GiB, {system}"
 
 
-def publish(section: str, tables: Sequence[Table], notes: Sequence[str], *, record: bool) -> None:
-    """Print a benchmark's results and optionally record them.
+def today() -> str:
+    return datetime.datetime.now(datetime.UTC).date().isoformat()
 
-    Parameters
-    ----------
-    section
-        The name in the page's begin and end markers: the program's name, or ``PROGRAM-PART``.
-    tables
-        The result tables, in display order.
-    notes
-        Paragraphs about the method, shown below the tables.
-    record
-        Whether to replace the text between the markers.
-    """
-    today = datetime.datetime.now(datetime.UTC).date().isoformat()
-    circumstances = f"{machine()}; load average {LOAD_BEFORE:.1f} before the run"
-    print(f"\n{circumstances}, {today}\n")
-    for table in tables:
-        print(table.text(), end="\n\n")
-    for note in notes:
-        print(note)
-    if not record:
-        return
-    parts = [f"Measured {today} on {circumstances}.", *(table.markdown() for table in tables), *notes]
-    begin, end = f"<!-- {section}: begin -->", f"<!-- {section}: end -->"
-    name = f"{section.partition('-')[0]}.md"
-    page = next(PAGES.rglob(name), PAGES / name)
-    text = page.read_text() if page.exists() else ""
-    if begin not in text or end not in text:
-        raise SystemExit(f"{page} has no place for the results: add the lines {begin} and {end}")
-    before, rest = text.split(begin, 1)
-    after = rest.split(end, 1)[1]
-    page.write_text(before + begin + "\n" + "\n\n".join(parts) + "\n" + end + after)
-    print(f"\nwritten to {page}; update the summary in index.md")
+
+def commit() -> str:
+    """Name the measured commit, and say if the code differs from it."""
+
+    def git(*words: str) -> str:
+        return subprocess.check_output(["git", *words], cwd=ROOT, text=True, timeout=60).strip()
+
+    changes = git("status", "--porcelain", "--", ":!*.md", ":!benchmarks/results")
+    return git("rev-parse", "--short=8", "HEAD") + ("-dirty" if changes else "")
+
+
+def publish(section: str, tables: Sequence[Table], notes: Sequence[str], *, record: bool) -> None:
+    """Print a benchmark's results. `record` also saves them as `section`: ``PROGRAM`` or ``PROGRAM-PART``."""
+    head = f"Measured {today()} on {machine()}; load average {LOAD_BEFORE:.1f} before the run."
+    text = "\n\n".join([head, *(table.text() for table in tables), *notes])
+    print(f"\n{text}")
+    if record:
+        file = RESULTS / f"{section}.txt"
+        file.write_text(f"{text}\n\nThe commit was {commit()}.\n")
+        print(f"\nwritten to {file}; update its summary in {PAGES}")

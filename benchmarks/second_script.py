@@ -10,8 +10,11 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from benchmarks.dask_peer import local_client
 from benchmarks.report import Table
+from benchmarks.targets import stays_within
 
+RATIO_MAX: Final = 1.5
 NORIA: Final = """
 import sys
 
@@ -60,16 +63,19 @@ def run_script(folder: Path, source: str, address: str) -> Run:
 
 def measure_second_script(network: Path, rounds: int) -> Table:
     """Time both scripts in turns, after a first run of each."""
-    from distributed import LocalCluster
-
     ours: list[Run] = []
     theirs: list[Run] = []
-    with LocalCluster(n_workers=2, threads_per_worker=1, dashboard_address=None) as cluster:
+    with local_client(2) as client:
         for _ in range(1 + rounds):
             ours.append(run_script(network.parent, NORIA, str(network)))
-            theirs.append(run_script(network.parent, DASK, cluster.scheduler_address))
+            theirs.append(run_script(network.parent, DASK, client.cluster.scheduler_address))
+    is_met = stays_within(*([run.result for run in runs[1:]] for runs in (ours, theirs)), RATIO_MAX)
+    verdict = {True: "met", False: "missed", None: "missed in some rounds"}[is_met]
     rows = []
-    for name, field, target in (("the first result", "result", "≤ 1.5 ×"), ("its end", "end", "")):
+    for name, field, target in (
+        ("the first result", "result", f"≤ {RATIO_MAX} ×: {verdict}"),
+        ("its end", "end", ""),
+    ):
         noria = statistics.median(getattr(run, field) for run in ours[1:])
         dask = statistics.median(getattr(run, field) for run in theirs[1:])
         rows.append((name, f"{noria:.2f} s", f"{dask:.2f} s", f"{noria / dask:.2f} ×", target))

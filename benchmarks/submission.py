@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import random
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -30,9 +31,8 @@ from benchmarks.traffic import TRANSFER_GAS, address, key, sign_fee_market
 FUNDS_WEI: Final = 10**18
 MAX_FEE_WEI: Final = 10**12
 IN_STEP_NUDGE_SECONDS: Final = 0.2
-SENDING_SECONDS: Final = 30.0
+SENDING_SECONDS: Final = 180.0
 STALL_SECONDS: Final = 10.0
-RECEIVER: Final = b"\xaa" * 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,12 +101,14 @@ def _accepted(answer: bytes) -> bool:
 
 
 def _bodies(node: Node, keys: Sequence[bytes], traffic: Traffic) -> list[bytes]:
+    # With a single receiver, the state would not grow, and its root would cost almost nothing.
+    receivers = random.Random(keys[0])
     raws = [
         sign_fee_market(
             private_key,
             chain_id=node.chain_id,
             nonce=nonce,
-            to=RECEIVER,
+            to=receivers.randbytes(20),
             value=1,
             gas_limit=TRANSFER_GAS,
             max_fee_per_gas=MAX_FEE_WEI,

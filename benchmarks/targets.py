@@ -19,7 +19,23 @@ class Row(NamedTuple):
     baseline_value: str
     comparison: str
     target: str
-    is_met: bool
+    is_met: bool | None
+    """``None`` if the rounds fall on both sides of the target."""
+
+
+def stays_within(ours: Sequence[float], theirs: Sequence[float], ratio_max: float) -> bool | None:
+    """Judge a noisy ratio by all its rounds. If they disagree, the answer is ``None``."""
+    verdicts = {a <= ratio_max * b for a, b in zip(ours, theirs, strict=True)}
+    return verdicts.pop() if len(verdicts) == 1 else None
+
+
+def alternate(rounds: int, *sides: Callable[[], float]) -> list[list[float]]:
+    """Return each side's values. Every other round runs backwards, to cancel a drift."""
+    values: list[list[float]] = [[] for _ in sides]
+    for number in range(rounds):
+        for side, found in list(zip(sides, values, strict=True))[:: -1 if number % 2 else 1]:
+            found.append(side())
+    return values
 
 
 def take_turns(rounds: int, *actions: Callable[[], object]) -> list[float]:
@@ -39,5 +55,15 @@ def target_table(title: str, rows: Sequence[Row]) -> Table:
 
 
 def verdict(rows: Sequence[Row]) -> str:
-    missed = "; ".join(row.name for row in rows if not row.is_met)
-    return f"Targets missed: {missed}." if missed else "All targets met."
+    missed = "; ".join(row.name for row in rows if row.is_met is not None and not row.is_met)
+    undecided = "; ".join(row.name for row in rows if row.is_met is None)
+    sentences = []
+    if missed:
+        sentences.append(f"Targets missed: {missed}.")
+    if undecided:
+        sentences.append(f"Targets missed in some rounds: {undecided}.")
+    if not sentences:
+        sentences.append("All targets met.")
+    if count := sum(not row.target for row in rows):
+        sentences.append(f"Rows without a target: {count} of {len(rows)}.")
+    return " ".join(sentences)

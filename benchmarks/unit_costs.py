@@ -12,9 +12,9 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from benchmarks.compute.executor import trivial
 from benchmarks.compute.overhead import children, processor_seconds
 from benchmarks.report import Table
+from benchmarks.tasks import trivial
 from noria import Executor, Sandbox, Status
 from noria.node.devnet.layout import load_network
 from noria.node.devnet.processes import running

@@ -1,63 +1,103 @@
-"""Each benchmark program records into its own page, and the summary quotes these pages."""
+"""The benchmarks' pages agree with the recorded results, and recording loses nothing."""
 
+import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
 
-from benchmarks import report
-from tests.documents import LINK, REPOSITORY, read, table_rows
+from benchmarks import figures, report
+from benchmarks.targets import Row, alternate, stays_within, verdict
+from tests.documents import CODE_SPAN, REPOSITORY, read, table_rows
 
 GROUPS = ("compute", "chain", "networks")
-FIGURE = re.compile(r"\d+(?:[.,]\d+)*")
-MISSED = re.compile(r"Targets missed:|\*\*miss(?:e[sd])?\*\*")
+FIGURE = re.compile(r"\d+(?:[.,]\d+)+")
+DATE = re.compile(r"\d{4}-\d\d-\d\d")
+RECORD = {"commit": "abc", "date": "2027-01-01", "machine": "a PC", "noria": [9, 1, 2], "peer": [1500]}
 
 
-def test_each_program_has_a_page_with_its_markers() -> None:
-    files = [path for group in GROUPS for path in (REPOSITORY / "benchmarks" / group).glob("*.py")]
-    programs = [path for path in files if "\nif __name__ ==" in read(path)]
-    assert {page.stem for page in report.PAGES.rglob("*.md")} == {
-        "index",
-        "one-off",
-        *(p.stem for p in programs),
-    }
-    for program in programs:
-        published = set(re.findall(r'\b(?:publish|run_program)\(\s*"([\w-]+)"', read(program)))
-        assert {name.partition("-")[0] for name in published} == {program.stem}
-        assert (
-            set(
-                re.findall(
-                    r"<!-- (\S+): begin", read(report.PAGES / program.parent.name / f"{program.stem}.md")
-                )
-            )
-            == published
-        )
+def programs(group: str) -> list[Path]:
+    return [
+        path for path in (REPOSITORY / "benchmarks" / group).glob("*.py") if "\nif __name__ ==" in read(path)
+    ]
 
 
-def test_the_summary_quotes_the_pages() -> None:
-    rows = table_rows(read(report.PAGES / "index.md"))
-    assert 10 <= len(rows) <= 20
-    for measurement, result, baseline in rows:
-        page = report.PAGES / LINK.findall(measurement)[0].partition("#")[0]
-        [figure] = FIGURE.findall(result)
-        assert baseline, measurement
-        assert {figure, *FIGURE.findall(baseline)} <= set(FIGURE.findall(read(page))), measurement
+def test_each_program_has_its_recorded_results() -> None:
+    source = "".join(read(program) for group in GROUPS for program in programs(group))
+    published = set(re.findall(r'\b(?:publish|run_program)\(\s*"([\w-]+)"', source))
+    assert published == {file.stem for file in report.RESULTS.glob("*.txt")}
 
 
-def test_the_summary_names_the_pages_that_miss_a_target() -> None:
-    summary = read(report.PAGES / "index.md")
-    items = re.findall(r"^- \*\*A target is missed:\*\*.*(?:\n  .*)*", summary, re.MULTILINE)
-    named = {report.PAGES / link for item in items for link in LINK.findall(item)}
-    assert named == {page for page in report.PAGES.rglob("*.md") if MISSED.search(read(page))}
+@pytest.mark.parametrize("group", GROUPS)
+def test_a_page_gives_the_recorded_dates_figures_and_misses(group: str) -> None:
+    covered = []
+    for section in read(report.PAGES / f"{group}.md").split("\n## ")[1:]:
+        title, source, *_ = section.split("\n\n")
+        if source.startswith("No program"):
+            continue
+        names = CODE_SPAN.findall(source.partition(", measured")[0])
+        covered += names
+        files = [file for file in report.RESULTS.glob("*.txt") if file.stem.partition("-")[0] in names]
+        recorded = "".join(map(read, files))
+        assert set(DATE.findall(source)) == set(DATE.findall(recorded)), title
+        assert "**miss" in section or "missed" not in recorded, title
+        assert set(FIGURE.findall(str(table_rows(section)))) <= set(FIGURE.findall(recorded)), title
+    assert sorted(covered) == sorted(program.stem for program in programs(group))
 
 
-def test_recording_replaces_only_its_part(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(report, "PAGES", tmp_path)
-    page = tmp_path / "a_b.md"
-    kept = "# Method\n<!-- a_b: begin -->\n1 s\n<!-- a_b: end -->\n<!-- a_b-c: begin -->\n"
-    page.write_text(kept + "2 s\n<!-- a_b-c: end -->\n")
-    report.publish("a_b-c", [report.Table("Times", ["", "s"], [["run", "3"]])], [], record=True)
-    assert read(page).startswith(kept + "Measured ")
-    assert read(page).endswith("\n## Times\n\n|  | s |\n| --- | ---: |\n| run | 3 |\n<!-- a_b-c: end -->\n")
-    with pytest.raises(SystemExit, match=r"other\.md has no place for the results"):
-        report.publish("other", [], [], record=True)
+def test_the_index_shows_the_recorded_rounds() -> None:
+    assert figures.table(json.loads(read(figures.RECORDS))) in read(figures.INDEX)
+
+
+@pytest.fixture
+def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Record into copies. The row `start` fails, and the row `csv` is interrupted."""
+
+    def measure(name: str, is_quick: bool) -> dict | None:
+        if name == "csv":
+            raise KeyboardInterrupt
+        return None if name == "start" else RECORD
+
+    for name in ("INDEX", "RECORDS"):
+        monkeypatch.setattr(figures, name, Path(shutil.copy(getattr(figures, name), tmp_path)))
+    monkeypatch.setattr(figures, "measure", measure)
+    return figures.INDEX
+
+
+def test_a_failed_row_keeps_its_result_and_stops_no_other(index: Path) -> None:
+    before = table_rows(read(index))
+    with pytest.raises(SystemExit, match=r"--only start$"):
+        figures.measure_all(["start", "call"], is_quick=False)
+    [(_, ours, theirs, _, commit)] = [row for row in table_rows(read(index)) if row not in before]
+    assert (ours, theirs, commit) == ("2.00 ms (1.00–9.00)", "Dask: 1,500 ms (1,500–1,500)", "`abc`")
+
+
+def test_an_interrupted_run_keeps_its_finished_rows(index: Path) -> None:
+    with pytest.raises(KeyboardInterrupt):
+        figures.measure_all(["call", "csv"], is_quick=False)
+    assert "`abc`" in read(index)
+
+
+def test_a_quick_run_records_nothing(index: Path) -> None:
+    figures.measure_all(["call"], is_quick=True)
+    assert "`abc`" not in read(index)
+
+
+def test_rounds_alternate() -> None:
+    clock = iter(range(6)).__next__
+    assert alternate(3, clock, clock) == [[0, 3, 4], [1, 2, 5]]
+
+
+@pytest.mark.parametrize(
+    ("times", "sentence"),
+    [
+        ([1.4, 1.48, 1.5], "All targets met."),
+        ([1.4, 1.48, 1.52], "Targets missed in some rounds: start."),
+        ([1.6, 1.7, 1.52], "Targets missed: start."),
+    ],
+)
+def test_noise_does_not_decide_a_verdict(times: list[float], sentence: str) -> None:
+    row = Row("start", "", "", "", "", "≤ 1.5 ×", stays_within(times, [1, 1, 1], 1.5))
+    assert verdict([row]) == sentence
+    assert verdict([row, row._replace(target="", is_met=True)]).endswith("without a target: 1 of 2.")

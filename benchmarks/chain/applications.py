@@ -194,7 +194,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="time each way once")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=parts)
     options = parser.parse_args()
     configure_logging("warning")

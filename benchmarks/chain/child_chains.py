@@ -22,12 +22,12 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Barrier
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from benchmarks.chain.rpc_throughput import AUTOMINE
-from benchmarks.client import NodeFailed, await_nonces, fund, hexed, mined, post, request, result
+from benchmarks.chain.rpc_throughput import AUTOMINE, run_pruned_anvil
+from benchmarks.client import NodeFailed, await_nonces, fund, hexed, post, request, result
 from benchmarks.compute.market import network
-from benchmarks.peers import Node, PeerMissing, noria_program, run_anvil, run_noria, running
+from benchmarks.peers import Node, PeerMissing, noria_program, run_noria, running
 from benchmarks.report import publish
 from benchmarks.submission import Traffic, measure
 from benchmarks.targets import Row, take_turns, target_table, verdict
@@ -164,7 +164,10 @@ def throughput(quick: bool) -> Iterator[Row]:
             return statistics.median(rates)
 
         one = median(children[0])
-        for name, run, target in ("`noria dev`", run_noria, DEV_TARGET), ("anvil", run_anvil, ANVIL_TARGET):
+        for name, run, target in (
+            ("`noria dev`", run_noria, DEV_TARGET),
+            ("anvil", run_pruned_anvil, ANVIL_TARGET),
+        ):
             try:
                 with run(AUTOMINE) as peer:
                     theirs = median(peer)
@@ -210,20 +213,31 @@ def extract_bytes(parent: Node, number: str) -> int:
     return len(HubExtract(_core.decode_header(_core.rlp_encode(header)), receipts, nodes).pack())
 
 
-def capacity(transfer_gas: float, transfer_bytes: float) -> Iterator[Row]:
-    """Calculate what the main network sustains if children take its whole gas target, half of each block."""
+def sustained_rate(transfer_gas: float) -> float:
+    """Calculate the transfers per second that take the main network's gas target, half of each block."""
     main = mainnet_parameters()
     block_seconds = main.slot_seconds * main.win_denominator / main.win_numerator
-    gas_per_second = DEV_GAS_LIMIT / 2 / block_seconds
-    rate = gas_per_second / transfer_gas
+    return DEV_GAS_LIMIT / 2 / block_seconds / transfer_gas
+
+
+def capacity(transfer_gas: float, transfer_bytes: float) -> Iterator[Row]:
+    rate = sustained_rate(transfer_gas)
     name = "sustained transfers of all children together, calculated"
-    yield rate_row(name, rate, "on the main chain", gas_per_second / TRANSFER_GAS, None)
+    yield rate_row(name, rate, "on the main chain", sustained_rate(TRANSFER_GAS), None)
     yearly = f"{rate * transfer_bytes * 365 * DAY_SECONDS / 1e12:.1f} TB a year"
     name = "disk of every main-chain node at that rate, calculated"
     yield Row(name, yearly, "one transfer", f"{transfer_bytes:.0f} bytes", "", "", True)
 
 
-def gas(quick: bool) -> Iterator[Row]:
+class TransferCost(NamedTuple):
+    """What one transfer on a child costs the main chain, and the gas that each compression would save."""
+
+    gas: float
+    kept_bytes: float
+    saved_gas: dict[str, float]
+
+
+def transfer_cost(quick: bool) -> TransferCost:
     keys, rounds, draw = [key("gas", index) for index in range(500)], 4 if quick else 20, random.Random(1)
     accounts, count = [address(each) for each in keys], len(keys) * rounds
     with run_parent() as parent, run_child(parent.url, 1) as child:
@@ -242,8 +256,7 @@ def gas(quick: bool) -> Iterator[Row]:
 
         fund(child, accounts, NOR)
         finalise()
-        plain = mined(parent, payment(dev_accounts()[9].private_key, parent.chain_id, 0, accounts[0], draw))
-        first = int(plain["blockNumber"], 16) + 1
+        first = int(result(parent, "eth_blockNumber"), 16) + 1
         for nonce in range(rounds):
             raws = [payment(each, child.chain_id, nonce, draw.randbytes(20), draw) for each in keys]
             post(child, [request("eth_sendRawTransaction", hexed(raw), id=i) for i, raw in enumerate(raws)])
@@ -255,12 +268,19 @@ def gas(quick: bool) -> Iterator[Row]:
         ]
         commits = [bytes.fromhex(each["input"][2:]) for each in sent(Committed, "eth_getTransactionByHash")]
         kept = sum(extract_bytes(parent, number) for number in {each["blockNumber"] for each in receipts})
-    used, theirs = sum(int(each["gasUsed"], 16) for each in receipts) / count, int(plain["gasUsed"], 16)
-    yield from capacity(used, kept / count)
-    cells = f"{used:,.0f}", "on the main chain", f"{theirs:,}", f"{used / theirs:.2f} ×"
+    savings = {
+        name: sum(data_gas(data) - data_gas(compress(data)) for data in commits) / count
+        for name, compress in (("zlib", zlib.compress), ("xz", lzma.compress))
+    }
+    return TransferCost(sum(int(each["gasUsed"], 16) for each in receipts) / count, kept / count, savings)
+
+
+def gas(quick: bool) -> Iterator[Row]:
+    used, kept, savings = transfer_cost(quick)
+    yield from capacity(used, kept)
+    cells = f"{used:,.0f}", "on the main chain", f"{TRANSFER_GAS:,}", f"{used / TRANSFER_GAS:.2f} ×"
     yield Row("main-chain gas per transfer", *cells, f"≤ {GAS_TARGET:,}", used <= GAS_TARGET)
-    for name, compress in ("zlib", zlib.compress), ("xz", lzma.compress):
-        saved = sum(data_gas(data) - data_gas(compress(data)) for data in commits) / count
+    for name, saved in savings.items():
         cells = f"{used - saved:,.0f}", "uncompressed", f"{used:,.0f}", f"{saved / used:.0%} less"
         yield Row(f"the same with {name}, calculated", *cells, "", True)
 
@@ -332,7 +352,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer transfers, accounts and nodes")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=parts)
     options = parser.parse_args()
     rows: list[Row] = []

@@ -1,6 +1,16 @@
 """The time of a contract developer's test suite on ``noria dev`` and on anvil, in alternating runs.
 
 python -m benchmarks.chain.dev_suite [--quick] [--record]
+
+It needs `make contract-tools`. Single runs vary by about 20 %.
+
+Against a server that only replays recorded answers, the viem suite takes 1.4 s and the Hardhat suite 1.3 s
+(medians of five runs). The client therefore causes two thirds of the time, and a suite becomes 10 % faster
+only if the node saves about 30 %.
+
+A gas estimate needs the pending block's state, so a send builds two blocks, each with a state root and the
+call to `Consensus`. The Hardhat suite's 302 pending blocks take about 0.05 s. Without them, most of the
+difference would remain.
 """
 
 from __future__ import annotations
@@ -56,7 +66,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="run each suite once")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     arguments = parser.parse_args()
     rounds = 1 if arguments.quick else 11
     with tempfile.TemporaryDirectory() as folder:

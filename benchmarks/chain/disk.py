@@ -139,7 +139,7 @@ def main() -> None:
     parser.add_argument("--blocks", type=int, default=20_000)
     parser.add_argument("--idle-blocks", type=int, default=2_000)
     parser.add_argument("--quick", action="store_true", help="1,000 blocks of each kind, shorter retention")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     parser.add_argument("--steady", action="store_true", help="real nodes under jobs; --quick: two minutes")
     parser.add_argument("--seconds", type=float, default=3_600.0, help="the duration of --steady")
     parser.add_argument("--job-seconds", type=float, default=6.0, help="the time between its jobs")

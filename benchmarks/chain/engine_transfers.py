@@ -231,7 +231,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     arguments = parser.parse_args()
     # Set the affinity before loading the engine, so that its threads inherit it.
     core = one_core()

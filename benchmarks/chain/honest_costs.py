@@ -3,6 +3,15 @@
     python -m benchmarks.chain.honest_costs [--quick] [--record]
 
 Each round is a new process with one side's source and test harness. The sides alternate.
+
+All sides draw the same lottery. The times are CPU times of one process, which runs all nodes in virtual time,
+with real signatures and stores that do not wait for the disk.
+
+- four miners: The whole time of a network with four miners, divided by its 120 blocks. It includes votes,
+  checks of certificates, and one transfer in each slot.
+- a new node: It imports that chain, block by block.
+- the main chain: The median of 60 batches with one withdrawal each, from the gas estimate to the receipt.
+- a follower: The median time to read such a batch from the logs, and to execute it.
 """
 
 from __future__ import annotations
@@ -129,9 +138,9 @@ def measure_without_handover() -> Figures:
 
 def compare(rounds: int, *, record: bool) -> None:
     # A round of the release has no benchmarks on its path.
-    from benchmarks.compute.capture import export_source
     from benchmarks.peers import ROOT
     from benchmarks.report import publish
+    from benchmarks.revisions import export_source
     from benchmarks.targets import Row, target_table, verdict
 
     with tempfile.TemporaryDirectory(prefix="noria-release-") as temporary:
@@ -155,7 +164,7 @@ def compare(rounds: int, *, record: bool) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="measure one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--one-round", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--without-handover", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()

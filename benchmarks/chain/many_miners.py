@@ -1,4 +1,11 @@
-"""Consensus among 1,000 miners with full ledgers, a fifth of them offline, through a partition."""
+"""Consensus among 1,000 miners with full ledgers, a fifth of them offline, through a partition.
+
+Two real nodes in virtual time run the duties of 800 of 1,000 equal miners, with the main network's parameters
+and the real contracts. Each miner has a batch in every epoch of the window. A partition splits the nodes for
+two epochs. Signatures are mocks, signing records stay in memory, and blocks have no transactions. The first
+block's time includes the whole snapshot, as for a winner of the epoch's first slot. The lag is that of the
+last final checkpoint at the epoch's end.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +71,7 @@ def main() -> None:
     parser.add_argument("--miners", type=int, default=1_000)
     parser.add_argument("--window", type=int, default=MAIN.window_epochs, help="ledger entries of each miner")
     parser.add_argument("--quick", action="store_true", help="short epochs and ledgers")
-    parser.add_argument("--record", action="store_true", help="write the results to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the results to benchmarks/results")
     options = parser.parse_args()
     configure_logging("error")
     window = min(options.window, 8) if options.quick else options.window

@@ -4,6 +4,15 @@
 
 Two miners run the same jobs. One has small caches, so whatever it still gains late in the run is suspect.
 The other has the default limits, and gives the size of each cache's entries.
+
+After every 60 jobs, each node counts the bytes in use in Python's allocator, `malloc`, SQLite and its own
+tables. The counting itself adds several MiB of resident memory. Three parts still grow with small caches, and
+stop later:
+
+- LMDB's spare pages: At the size of the largest write. In a separate run of 20,000 small blocks with pruning,
+  it stayed at 2 MiB from block 9,000 on.
+- The results of view calls: At 4,096 results or 16 MiB.
+- The scores of past peers: At 4,096 peers; gossip's own scores expire after 30 minutes.
 """
 
 from __future__ import annotations
@@ -143,7 +152,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=720)
     parser.add_argument("--job-seconds", type=float, default=2.0, help="the time between two jobs")
     parser.add_argument("--quick", action="store_true", help="24 jobs, which fill no cache")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     if options.jobs < ROUNDS:
         parser.error(f"--jobs must be at least {ROUNDS}")

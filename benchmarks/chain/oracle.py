@@ -140,7 +140,7 @@ def main() -> None:
     parts = {part.__name__: part for part in (gas, callback, fetch, rerun)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer requests, fetches and runs")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     parser.add_argument("--only", choices=[*parts, "gateway"])
     options = parser.parse_args()
     if options.record and options.only in parts:

@@ -1,4 +1,35 @@
-"""Simulate 90 days of a public network, with miners that come and go."""
+"""Simulate 90 days of a public network, with miners that come and go.
+
+The simulator steps by epochs, on one chain. It has no forks, delays, slashes or court; other simulations
+cover those. Miners that return therefore always join the chain that the others have finalised, which real
+nodes do not always. The demand is assumed: 40 busy cores cost 6,900 NOR a day, more than four faucets give to
+wallets. Without customers, grants earn every block.
+
+Snapshots, voting sets, finality and inactivity use the product's code, on tallies in memory. So does the
+lottery, with random proofs, in two slots of each epoch after day 60. The rest is a model:
+
+- An epoch has a block before and after its votes with the exact chance that the running weight gives.
+- A running miner sends its votes, its registration and `wake`, and the next block includes them.
+- Customers keep a number of cores busy at the floor price, spread over the running miners by capacity.
+- On average, a founder is away for six hours after 15 days, and a stranger for one day after two.
+
+Twelve strangers register within ten days, and a hundred within 60. Each has the bond that a faucet gives. In
+the disasters, these miners are away on these days:
+
+- 15 to 18: Two founders.
+- 35 to 37: All founders.
+- 50 to 52: Everybody.
+- from 65: One founder, for good.
+- 75 to 80: All strangers.
+
+The hostile miners hire themselves, never vote, and stay active with `wake`. All other miners stay online in
+that run. After a day without finality, the founders keep 20 of their own cores busy for the rest of the run;
+without that, finality does not return (`tests/consensus/test_epoch_simulation.py`). All of that run's work is
+thus bought by its miners.
+
+A stall is the time in which the final checkpoint is more than four epochs old. A stall on day 90 gets three
+more days to end.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +68,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="chooses the miners' hours and the lottery")
     parser.add_argument("--quick", action="store_true", help="let twelve epochs stand for a day")
-    parser.add_argument("--record", action="store_true", help="write the results to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the results to benchmarks/results")
     options = parser.parse_args()
     pace = SHORT if options.quick else REAL
     outcomes = {each.name: EpochSimulation(each, pace, options.seed).run() for each in SCENARIOS}

@@ -1,6 +1,8 @@
 """Blocks, finality, reorganisations, CPU and memory of four idle nodes over ten minutes.
 
 python -m benchmarks.chain.quiet [--seconds 600] [--quick] [--record]
+
+Block counts must be within four standard deviations of the lottery's expected values.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seconds", type=float, default=600.0)
     parser.add_argument("--quick", action="store_true", help="one minute")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory() as folder,

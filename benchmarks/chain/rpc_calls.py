@@ -1,6 +1,19 @@
 """The rate of ``eth_call`` on ``noria dev`` and anvil, in short alternating rounds.
 
 python -m benchmarks.chain.rpc_calls [--quick] [--record]
+
+The node executes every call and caches no result.
+
+Consecutive calls on one stored state share an EVM, which keeps the accounts and slots that it has read. Each
+thread has one, and replaces it after 2 million gas. The calls must have equal block overrides. A call gets a
+new EVM if it overrides state or block hashes, or runs on the pending block, on a fork or on an idle child,
+whose present time needs a state override.
+
+On a busy machine, a call costs `noria dev` 0.6 to 0.7 of anvil's processor time. The benchmark always asks
+for the same balance; with another holder in each call, the share is 0.6 to 0.8. But `noria dev` answers on
+one core, and anvil also uses what the load generator leaves of the other. The ratio of the rates can
+therefore fall when more cores are free. On 4 connections, `perf` attributes about 39 % of the node's time to
+CPython, 25 % to the kernel, 20 % to the engine and 7 % to the C library.
 """
 
 from __future__ import annotations
@@ -86,7 +99,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="run three rounds")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     arguments = parser.parse_args()
     rounds = 3 if arguments.quick else 19
     with ExitStack() as stack:

@@ -1,6 +1,14 @@
 """Transaction throughput over HTTP, and memory, of ``noria dev`` and anvil, measured one after the other.
 
 python -m benchmarks.chain.rpc_throughput [--quick] [--only anvil] [--record]
+
+Each transfer pays a new account, and anvil runs with `--prune-history`. The targets are the best rate of
+anvil, and less than 400 MB of memory.
+
+Before it sends the next batch, a connection waits until the previous one is either *mined* or only
+*accepted*. In the second case, anvil's automine can fall behind and leave transactions unmined
+(foundry#10122). Its interval mining does not, so compare with anvil's best result. With automine, `noria dev`
+always mines before it answers.
 """
 
 from __future__ import annotations
@@ -48,7 +56,7 @@ class Plan:
     rounds: int
 
 
-FULL: Final = Plan(Traffic(1000, 20, 200), 3)
+FULL: Final = Plan(Traffic(1000, 100, 200), 3)
 QUICK: Final = Plan(Traffic(100, 10, 100), 1)
 
 
@@ -58,6 +66,11 @@ class Results:
 
     transactions_per_second: dict[str, float | None] = field(default_factory=dict)
     memory_megabytes: dict[str, float | None] = field(default_factory=dict)
+
+
+def run_pruned_anvil(options: Sequence[str]) -> AbstractContextManager[Node]:
+    """Run anvil without its copies of old states, which cost it time and memory."""
+    return run_anvil([*options, "--prune-history"])
 
 
 def plural(count: int, noun: str) -> str:
@@ -142,10 +155,10 @@ def main() -> None:
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--only", choices=["noria", "anvil"], help="measure one of the two")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     arguments = parser.parse_args()
     plan = QUICK if arguments.quick else FULL
-    peers: dict[str, Runner] = {"noria": run_noria, "anvil": run_anvil}
+    peers: dict[str, Runner] = {"noria": run_noria, "anvil": run_pruned_anvil}
     measured: dict[str, Results] = {}
     for name, run_node in peers.items():
         if arguments.only in (None, name):

@@ -1,6 +1,15 @@
 """The processor time of a block's import while finality stalls, early and late in the stall.
 
 python -m benchmarks.chain.stalled_finality [--quick] [--record]
+
+A miner with 65 % of the weight makes empty blocks alone, so nothing becomes final. Two nodes in one process
+then import 500 further blocks each, one at a time and in alternating rounds. One has 500 blocks without
+finality, and the other 20,000. Signatures cost nothing here, which makes any growth look larger. An epoch has
+about 230 blocks, as on the main network during such a stall.
+
+The later imports include the search for deserted branches, which reads the whole tree once in an epoch. It
+weighs more on a network with shorter epochs. The second row shows what a block costs in addition if it needs
+the full rules of fork choice.
 """
 
 from __future__ import annotations
@@ -102,19 +111,18 @@ async def measure(folder: Path, late: int) -> list[Row]:
             full_rules[count].append(await full_rules_milliseconds(node))
     await network.stop()
 
-    def row(name: str, times: dict[int, list[float]], most: float | None) -> Row:
+    def row(name: str, times: dict[int, list[float]]) -> Row:
         early, later = (statistics.mean(each) for each in times.values())
         shown = f"{later:.1f} ms", f"after {EARLY}", f"{early:.1f} ms", f"{later / early:.2f} ×"
-        is_met = most is None or later <= most * early
-        return Row(f"{name} after {late:,} blocks", *shown, f"≤ {most} ×" if most else "", is_met)
+        return Row(f"{name} after {late:,} blocks", *shown, f"≤ {RATIO_MAX} ×", later <= RATIO_MAX * early)
 
-    return [row("an import", imports, RATIO_MAX), row("the full rules", full_rules, None)]
+    return [row("an import", imports), row("the full rules", full_rules)]
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="stop at 2,000 blocks")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     configure_logging("error")
     with tempfile.TemporaryDirectory() as folder:

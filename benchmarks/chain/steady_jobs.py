@@ -2,6 +2,24 @@
 
 Two equal networks run side by side, and only one gets jobs. The idle one gives the growth per block, and the
 difference gives the growth per job. Each has a miner with the default pruning and one that is an archive.
+
+`python -m benchmarks.chain.disk --steady` runs two equal networks of two miners for an hour, with a block in
+almost every second. One gets a job every six seconds. The other stays idle and gives the growth per block, so
+the difference is the growth per job. Both rates are least-squares fits to the second half of the run, when
+the nodes prune states and the credit window is full.
+
+A quantity levels off if its median in the last quarter exceeds that in the third by at most 1 % for memory,
+or by 2 for descriptors and threads. A leak below about 6 kB a job in a node passes this test. Memory excludes
+mapped files, which the kernel can drop.
+
+The year is an extrapolation to a public network, which has at most one block in six seconds:
+
+- No block is old enough to be pruned within the hour. With the default settings, `store` and `blocks.sqlite`
+  therefore count for 20 days, and the lasting state of each job and all other files for the whole year.
+- The rates are too high in two ways: the system contracts' ring buffers are still filling, and each epoch's
+  votes and steps fall on 8 blocks instead of about 40.
+- The year omits the lasting state that each epoch adds, the uploads, and the level at which `work` settles.
+  The last two have quotas.
 """
 
 from __future__ import annotations

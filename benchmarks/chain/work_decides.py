@@ -3,6 +3,22 @@
     python -m benchmarks.chain.work_decides [--seconds 368] [--quick] [--record]
 
 It needs `noria runtime install python-science`. Four real nodes mine, and two of them get twice the jobs.
+
+A job starts every 5.3 s and names two miners. Miners 1 and 2 get two jobs for each one of miners 3 and 4. The
+kinds take turns: short Python calls, one call above U_MAX, NumPy, a private job, and a small random model
+behind `noria model serve`. The others use `Executor` with two replicas. Only these values differ from the
+main network's:
+
+- Slots last 1 s, and F is 2/3, which gives enough blocks to tell twice from equal.
+- EPOCH and T_CLOSE are 16, WINDOW and LEAK 4, and GRANT_EPOCHS 2, for a short run.
+- BOND_PER_WEIGHT is scaled, so that the bond still covers twice a busy miner's window.
+- The grants are scaled, so that they still decay to 4 % of the planned weight.
+
+The targets are that work earns at least 90 % of the blocks, and that each miner's blocks lie within four
+standard deviations of its share of the payments. That share comes from the contracts' `Paid` events, not from
+the snapshots. Only one of a slot's winners keeps its block, and a miner never competes with itself, so twice
+the weight should give about 2.1 times the blocks among four miners. A busy machine runs fewer jobs than
+planned, which raises the grants' share.
 """
 
 from __future__ import annotations
@@ -258,7 +274,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seconds", type=int, default=368, help="time in which blocks count")
     parser.add_argument("--quick", action="store_true", help="count two epochs, too few for the targets")
-    parser.add_argument("--record", action="store_true", help="write the results to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the results to benchmarks/results")
     options = parser.parse_args()
     epochs = range(FIRST_EPOCH, FIRST_EPOCH + max(2, 0 if options.quick else options.seconds // EPOCH_SLOTS))
     with tempfile.TemporaryDirectory() as home:

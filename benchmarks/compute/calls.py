@@ -3,6 +3,21 @@
     python -m benchmarks.compute.calls [--against-python PYTHON] [--quick] [--record]
 
 Each measurement is a small script in a new process. The sides alternate, and the fastest round counts.
+
+The baseline is release 0.5.0 with the current native extension.
+
+- `submit`: The median CPU time of the calling thread in 200 calls, each of which ends before the next. The
+  function reads a global of the script; the second one also calls a function of an own module.
+- input: The bytes of one unit's input. The function calls into a module that also holds 80 MB.
+- a lazily loaded model: A module builds a list of 20 million numbers in its first call. The row gives the
+  median time from `submit` to the result in ten later calls. The sandbox has no such row, because each of its
+  units starts anew.
+- the peer: Dask, Ray and joblib send functions with cloudpickle. It only serialises the function and the
+  module by value, whereas `submit` also checks them and queues the unit.
+
+A native executor reuses its image while the function and the state that it reads are unchanged, as they are
+here. A new closure or a changed variable needs a new image, which takes longer. This program does not measure
+that.
 """
 
 from __future__ import annotations
@@ -16,8 +31,8 @@ import tempfile
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from benchmarks.compute.capture import export_source
 from benchmarks.report import Table, publish
+from benchmarks.revisions import export_source
 from benchmarks.targets import Row, target_table, verdict
 
 RELEASE: Final = "0d8796d8"
@@ -217,7 +232,7 @@ def main() -> None:
         help=f"another checkout's interpreter (default: this one, with the source of {RELEASE})",
     )
     parser.add_argument("--quick", action="store_true", help="measure one round")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     rounds = 1 if options.quick else ROUNDS
     with tempfile.TemporaryDirectory(prefix="noria-calls-") as temporary:

@@ -3,6 +3,16 @@
 python -m benchmarks.compute.cluster [--quick] [--record]
 
 It needs `apt install slurmctld slurmd slurm-client munge bubblewrap`, and starts a private cluster.
+
+Each side gets two jobs of eight cores.
+
+The tasks sleep for one second, because two real cores serve the whole cluster. So the figures show how well
+each side keeps its workers busy, over loopback; 25 s is the least possible time. They say nothing about a
+real network or a queue's waiting time.
+
+The clock starts once all 16 workers of a side have run a task at the same time. Noria's calls are paid, with
+one replica, and each worker is a jail. Dask has its default mix of processes and threads. The table gives the
+median of three alternating rounds.
 """
 
 from __future__ import annotations
@@ -117,7 +127,7 @@ def measure(tasks: int, rounds: int) -> list[float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="80 tasks and one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     tasks = 80 if options.quick else 400
     try:

@@ -4,6 +4,8 @@
 
 Noria and the baseline take turns, so noise affects both. `make bench` installs the dcap-qvl wheel; the
 benchmark skips the quotes if it is missing. The first run compiles the Python runtime for enclaves.
+
+The baseline for sealing is the locked `cryptography`, which is not its newest release.
 """
 
 from __future__ import annotations
@@ -22,13 +24,13 @@ from typing import Final
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCMSIV
 
-from benchmarks.compute.executor import trivial
 from benchmarks.compute.market import WORKERS, network
 from benchmarks.compute.overhead import FUEL, KERNELS
 from benchmarks.kernels.build import UNITS
 from benchmarks.registration_gas import register_gas
 from benchmarks.report import publish
 from benchmarks.targets import Row, take_turns, target_table, verdict
+from benchmarks.tasks import trivial
 from noria import EnclaveRule, Executor, _core
 from noria.work.units.receipts import Status
 from noria.work.units.sealing import JobKey
@@ -122,7 +124,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="a tenth of the rounds")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=parts)
     options = parser.parse_args()
     rows: list[Row] = []

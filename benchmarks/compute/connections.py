@@ -3,6 +3,23 @@
     python -m benchmarks.compute.connections [--quick] [--record] [--only PART ...] [--baseline COMMIT]
 
 It needs `apt install bubblewrap`, and a clone with the baseline's commit.
+
+Use an idle machine: jails run at low priority, so other programs slow them more than the direct client.
+
+Noria has a local network of one miner, whose owner pins an invented name to the benchmark's own server on the
+loopback interface. The same function runs in a call and in a plain process, which connects directly. There is
+no TLS and no real resolver, so only the relay differs. The sides take turns, the order changes with each
+round, and a row gives the medians of its rounds.
+
+- a download: One connection receives 1 GiB, and discards it. The clock runs inside the function.
+- a new connection: The median of 40 connections, from the lookup to the first byte of the answer. They are 25
+  ms apart, which is within the relay's limit.
+- during downloads: One side repeats the download until the miner has made eight blocks. The benchmark asks
+  for the newest block every 10 ms. A block's delay runs from the start of its slot, which lasts 1 s, until it
+  is seen. The intervals have no target, because the lottery leaves slots empty.
+- a call without `connect`: The round trip of a trivial call, as the median of 50 calls in a warm jail or of
+  three in new jails. The baseline is a second network and client from the last commit without the relay, with
+  the same compiled extension. `--baseline` names another commit.
 """
 
 from __future__ import annotations
@@ -281,7 +298,7 @@ PARTS: Final = {"relay": measure_relay, "calls": measure_calls}
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="small sizes and one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--baseline", default=BASELINE, help="the commit with which calls are compared")
     options = parser.parse_args()

@@ -1,4 +1,16 @@
-"""The court's gas, and a simulation of juries and liars among 1,000 miners beside the exact formulas."""
+"""The court's gas, and a simulation of juries and liars among 1,000 miners beside the exact formulas.
+
+The contract has a development network's amounts. No result depends on the machine.
+
+The simulation has 1,000 miners, and the exact formulas' values are in brackets. Juries come from a model of
+the draw, which a test compares with the contract seat by seat. The honest miners have unequal capacities, and
+the attacker's accounts are additional. The table on framing assumes ten juries. An attacker that also has
+weight can choose among far more.
+
+A liar gets 10,000 units at 0.004 NOR, and lies in random ones until it is caught. The client's rule audits 5
+%, and 100 of the miners confirm every lie. Each caught liar is assumed to be convicted. Its loss omits the
+refund, which costs it twice the assignment's pay.
+"""
 
 from __future__ import annotations
 
@@ -135,7 +147,7 @@ def main() -> None:
     """Run both benchmarks."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quick", action="store_true", help="fewer miners, juries and jobs")
-    parser.add_argument("--record", action="store_true", help="write the results into docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the results into benchmarks/results")
     options = parser.parse_args()
     miners, juries, jobs = (8_192, 2_000, 2_000) if options.quick else (65_536, 100_000, 50_000)
     with tempfile.TemporaryDirectory() as folder:

@@ -1,4 +1,15 @@
-"""Measure how busy one map keeps 1,024 cores of miners' agents, whose workers sleep."""
+"""Measure how busy one map keeps 1,024 cores of miners' agents, whose workers sleep.
+
+The target holds for every row. With two replicas, two miners have 512 cores each.
+
+The workers sleep instead of computing, because the machine has two cores. Everything else is real: the
+miners' nodes with their chain, journals and receipts, the client with its chunks and payments, and 16 agents
+in one process, each with its own encrypted connection over loopback. All calls are equal, so one real run
+gives the true result of every chunk of that size, and the miners' checks of their agents pass.
+
+A unit sleeps for 0.8 to 1.2 s for each 10¹⁰ of its fuel. The measurement leaves out the map's start and end.
+It covers neither native calls nor a network's latency.
+"""
 
 from __future__ import annotations
 
@@ -188,7 +199,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="measure for 10 s, not 30")
     parser.add_argument("--seconds", type=float, nargs="+", default=[0.5], help="of a call")
     parser.add_argument("--replicas", type=int, nargs="+", default=[1, 2], help="and so many miners")
-    parser.add_argument("--record", action="store_true", help="write the results to the benchmark's page")
+    parser.add_argument("--record", action="store_true", help="write the results to benchmarks/results")
     options = parser.parse_args()
     cases = itertools.product(options.replicas, options.seconds)
     rows = [measure(*case, 10 if options.quick else 30) for case in cases]

@@ -181,7 +181,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=3, help="runs per program; the fastest counts")
     parser.add_argument("--quick", action="store_true", help="one run of each")
     parser.add_argument("--folders", action="store_true", help="only the operations on folders; no build")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
 
     runs = 1 if options.quick else options.runs

@@ -4,6 +4,9 @@
 
 Plain and instrumented modules use the same engine and settings. The local C compiler builds the native
 program from the same source. All variants of a kernel must return the same number. Times are CPU time.
+
+`fib` consists almost entirely of calls, so it shows the cost of passing the counter between functions. A
+kernel's time varies by several per cent between runs and with code alignment.
 """
 
 from __future__ import annotations
@@ -52,7 +55,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=5, help="runs per kernel; the fastest counts")
     parser.add_argument("--quick", action="store_true", help="two runs of each")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     runs = 2 if options.quick else options.runs
 

@@ -1,6 +1,23 @@
 """Hosting against gunicorn, nginx and etcd: a Flask page, a static file, a write, and the leader's death.
 
 python -m benchmarks.compute.hosting [--quick] [--only PART | --record]
+
+It needs nginx. `make servers` fetches etcd and the load generator wrk.
+
+A local network has four nodes. The first is the gateway, without its limit for each visitor, and the other
+three host. Noria and its peer take turns, and each figure is the median of their rounds. All processes share
+one machine, so no figure includes a real network's delay.
+
+- Flask page: A template with 20 rows from SQLite, on 4 connections. gunicorn has one worker. Noria's CPU time
+  is that of all four nodes and their workers, including their work for the chain.
+- Static file: 10 KiB on 32 connections. The gateway serves it from its cache. nginx has one process, and
+  writes no log.
+- Durable write: One write at a time. Noria runs a Flask route that inserts a row, on three hosts, and waits
+  for all. etcd 3.4 stores one key through its leader's JSON interface, and waits for two of its three
+  members.
+- Pause: The time from `kill -9` of the leader until a write succeeds. A new attempt begins every 0.1 s. Hosts
+  on a local network wait 3 s for a silent member, and etcd 1 to 2 s. On the main network, hosts wait 10 s and
+  then about two blocks.
 """
 
 from __future__ import annotations
@@ -18,7 +35,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
@@ -251,14 +268,18 @@ def rate_row(name: str, ours: Server, peer: Node, connections: int, *, per_cpu: 
     return Row(name, f"{a:,.0f}", peer.name, f"{b:,.0f}", f"{a / b:.3f} ×", f"≥ {target} ×", a / b >= target)
 
 
-def page(hosted: Hosted, quick: bool) -> Iterator[Row]:
-    ours = hosted.deploy("app")
-
+def gunicorn(hosted: Hosted, workers: int) -> AbstractContextManager[Node]:
     def command(folder: Path, port: int) -> list[str]:
         shutil.copytree(hosted.folder / "app", folder, dirs_exist_ok=True)
-        return [sys.executable, "-m", "gunicorn", "--workers", "1", "--bind", f"127.0.0.1:{port}", "app:app"]
+        options = "--preload", "--workers", str(workers), "--bind", f"127.0.0.1:{port}"
+        return [sys.executable, "-m", "gunicorn", *options, "app:app"]
 
-    with running("gunicorn", command) as peer:
+    return running("gunicorn", command)
+
+
+def page(hosted: Hosted, quick: bool) -> Iterator[Row]:
+    ours = hosted.deploy("app")
+    with gunicorn(hosted, 1) as peer:
         name = "Flask page, requests per CPU second"
         yield rate_row(name, ours, peer, PAGE_CONNECTIONS, per_cpu=True, quick=quick)
 
@@ -316,7 +337,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="run one short round")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=parts)
     options = parser.parse_args()
     for name in ("wrk", "nginx", "etcd"):

@@ -1,6 +1,18 @@
 """SmolLM2 in the sandbox beside llama.cpp, on one core.
 
 With `--large`, the first run downloads 3.4 GB.
+
+Noria runs whole units in the sandbox, including sampling and hashing, but no second miner checks them. It
+takes turns with llama.cpp, with a prompt of 200 tokens, and times are medians. llama.cpp runs with and
+without flash attention, and the better rate counts. Both quantise the maker's weights.
+
+Perplexity covers 510 tokens of Python's documentation, each with at least 256 tokens of context. The
+prediction that follows a text's very first token is much less precise, because that token's activations are
+huge. Only a prompt of one token uses it.
+
+The rows for a first token use a gateway, two miners and all cores. Their baseline computes the whole prompt,
+without a network. Single questions share three tokens, which the miners reuse. In the conversation, each
+answer has 32 tokens.
 """
 
 from __future__ import annotations
@@ -38,7 +50,9 @@ from tests.gguf_copy import write_gguf
 TEXT: Final = " ".join(" ".join(topics[name] for name in ("execmodel", "objects")).split())
 CHUNK_TOKENS: Final = 512
 PARTS: Final = ("speed", "perplexity", "check", "network", "conversation")
-LARGE_PARTS: Final = ("speed", "perplexity", "conversation")
+LARGE_PARTS: Final = ("speed", "perplexity", "check", "conversation")
+FORMATS: Final = ("Q8_0", "Q4_1", "Q4_0")
+"""The first is about as precise as Noria's format. The others are less precise, but can be faster."""
 
 
 class Benchmark:
@@ -53,7 +67,7 @@ class Benchmark:
             self.installed.module(), blobs=self.installed.folder
         )
         self.tokens = self.model.tokeniser.encode(TEXT)
-        self.gguf = functools.cache(lambda: write_gguf(self.original, scratch / "model.gguf", "Q8_0"))
+        self.gguf = functools.cache(lambda kind: write_gguf(self.original, scratch / f"{kind}.gguf", kind))
         self.notes: list[str] = []
 
     def answer(self, prompt_tokens: int, new_tokens: int) -> tuple[Answer, list[float], int]:
@@ -68,20 +82,33 @@ class Benchmark:
         assert len(moments) == new_tokens
         return answer, moments, outcome.fuel
 
-    def speed(self) -> list[Row]:
-        prompt, new = 200, 33
-        peers = [LlamaCpp(self.gguf(), flash_attn=is_on) for is_on in (False, True)]
-        rounds = []
-        self.answer(1, 1)
-        for _ in range(1 if self.quick else 5):
-            _, moments, _ = self.answer(prompt, new)
-            rates = prompt / moments[0], (new - 1) / (moments[-1] - moments[0])
-            rounds.append([rates, *(peer.rates(self.tokens[:prompt], new) for peer in peers)])
+    def rates(self, prompt: int, new: int, rounds: int, **peer_options: int) -> np.ndarray:
+        """Return the prompt's and the new tokens per second, by kind of token, side and round.
+
+        Noria is the first side. Each of `FORMATS` follows, without and with flash attention.
+        """
+        peers = [
+            LlamaCpp(self.gguf(kind), flash_attn=is_on, **peer_options)
+            for kind in FORMATS
+            for is_on in (False, True)
+        ]
         self.notes.append(f"Noria's kernel is `{_core.model_kernels()[-1]}`; llama.cpp is {peers[0].build}.")
+        found = []
+        self.answer(1, 1)
+        for _ in range(rounds):
+            _, moments, _ = self.answer(prompt, new)
+            ours = prompt / moments[0], (new - 1) / (moments[-1] - moments[0])
+            found.append([ours, *(peer.rates(self.tokens[:prompt], new) for peer in peers)])
+        return np.transpose(found)
+
+    def speed(self) -> list[Row]:
+        medians = np.median(self.rates(200, 33, 1 if self.quick else 5), axis=2)
         rows = []
-        for name, (ours, *others) in zip(("prompt", "new"), np.median(rounds, axis=0).T, strict=True):
-            cells = f"{ours:.1f}", "llama.cpp, Q8_0", f"{max(others):.1f}", f"{ours / max(others):.2f} ×"
-            rows.append(Row(f"{name} tokens per second", *cells, "≥ 1.3 ×", ours >= 1.3 * max(others)))
+        for name, (ours, *others) in zip(("prompt", "new"), medians, strict=True):
+            for kind, theirs in zip(FORMATS, map(max, others[::2], others[1::2]), strict=True):
+                cells = f"{ours:.1f}", f"llama.cpp, {kind}", f"{theirs:.1f}", f"{ours / theirs:.2f} ×"
+                title = f"unchecked {name} tokens per second, against {kind}"
+                rows.append(Row(title, *cells, "≥ 1.3 ×", ours >= 1.3 * theirs))
         return rows
 
     def perplexity(self) -> list[Row]:
@@ -96,7 +123,7 @@ class Benchmark:
         ours = measure(functools.partial(_core.model_losses, self.installed.model_path))
         baselines = [
             ("float32", measure(read_source(self.original).float_losses), 1.01),
-            ("llama.cpp, Q8_0", measure(LlamaCpp(self.gguf(), logits_all=True).losses), 1.02),
+            ("llama.cpp, Q8_0", measure(LlamaCpp(self.gguf("Q8_0"), logits_all=True).losses), 1.02),
         ]
         rows = []
         for name, theirs, target in baselines:
@@ -145,7 +172,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="fewer rounds and less text")
     parser.add_argument("--large", action="store_true", help="1.7 billion weights instead of 135 million")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=PARTS, nargs="+")
     options = parser.parse_args()
     name, parts = ("smollm2-1.7b", LARGE_PARTS) if options.large else ("smollm2", PARTS)

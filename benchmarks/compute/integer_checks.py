@@ -1,13 +1,16 @@
 """The fuel that the patches of python-science, above all the integer checks, add to a unit.
 
 python -m benchmarks.compute.integer_checks [--record]
+
+Each workload runs once with the patches and once without. Fuel is deterministic, so the figures hold on every
+machine. The last three rows are the worst known cases, and have the same target as the others.
 """
 
 from __future__ import annotations
 
 import argparse
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 from unittest import mock
 
 from benchmarks.compute.science import KERNELS, kernel
@@ -17,6 +20,8 @@ from noria._core import Sandbox
 from noria.work import functions
 from noria.work.folders import compiled_folder
 from noria.work.runtimes import SCIENCE, RuntimeProblem, installed
+
+PERCENT_MAX: Final = 5
 
 
 def trivial() -> int:
@@ -54,7 +59,7 @@ def indexing() -> float:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="no effect: fuel needs only one run")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     try:
         runtime = installed(SCIENCE)
@@ -69,24 +74,21 @@ def main() -> None:
         functions.decode_result(outcome.output)
         return outcome.fuel / 1e6
 
-    def row(name: str, target: str, function: Callable[..., Any], *arguments: Any) -> Row:
+    def row(name: str, function: Callable[..., Any], *arguments: Any) -> Row:
         ours = millions(function, arguments)
         with mock.patch.object(functions, "patch_steps", tuple):
             plain = millions(function, arguments)
-        more = ours - plain if function is trivial else 100 * (ours / plain - 1)
-        unit = "M" if function is trivial else "%"
-        wanted, is_met = (f"≤ {target} {unit}", more <= float(target)) if target else ("", True)
-        return Row(
-            name, f"{ours:,.1f} M", "no patches", f"{plain:,.1f} M", f"{more:+.1f} {unit}", wanted, is_met
-        )
+        more = 100 * (ours / plain - 1)
+        cells = f"{ours:,.1f} M", "no patches", f"{plain:,.1f} M", f"{more:+.1f} %"
+        return Row(name, *cells, f"≤ {PERCENT_MAX} %", more <= PERCENT_MAX)
 
     rows = [
-        row("a trivial unit", "10", trivial),
-        *(row(name, "5", kernel, *arguments) for name, *arguments, _ in KERNELS),
-        row("one fit of the grid search", "5", fit),
-        row("`solve_ivp`, 4 variables", "", small_arrays),
-        row("products of 100,000 positions", "", positions),
-        row("indexing with 100,000 64-bit integers", "", indexing),
+        row("a trivial unit", trivial),
+        *(row(name, kernel, *arguments) for name, *arguments, _ in KERNELS),
+        row("one fit of the grid search", fit),
+        row("`solve_ivp`, 4 variables", small_arrays),
+        row("products of 100,000 positions", positions),
+        row("indexing with 100,000 64-bit integers", indexing),
     ]
     publish("integer_checks", [target_table("Fuel", rows)], [verdict(rows)], record=options.record)
 

@@ -1,10 +1,18 @@
-"""Latency and throughput of a local market, compared with Dask, Ray and a process pool.
+"""Latency and throughput of a local market, compared with a process pool and Dask.
 
     python -m benchmarks.compute.market [--quick] [--record] [--only latency|peers|long|start|second|cpu]
 
-The network has two miners with one worker each, so all executors use the same two cores. Dask and Ray neither
-sandbox functions nor verify results. `make bench` installs them; the benchmark skips them if they are
-missing.
+The network has two miners with one worker each, so all executors use the same two cores. The process pool
+runs on the optimised interpreter of `make cpython`, and neither sandboxes functions nor verifies results.
+
+- `peers`: The sides alternate for three rounds. The ratio of `LocalExecutor` to the pool is the cost of the
+  sandbox, and no job can be faster than that.
+- `cpu`: Each process's CPU clock is read while a job runs trivial units with two replicas. Between the
+  rounds, two processes run the same call in a tight loop, with no pool, node or client. That is the floor.
+- `start`: Each script starts at a random point of a slot, and submits one trivial call to two replicas. The
+  import loads no code for jobs or the network, so the table also shows what the first `Executor` adds.
+- `second`: Noria's script adopts the lingering job of the round before, and Dask's connects to a running
+  cluster. The times include the interpreter's start and all imports.
 """
 
 from __future__ import annotations
@@ -19,25 +27,26 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor as AnyExecutor
-from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from benchmarks.compute.executor import trivial, work
-from benchmarks.first_result import measure_imports, measure_scripts, start_script
+from benchmarks.dask_peer import stay_local
+from benchmarks.first_result import measure_imports, measure_scripts
+from benchmarks.peers import CPYTHON, ROOT
 from benchmarks.second_script import measure_second_script
+from benchmarks.targets import alternate
+from benchmarks.tasks import timed, trivial
 from noria import Executor, LocalExecutor
 from noria.primitives.amounts import format_amount
 
 WORKERS: Final = 2
-MILLISECONDS: Final = 100
+TURNS: Final = 300_000
+"""The length of a task's loop. It is fixed, because a trial on a busy machine would shorten the tasks."""
 TASKS: Final = 400
 ROUNDS: Final = 3
-COMPARED: Final = ("LocalExecutor", "Executor, 1 replica", "Ray")
-"""These run in every round, in alternating order. The others run once."""
 LONG_UNITS: Final = 10_000
 
 
@@ -59,23 +68,10 @@ def network(nodes: int, *options: str) -> Iterator[str]:
             run("network", "down", "--dir", folder)
 
 
-def first_result_seconds() -> float:
-    """Time the first verified result, from `noria network up`."""
-    begin = time.perf_counter()
-    with network(4) as folder, ExitStack() as scripts:
-        start_script(Path(folder), "new", scripts)
-        return time.perf_counter() - begin
-
-
 def measure_latency(calls: int) -> list[tuple[str, str, str]]:
-    print("network up, first result", file=sys.stderr)
-    total = first_result_seconds()
     print("latency, throughput", file=sys.stderr)
     with network(WORKERS) as folder:
         with Executor("20 NOR", node=folder, replicas=2, miners=WORKERS, progress=False) as executor:
-            first = time.perf_counter()
-            executor.submit(trivial, 1).result()
-            first = time.perf_counter() - first
             for number in range(20):
                 executor.submit(trivial, number).result()
             alone = []
@@ -98,8 +94,6 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
             assert sum(executor.map(trivial, range(50 * calls))) == sum(range(1, 50 * calls + 1))
             joined = 50 * calls / (time.perf_counter() - begin)
     return [
-        ("`network up` (4 nodes) to the first verified result", f"{total:.1f} s", "≤ 20 s"),
-        ("opening a job to its first result", f"{first:.1f} s", "≤ 5 blocks"),
         (
             "round trip of a trivial unit, 2 replicas, median",
             f"{statistics.median(alone) * 1000:.0f} ms",
@@ -111,102 +105,37 @@ def measure_latency(calls: int) -> list[tuple[str, str, str]]:
     ]
 
 
-def turns_for(milliseconds: float) -> int:
-    """Return the number of `work` iterations that take the given time in the sandbox."""
-    trial = 20_000
-    with LocalExecutor(1, progress=False) as executor:
-        executor.submit(work, 1, 1).result()
-        nothing = min(_seconds(executor, 1) for _ in range(5))
-        seconds = min(_seconds(executor, trial) for _ in range(5)) - nothing
-    return max(1, round(trial * milliseconds / 1000 / seconds))
-
-
-def _seconds(executor: LocalExecutor, turns: int) -> float:
-    future = executor.submit(work, turns, 1)
-    future.result()
-    return future.seconds
-
-
-@contextmanager
-def dask() -> Iterator[AnyExecutor]:
-    from distributed import Client, LocalCluster
-
-    with (
-        LocalCluster(n_workers=WORKERS, threads_per_worker=1, dashboard_address=None) as cluster,
-        Client(cluster) as client,
-    ):
-        yield client.get_executor()
-
-
-class _Ray:
-    """An adapter that gives Ray an executor's `map` method."""
-
-    def map(self, function: Callable[..., Any], items: Any, chunksize: int = 1) -> list[Any]:
-        import ray
-
-        remote = ray.remote(function.func if isinstance(function, partial) else function)
-        first = function.args if isinstance(function, partial) else ()
-        found: list[Any] = ray.get([remote.remote(*first, item) for item in items])
-        return found
-
-
-@contextmanager
-def ray_executor() -> Iterator[Any]:
-    import ray
-
-    ray.init(num_cpus=WORKERS, include_dashboard=False, log_to_driver=False, logging_level="error")
-    try:
-        yield _Ray()
-    finally:
-        ray.shutdown()
-
-
-def timed(executor: Any, turns: int, tasks: int) -> float:
-    """Time the tasks after a warm-up."""
-    list(executor.map(partial(work, 1), range(4 * WORKERS), chunksize=1))
-    begin = time.perf_counter()
-    results = list(executor.map(partial(work, turns), range(tasks), chunksize=1))
-    seconds = time.perf_counter() - begin
-    assert results[:2] == [work(turns, 0), work(turns, 1)]
-    assert len(results) == tasks
-    return seconds
+def pool_seconds(tasks: int, workers: int = WORKERS) -> float:
+    if not CPYTHON.exists():
+        raise SystemExit(f"{CPYTHON} is missing: run `make cpython`")
+    command = [CPYTHON, "-m", "benchmarks.tasks", *map(str, (workers, TURNS, tasks))]
+    return float(subprocess.check_output(command, cwd=ROOT, timeout=600))
 
 
 def measure_peers(tasks: int) -> list[tuple[str, str, str, str]]:
-    turns = turns_for(MILLISECONDS)
+    def on_noria(make: Callable[..., AnyExecutor], **options: int) -> float:
+        with make(progress=False, **options) as executor:
+            return timed(executor, TURNS, tasks, chunksize=1)
+
     with network(WORKERS) as folder:
-        makers: dict[str, Callable[[], Any]] = {
-            "LocalExecutor": lambda: LocalExecutor(WORKERS, progress=False),
-            "Executor, 1 replica": lambda: Executor(
-                "50 NOR", node=folder, replicas=1, miners=WORKERS, progress=False
-            ),
-            "Executor, 2 replicas": lambda: Executor(
-                "50 NOR", node=folder, replicas=2, miners=WORKERS, progress=False
-            ),
-            "ProcessPoolExecutor": lambda: ProcessPoolExecutor(WORKERS),
+        job = partial(Executor, "50 NOR", node=folder, miners=WORKERS)
+        sides = {
+            "LocalExecutor": partial(on_noria, partial(LocalExecutor, WORKERS)),
+            "Executor, 1 replica": partial(on_noria, job, replicas=1),
+            "Executor, 2 replicas": partial(on_noria, job, replicas=2),
+            "ProcessPoolExecutor": partial(pool_seconds, tasks),
         }
-        if find_spec("distributed"):
-            makers["Dask distributed"] = dask
-        if find_spec("ray"):
-            makers["Ray"] = ray_executor
-        rounds: dict[str, list[float]] = {name: [] for name in makers}
-        for number in range(ROUNDS):
-            names = [name for name in makers if not number or name in COMPARED]
-            for name in reversed(names) if number % 2 else names:
-                print(f"{tasks} tasks: {name}", file=sys.stderr)
-                with makers[name]() as executor:
-                    rounds[name].append(timed(executor, turns, tasks))
-    seconds = {name: statistics.median(times) for name, times in rounds.items()}
-    local, ray = seconds["LocalExecutor"], seconds.get("Ray")
+        seconds = list(map(statistics.median, alternate(ROUNDS, *sides.values())))
+    local, *_, pool = seconds
     targets = {"Executor, 1 replica": "≥ 85 %", "Executor, 2 replicas": "≥ 40 %"}
     return [
         (
             name,
             f"{value:.1f}",
             f"{100 * local / value:.0f} % {targets.get(name, '')}".strip(),
-            f"{value / ray:.2f} ×" + " ≤ 1.5 ×" * (name == "Executor, 1 replica") if ray else "",
+            f"{value / pool:.2f} ×" + " ≤ 1.5 ×" * (name == "Executor, 1 replica"),
         )
-        for name, value in seconds.items()
+        for name, value in zip(sides, seconds, strict=True)
     ]
 
 
@@ -274,7 +203,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     parser.add_argument("--only", choices=("latency", "peers", "long", "start", "second", "cpu"))
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
@@ -310,8 +239,8 @@ def main() -> None:
         tasks = TASKS // share
         tables.append(
             Table(
-                f"{tasks} tasks of {MILLISECONDS} ms in the sandbox, {WORKERS} workers or miners",
-                ["", "seconds", "speed relative to LocalExecutor", "time relative to Ray"],
+                f"{tasks} tasks of {TURNS:,} turns, {WORKERS} workers or miners",
+                ["", "seconds", "speed relative to LocalExecutor", "time relative to the pool"],
                 measure_peers(tasks),
             )
         )
@@ -320,14 +249,12 @@ def main() -> None:
     publish(
         "market",
         tables,
-        [
-            "The nodes produce and validate blocks on the same cores. A task that takes 100 ms in the "
-            "sandbox is faster in the process pool, Dask and Ray, which run it natively without metering "
-            "or verification."
-        ],
+        ["The nodes produce and validate blocks on the same cores."],
         record=arguments.record and arguments.only is None,
     )
 
 
 if __name__ == "__main__":
     main()
+elif __name__ == "__mp_main__" and find_spec("distributed"):
+    stay_local()

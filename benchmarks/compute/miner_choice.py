@@ -3,6 +3,26 @@
     python -m benchmarks.compute.miner_choice [--quick] [--record] [--rounds N] [--only virtual|network]
 
 Each measurement is a new process with one side's source. The sides alternate.
+
+All miners are honest, and every job has two replicas.
+
+Each version runs its own network of four miners with one worker each. A script's time runs from the
+interpreter's start to its first result. The throughput is that of trivial calls, one in each unit, after a
+warm-up.
+
+With fewer cores than miners, the processor limits the throughput. This part then compares processor time, and
+cannot show a miner that idles.
+
+The real client runs against the tests' fake miners, so the number of cores does not matter. Each miner has
+two workers, and a message takes 5 ms there and back. A job has 200 or 25 units for each miner, and its time
+includes the wait for the last one. Unequal miners need 1, 4, 2 and 1 times a unit's time, in turn, and every
+time varies by 20 %. All have the same bond and price.
+
+All sides use their miners from the first unit on, as with `miners=N`. The lot has the holders of 64 tickets,
+which are drawn anew in each round.
+
+With equal miners, the targets are 0.95 for "best to 0.4.0" and 0.9 for "lot to best". Unequal miners have no
+target.
 """
 
 from __future__ import annotations
@@ -25,12 +45,12 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 from unittest.mock import patch
 
-from benchmarks.compute.capture import export_source
 from benchmarks.compute.market import network
 from benchmarks.first_result import start_script
 from benchmarks.peers import ROOT
 from benchmarks.report import Table, publish
-from benchmarks.targets import Row, target_table, verdict
+from benchmarks.revisions import export_source
+from benchmarks.targets import Row, stays_within, target_table, verdict
 
 T = TypeVar("T")
 
@@ -165,7 +185,8 @@ def first_results(folders: dict[Version, str], rounds: int) -> list[Row]:
     for kind in ("funded", "new"):
         now, before = (statistics.median(seconds[kind, version]) for version in folders)
         shown = f"{now:.1f} s", "0.4.0", f"{before:.1f} s", f"{now / before:.2f} ×", f"≤ {FIRST_RATIO_MAX} ×"
-        rows.append(Row(f"a script's first result, {kind} wallet", *shown, now / before <= FIRST_RATIO_MAX))
+        is_met = stays_within(*(seconds[kind, version] for version in folders), FIRST_RATIO_MAX)
+        rows.append(Row(f"a script's first result, {kind} wallet", *shown, is_met))
     return rows
 
 
@@ -207,7 +228,7 @@ def compare_on_networks(now: Version, released: Version, rounds: int, calls: int
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="measure one round, with few calls")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     parser.add_argument("--only", choices=("virtual", "network"), help="run one part")
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="more rounds steady a noisy figure")
     options = parser.parse_args()

@@ -3,6 +3,9 @@
     python -m benchmarks.compute.model_fuel [--quick] [--record]
 
 The first run downloads SmolLM2.
+
+The best CPU time counts. The second model has the smallest width that the format allows, so its fixed costs
+weigh most.
 """
 
 from __future__ import annotations
@@ -81,7 +84,7 @@ def stopping_seconds(source: ProgramSource, cache: Path) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one run instead of three")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)

@@ -4,6 +4,31 @@ python -m benchmarks.compute.native [--quick] [--record] [--only ROW ...]
 
 The rows need `pip install torch xgboost-cpu distributed` and
 `apt install bubblewrap blender parallel openssh-client openssh-server`. A row without its tools is skipped.
+
+Noria and its baseline take turns, and their results must be equal. A row gives the medians of its rounds. Use
+an idle machine: jails run at low priority, so other programs slow them more than the baselines, and even
+raise their CPU time.
+
+The rows from `fits` on share a local network of two miners with one core each, which keeps running during the
+turn of a baseline. No clock includes the installation of packages, and only `first` includes the opening of a
+job.
+
+- `python`: The functions of `runtime_python` run in `NativeExecutor.local()`, which has a miner's jail and
+  checks, and in a process pool of the same interpreter. Both workers have started. The clock adds up the CPU
+  time of all processes, so it includes the client, the jail's worker and the checks of memory and disk.
+- `torch`: The same for a network of two layers, which trains on one thread. Both workers have imported
+  PyTorch.
+- `fits`: A trial chooses the number of trees that takes a second. Dask has two worker processes with one
+  thread each. All workers have imported XGBoost. The clock runs from `map` to the last result.
+- `frames`: A trial chooses the samples per pixel for the example's scene. Each frame starts Blender with one
+  thread, in a jail or under `parallel -j2`. Noria's clock includes sending the scene and saving the frames.
+  The pixels must be equal.
+- `first`: The call imports XGBoost and fits one tree. Noria's clock includes opening the job, reaching a
+  miner and starting a jail. Dask's starts before `LocalCluster` with two workers, after the client's imports.
+- `upload`: A new process times a call that gets a file of random bytes, including the hashing and the miner's
+  copy for the jail. Its memory is the peak of its whole life. The clock of `scp` includes the login. Its
+  server offers only SFTP, on a free loopback port and with keys for this run. Both copies must have the same
+  SHA-256.
 """
 
 from __future__ import annotations
@@ -238,25 +263,16 @@ def measure_fits(run: Run) -> list[Row]:
 def measure_first(run: Run) -> list[Row]:
     load_xgboost()
     with warm_job(run.node, lambda executor: executor.submit(fit, 0, 1)):
-        openings = []
+        print("the miners have installed XGBoost", file=sys.stderr)
 
     def on_miners() -> Timed:
+        begin = time.perf_counter()
         with NativeExecutor(BUDGET, node=run.node, miners=MINERS, progress=False) as executor:
-            begin = opened = time.perf_counter()
-            future = executor.submit(fit, 0, 1)
-            while executor.stats().job is None and not future.done():
-                opened = time.perf_counter()
-                assert opened < begin + LIMIT_SECONDS, "the job does not open"
-                time.sleep(0.01)
-            result = future.result(LIMIT_SECONDS)
-            openings.append(opened - begin)
-            return time.perf_counter() - opened, [result]
+            result = executor.submit(fit, 0, 1).result(LIMIT_SECONDS)
+            return time.perf_counter() - begin, [result]
 
     ours, theirs = compare(run.size(3), on_miners, partial(on_dask, 0, 1))
-    run.notes.append(
-        f"Before the first result's clock, the job opens in {statistics.median(openings):.1f} s."
-    )
-    return [row("first result of an open job", ours, "`LocalCluster`'s start", theirs, "s", 1)]
+    return [row("first result of a new job", ours, "`LocalCluster`'s start", theirs, "s", 1)]
 
 
 # ---------------------------------------------------------------- Blender
@@ -389,7 +405,7 @@ ROWS: Final = {
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="small sizes and one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--only", nargs="+", choices=ROWS, default=ROWS)
     options = parser.parse_args()
     rows: list[Row] = []

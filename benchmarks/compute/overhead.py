@@ -307,7 +307,7 @@ def main() -> None:
     parser.add_argument("--unit-seconds", type=float, default=0.5, help="approximate time per bare unit")
     parser.add_argument("--node-seconds", type=float, default=120.0, help="minimum time to monitor the node")
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     rounds, unit_seconds, node_seconds = options.rounds, options.unit_seconds, options.node_seconds
     if options.quick:

@@ -3,6 +3,13 @@
     python -m benchmarks.compute.private_checks [--quick] [--record]
 
 It needs pandas.
+
+Noria compares a sample with the records once, and each result to advise its reviewer. The baseline is
+`pandas.read_csv` with its defaults on the same file. The table `patients` has seven columns of names, dates,
+codes and numbers. The table `numbers` has 15 columns of numbers and two of codes, which pandas reads much
+faster. Each measurement has a new process, and begins after its imports. Memory is the rise of that process's
+peak. A result with thousands of groups, or a table with hundreds of columns, takes longer to check than
+these.
 """
 
 from __future__ import annotations
@@ -114,7 +121,7 @@ def take_rounds(sides: dict[str, Side], rounds: int) -> dict[str, tuple[float, f
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="one round on tables of 2 MB")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     megabytes, rounds = (2, 1) if options.quick else (MEGABYTES, 3)
     rows = []

@@ -5,6 +5,19 @@
 
 It needs pandas, scikit-learn and the runtime python-science. The first run compiles that runtime for
 enclaves, which takes about six minutes.
+
+A script reads a compressed table with pandas, and fits a logistic regression with scikit-learn. Noria runs it
+as an owner's service does. Its time includes the start of a worker. For the enclave, it includes the sealing,
+the upload, the job's transactions and all processes of the miner. The enclave is simulated, so its time omits
+memory encryption and enclave transitions. The baseline calls the same function on one thread, with its
+packages already imported.
+
+With `--tables`, the program measures the answer to a table's question: a mean by age and sex, from the CSV
+file to the noisy integers. The baseline only calls `pandas.read_csv`. Other formats are read cell by cell in
+Python, and have no target.
+
+With `--memory`, it measures the whole process on Linux. `publish` checks the records twice: first the file,
+and then its private copy.
 """
 
 from __future__ import annotations
@@ -199,7 +212,7 @@ def main() -> None:
     parser.add_argument("--tables", action="store_true", help="measure noisy tables instead")
     parser.add_argument("--memory", action="store_true", help="measure the memory of noisy tables instead")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=("sandbox", "enclave"))
     options = parser.parse_args()
     megabytes, rounds = (2, 1) if options.quick else (MEGABYTES, 5)

@@ -6,6 +6,10 @@ The baseline is an optimised CPython of the runtime's version, which `make cpyth
 interpreter built without profile-guided optimisation would flatter the runtime. The second baseline is the
 same module without rules on the newest Wasmtime. All sides alternate on one core, and report their best CPU
 time.
+
+The optimiser's training set shares no code with these workloads. Wasmtime's version matters little: the plain
+module takes about the same time on 47, 48, 49 and 51. Noria uses 48, the long-term release, because later
+ones need a newer Rust.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final
 
-from benchmarks.peers import ROOT
+from benchmarks.peers import CPYTHON, ROOT
 from benchmarks.report import Table, publish
 from benchmarks.runtime_workloads import WORKLOADS
 from noria._core import Program, Sandbox
@@ -196,8 +200,8 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
-    parser.add_argument("--native", type=Path, default=ROOT / "build/cpython/bin/python", help="the baseline")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
+    parser.add_argument("--native", type=Path, default=CPYTHON, help="the baseline")
     arguments = parser.parse_args()
     if not arguments.native.exists():
         raise SystemExit(

@@ -1,12 +1,29 @@
 """NumPy and scikit-learn in the sandbox and on miners, compared with native NumPy, loky and Dask.
 
 python -m benchmarks.compute.science [--quick] [--record] [--only numpy|cpu|network|install] [--wheel FILE]
+
+It needs the runtime python-science. Each ratio is the baseline's time divided by Noria's.
+
+For NumPy, both sides use one thread and take turns. The time of a call without repetitions is subtracted, and
+the best round counts. The grid search fits an `SVC` to the digits, and all backends must give the same
+scores. Workers are warm and the job is open before the clock starts.
+
+`--only install` installs the runtime once, with an empty cache and a wheel that is already downloaded. Its
+baseline is one run of an earlier commit. These remedies do not reach its target:
+
+- Merge equal functions, and drop unreachable ones: This removes 18 % of the functions, but only 5.5 % of the
+  code.
+- Switch off the compiler's optimisations: Their passes take 11 %, and Wasmtime has one setting for all
+  functions.
+- Compile a part when a unit first calls it: A unit with little fuel could then take minutes, but checks rely
+  on 30 ns per fuel.
+- Share compiled code: All processes of a user already do. Another user's machine code could escape the
+  sandbox.
 """
 
 from __future__ import annotations
 
 import argparse
-import logging
 import os
 import resource
 import subprocess
@@ -28,8 +45,9 @@ from threadpoolctl import threadpool_info, threadpool_limits
 
 import noria.joblib  # noqa: F401 (registers the backend)
 from benchmarks.compute.market import network
+from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.report import publish
-from benchmarks.targets import Row, take_turns, target_table, verdict
+from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria import LocalExecutor
 from noria.client.job.warnings import CallRetried
 from noria.work.runtimes import SCIENCE, RuntimeProblem, installed, pinned
@@ -148,22 +166,25 @@ def measure_cpu(fits: int) -> list[Row]:
     ]
 
 
-def measure_network(fits: int) -> list[Row]:
-    from distributed import Client
+def search_rounds(fits: int, rounds: int) -> list[list[float]]:
+    """Return the seconds of a job with the default of two replicas, and of Dask on all cores."""
+    scores = set()
 
-    loky = search(fits, "loky", n_jobs=MINERS, inner_max_num_threads=1)
-    quiet = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0", "silence_logs": logging.CRITICAL}
-    with Client(n_workers=MINERS, threads_per_worker=1, **quiet) as client:
-        client.run(imported)
-        dask = search(fits, "dask", n_jobs=-1)
-    with network(MINERS, "--science", "--units", "1") as folder:
-        ours = search(fits, "noria", budget="20 NOR", node=folder, replicas=1, miners=MINERS, progress=False)
-    assert ours.scores == loky.scores == dask.scores
-    name = f"{fits} fits, {MINERS} miners, wall time"
-    return [
-        row(name, ours.seconds, "Dask", dask.seconds, "s", 0.3),
-        row(name, ours.seconds, "loky", loky.seconds, "s"),
-    ]
+    def seconds(backend: str, **settings: Any) -> float:
+        found = search(fits, backend, **settings)
+        scores.add(tuple(found.scores))
+        assert len(scores) == 1, "the scores differ"
+        return found.seconds
+
+    with local_client(os.cpu_count()) as client, network(MINERS, "--science", "--units", "1") as folder:
+        client.run(exec, "import sklearn.model_selection, sklearn.svm")
+        ours = partial(seconds, "noria", budget="20 NOR", node=folder, progress=False)
+        return alternate(rounds, ours, partial(seconds, "dask", n_jobs=-1))
+
+
+def measure_network(fits: int, rounds: int) -> list[Row]:
+    ours, theirs = np.median(search_rounds(fits, rounds), axis=1)
+    return [row(f"{fits} fits, two replicas, wall time", ours, "Dask", theirs, "s", 0.3)]
 
 
 def measure_install(wheel: Path | None, name: str = SCIENCE) -> list[Row]:
@@ -183,7 +204,7 @@ def measure_install(wheel: Path | None, name: str = SCIENCE) -> list[Row]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="fewer rounds and fits")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--only", choices=("numpy", "cpu", "network", "install"))
     parser.add_argument("--wheel", type=Path, help="a local copy of the package, for --only install")
     options = parser.parse_args()
@@ -201,7 +222,7 @@ def main() -> None:
     parts = {
         "numpy": partial(measure_numpy, 3 if options.quick else 6),
         "cpu": partial(measure_cpu, 5 if options.quick else 10),
-        "network": partial(measure_network, 20 if options.quick else 100),
+        "network": partial(measure_network, *((20, 1) if options.quick else (100, 3))),
     }
     with tempfile.TemporaryDirectory() as home:
         os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home)
@@ -211,3 +232,5 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+elif __name__ == "__mp_main__":
+    stay_local()

@@ -1,6 +1,27 @@
-"""A native service against the same uvicorn and blob transfer: latency, a download, WebSockets, a takeover.
+"""A native service against the same uvicorn: latency, a download, WebSockets, a takeover.
 
 python -m benchmarks.compute.services [--quick] [--only PART | --record]
+
+The hosts install uvicorn and websockets from the package index.
+
+A local network has four nodes. The first is the gateway, without its limit for each visitor, and the other
+three host a public service: a small ASGI application in uvicorn. Noria and its baseline take turns, and each
+time is the median of their rounds. All processes share one machine, so no figure includes a real network's
+delay.
+
+- Small request: One request at a time on an open connection, through gateway and host, and to the same server
+  outside a jail.
+- Download: 1 GB through the gateway and from the same server directly, compared byte for byte. A local
+  network has no read rate, whereas a public node reads at most 16 MiB/s from a connection.
+- WebSockets: 200 stay open for a minute. Each sends 16 bytes to 60 kB about twice a second, and compares the
+  echo. Memory is the peak resident size of the node's process, without the jail. Blocks are counted on the
+  running host.
+- Takeover: A visitor inserts rows into SQLite without a break. After a confirmed copy, the running host gets
+  `kill -9`, and the time ends with the next answer. The database must pass `PRAGMA integrity_check`, and hold
+  every row that was saved before the copy began.
+
+A wrong byte, a lost row or a damaged database ends the program with an error. Run it on an idle machine: a
+service has half the niceness of jobs, so any other busy program delays it.
 """
 
 from __future__ import annotations
@@ -12,6 +33,7 @@ import os
 import random
 import signal
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -34,27 +56,22 @@ from benchmarks.compute.hosting import LIMIT_SECONDS, RETRY_SECONDS, Server, med
 from benchmarks.compute.market import network
 from benchmarks.peers import noria_program, running
 from benchmarks.report import publish
-from benchmarks.targets import Row, take_turns, target_table, verdict
-from noria.market.protocol import WORK_LIMITS
-from noria.network.blob_transfer import fetch
-from noria.network.blobs import PROTOCOL, BlobKind, BlobName
-from noria.network.config import MEBIBYTE, TransportConfig
-from noria.network.transport import Transport
+from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
+from noria.network.config import MEBIBYTE
 from noria.node.devnet import processes
 from noria.node.devnet.layout import Network, NodeEntry, load_network
-from noria.work.units.ids import blob_id
 
 LATENCY_TARGET_MILLISECONDS: Final = 20
 DOWNLOAD_TARGET: Final = 0.5
 GROWTH_TARGET_MEBIBYTES: Final = 100
 TAKEOVER_TARGET_SECONDS: Final = 30
-FILE_BYTES: Final = 50_000_000
+FILE_MEGABYTES: Final = 1_000
+"""Far more than any buffer or allowance for bursts holds."""
 SOCKETS: Final = 200
 NAME: Final = "bench"
-APP: Final = f"""
+APP: Final = """
 import json, random, sqlite3, sys
 from contextlib import closing
-from functools import cache
 
 import uvicorn, websockets
 
@@ -64,14 +81,10 @@ def query(statement, *values):
         return [row[0] for row in database.execute(statement, values)]
 
 
-@cache
-def file():
-    return random.Random(0).randbytes({FILE_BYTES})
+MEGABYTE = random.Random(0).randbytes(10**6)
 
 
 def page(path):
-    if path == "/file":
-        return file()
     if path == "/rows":
         return json.dumps([query("PRAGMA integrity_check"), query("SELECT id FROM rows")]).encode()
     if path.startswith("/add/"):
@@ -86,39 +99,17 @@ async def app(scope, receive, send):
         while data := (await receive()).get("bytes"):
             await send(dict(type="websocket.send", bytes=data))
         return
-    body = page(scope["path"])
-    await send(dict(type="http.response.start", status=200, headers=[(b"content-length", b"%d" % len(body))]))
-    for begin in range(0, len(body), 1 << 18):
-        await send(dict(type="http.response.body", body=body[begin : begin + (1 << 18)], more_body=True))
+    path = scope["path"]
+    parts = [MEGABYTE] * int(path[6:]) if path.startswith("/file/") else [page(path)]
+    headers = [(b"content-length", b"%d" % sum(map(len, parts)))]
+    await send(dict(type="http.response.start", status=200, headers=headers))
+    for part in parts:
+        await send(dict(type="http.response.body", body=part, more_body=True))
     await send(dict(type="http.response.body"))
 
 
 query("CREATE TABLE IF NOT EXISTS rows (id INTEGER PRIMARY KEY, filler BLOB)")
 uvicorn.run(app, port=int(sys.argv[1]), lifespan="off", log_level="warning", loop="asyncio", http="h11")
-"""
-BLOB_SERVER: Final = """
-import asyncio, os, sys
-
-from noria.market.protocol import WORK_LIMITS
-from noria.network.blobs import PROTOCOL, BlobServer
-from noria.network.config import TransportConfig
-from noria.network.transport import Transport
-
-
-class Source:
-    def open(self, name):
-        return open(sys.argv[2], "rb")
-
-
-async def main():
-    listen = (f"/ip4/127.0.0.1/tcp/{sys.argv[1]}",)
-    config = TransportConfig("bench", "bench", protocols=(PROTOCOL,), listen=listen, limits=WORK_LIMITS)
-    async with await Transport.start(os.urandom(32), config) as transport:
-        transport.serve(PROTOCOL.name, BlobServer(Source()).answer)
-        await asyncio.Event().wait()
-
-
-asyncio.run(main())
 """
 
 
@@ -194,40 +185,29 @@ def latency(service: Service, quick: bool) -> Iterator[Row]:
     yield Row("small request", *cells, f"≤ {target} ms more", a - b <= target)
 
 
-async def fetch_blob(port: int, name: BlobName, path: Path) -> float:
-    """Return the seconds of a blob's transfer on an open connection."""
-    config = TransportConfig("bench", "bench", protocols=(PROTOCOL,), listen=(), limits=WORK_LIMITS)
-    async with await Transport.start(os.urandom(32), config) as transport:
-        peer = await transport.dial(f"/ip4/127.0.0.1/tcp/{port}")
-        begin = time.perf_counter()
-        await fetch(transport, name, [peer], path, bytes_max=FILE_BYTES)
-        return time.perf_counter() - begin
+def download_rounds(service: Service, megabytes: int, rounds: int) -> list[list[float]]:
+    """Return the megabytes per second through the gateway, and from the same server without Noria."""
+    right = random.Random(0).randbytes(10**6)
+
+    def rate(server: Server) -> float:
+        with server.connect() as connection:
+            begin = time.perf_counter()
+            connection.request("GET", f"/file/{megabytes}", headers={"Host": server.host})
+            response = connection.getresponse()
+            for number in range(megabytes):
+                if response.read(len(right)) != right:
+                    raise NodeFailed(f"megabyte {number} from {server.host} is wrong or missing")
+            return megabytes / (time.perf_counter() - begin)
+
+    with service.directly() as theirs:
+        return alternate(rounds, lambda: rate(service.gateway), lambda: rate(theirs))
 
 
 def download(service: Service, quick: bool) -> Iterator[Row]:
-    data = random.Random(0).randbytes(FILE_BYTES)
-    source = service.folder / "blob"
-    source.write_bytes(data)
-    name = BlobName(BlobKind.BLOB, blob_id(data))
-
-    def ours() -> float:
-        begin = time.perf_counter()
-        received = service.gateway.ask("/file")
-        seconds = time.perf_counter() - begin
-        if received != data:
-            raise NodeFailed("the service has sent another file")
-        return FILE_BYTES / seconds / 1e6
-
-    def theirs() -> float:
-        return FILE_BYTES / asyncio.run(fetch_blob(peer.port, name, service.folder / "fetched")) / 1e6
-
-    with running(
-        "blobs", lambda _, port: [sys.executable, "-c", BLOB_SERVER, str(port), str(source)]
-    ) as peer:
-        medians(1, ours, theirs)
-        a, b = medians(1 if quick else 5, ours, theirs)
-    cells = f"{a:.1f} MB/s", "blob transfer", f"{b:.1f} MB/s", f"{a / b:.2f} ×", f"≥ {DOWNLOAD_TARGET} ×"
-    yield Row("download of 50 MB", *cells, a / b >= DOWNLOAD_TARGET)
+    megabytes, rounds = (50, 1) if quick else (FILE_MEGABYTES, 3)
+    a, b = map(statistics.median, download_rounds(service, megabytes, rounds))
+    cells = f"{a:.1f} MB/s", "uvicorn directly", f"{b:.1f} MB/s", f"{a / b:.2f} ×", f"≥ {DOWNLOAD_TARGET} ×"
+    yield Row(f"download of {megabytes:,} MB", *cells, a / b >= DOWNLOAD_TARGET)
 
 
 async def converse(server: Server, seconds: float, pids: list[int]) -> tuple[int, list[int]]:
@@ -355,7 +335,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="run one short round")
     choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    choice.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     choice.add_argument("--only", choices=parts)
     options = parser.parse_args()
     rows: list[Row] = []

@@ -3,6 +3,19 @@
 python -m benchmarks.compute.short_calls [--quick] [--record] [--only ROW ...] [--rounds N] [--replicas N ...]
 
 It needs `pip install distributed` and `apt install bubblewrap`.
+
+Noria hires two miners, and Dask has a `LocalCluster` of two processes with one thread each. Both are warm
+before a clock starts. The sides take turns, their results are checked, and a row gives the medians of five
+rounds. The targets against Dask hold for one replica.
+
+- `generations`: Native calls use the stated CPU time, on miners with one core each. A first map has a new
+  function, whose duration the executor does not know. A later map repeats a function 15 times, as a sampler
+  does.
+- `map`, `science`: Each call adds one to a number. Noria gets no chunk size, and Dask gets pickled groups of
+  4,096 calls.
+- `submits`: The same calls, with one `submit` each.
+- `files`: Each call of a map reads a new file of 4 KiB. Dask has no files, so its client reads them and sends
+  the bytes.
 """
 
 from __future__ import annotations

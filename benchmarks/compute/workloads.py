@@ -3,6 +3,22 @@
 python -m benchmarks.compute.workloads [--quick] [--record] [--only ROW ...] [--lithops PYTHON]
 
 The row `upload` needs nginx and curl (`apt install nginx curl`). `make bench` installs Lithops.
+
+Noria and its baseline take turns. The local network has two miners with one worker each.
+
+- `predict`: A model that a call has fitted predicts through its `Remote`. The baseline is the same model,
+  fitted natively. A linear model's row shows mostly fixed costs.
+- `read`: pandas reads six numeric columns. Noria's CPU time includes hashing the file and starting the
+  worker.
+- `tree`: Trivial calls add up 500 numbers in pairs. The baseline calls `result()` and submits the values.
+- `upload`: A new process opens a job and then times one call with a `Path`, including the hashing. curl sends
+  the file to nginx on loopback. It neither encrypts nor hashes, so the times have no target; `transfers.py`
+  compares with `scp`. The client's memory must not grow with the file; its target allows a fifth for noise.
+- `calls`: Each call reads two columns of the whole file, in one round. Noria's time includes the upload to
+  both miners. Lithops runs two processes on localhost, which read the file from disk and verify nothing.
+
+The baselines use the installed pandas, and the sandbox has 3.0.6. To compare equal versions, install that
+one.
 """
 
 from __future__ import annotations
@@ -33,7 +49,7 @@ from typing import Any, Final, NamedTuple
 from benchmarks.compute.market import network
 from benchmarks.peers import PeerMissing, running
 from benchmarks.report import publish
-from benchmarks.targets import Row, take_turns, target_table, verdict
+from benchmarks.targets import Row, alternate, take_turns, target_table, verdict
 from noria import CallRetried, Executor, LocalExecutor
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, RuntimeProblem, installed
@@ -171,24 +187,30 @@ def total_of(path: Path) -> int:
     return int(pd.read_csv(path).station.sum())
 
 
-def measure_read(run: Run) -> list[Row]:
-    path = write_trips(run.megabytes)
+def read_rounds(megabytes: int, rounds: int) -> list[list[float]]:
+    """Return the CPU seconds of ``read_csv`` in the sandbox and natively."""
+    path = write_trips(megabytes)
+    right = total_of(path)
 
     def sandboxed(function: Callable[..., int], argument: object) -> int:
         with LocalExecutor(1, runtime=SCIENCE, progress=False) as executor:
             return executor.submit(function, argument).result()
 
-    def cpu_seconds(action: Callable[[], int]) -> tuple[float, int]:
+    def cpu_seconds(action: Callable[[], int]) -> float:
         # The times include those of the worker, which has ended.
         before, total = sum(os.times()[:4]), action()
-        return sum(os.times()[:4]) - before, total
+        assert total == right
+        return sum(os.times()[:4]) - before
 
     sandboxed(abs, 0)
     actions = partial(sandboxed, total_of, path), partial(total_of, path)
-    ours, theirs = zip(*(map(cpu_seconds, actions) for _ in range(run.rounds(2))), strict=True)
-    assert len({total for _, total in ours + theirs}) == 1
+    return alternate(rounds, *(partial(cpu_seconds, action) for action in actions))
+
+
+def measure_read(run: Run) -> list[Row]:
+    ours, theirs = map(statistics.median, read_rounds(run.megabytes, run.rounds(3)))
     name = f"`pd.read_csv` of {run.megabytes} MB, CPU time"
-    return [row(name, min(ours)[0], f"pandas {version('pandas')}", min(theirs)[0], "s", 4.5)]
+    return [row(name, ours, f"pandas {version('pandas')}", theirs, "s", 4.5)]
 
 
 class Upload(NamedTuple):
@@ -303,7 +325,7 @@ ROWS: Final = {
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="small sizes and one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--only", nargs="+", choices=ROWS, default=ROWS)
     parser.add_argument("--lithops", default=sys.executable, help="an interpreter with Lithops and pandas")
     options = parser.parse_args()

@@ -3,6 +3,11 @@
     python -m benchmarks.networks.fast_sync [--blocks 10000] [--made FOLDER] [--quick] [--record]
 
 Building the chain takes minutes. `--made` keeps it for later runs.
+
+A new node with durable stores joins the same chain twice: from a checkpoint, and by replay. Another process
+serves it over loopback. One miner has built the chain with real signatures, and one transaction per block
+creates ten accounts. The time runs from opening the empty folder until the node has the head. It excludes
+Python's start.
 """
 
 from __future__ import annotations
@@ -76,7 +81,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--blocks", type=int, default=10_000)
     parser.add_argument("--quick", action="store_true", help="1,100 blocks")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--made", type=Path, help="folder of a chain to reuse; created if missing")
     options = parser.parse_args()
     configure_logging("error")

@@ -1,6 +1,11 @@
 """The time and the bytes that a light client needs to open a job after a day offline, beside RPC.
 
 python -m benchmarks.networks.light [--quick] [--record]
+
+The client connects, reads the floor price and opens a job. The chain has the main network's slots and epochs,
+and four miners. Only its last three epochs contain blocks: one step skips the others, as it does whenever the
+miners stay the same. A second process answers as three nodes, on loopback. A proxy counts the bytes in both
+directions. The times exclude Python's start.
 """
 
 from __future__ import annotations
@@ -199,7 +204,7 @@ async def measure(folder: Path, rpc_port: int, peers: dict[str, int]) -> list[li
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="epochs of 64 slots")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--serve", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     configure_logging("error")

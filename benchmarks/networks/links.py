@@ -3,6 +3,26 @@
 Run as root: python -m benchmarks.networks.links [--quick] [--record] [--only ROW ...] [--links LINK ...]
 
 It needs `pip install distributed` and `apt install bubblewrap iproute2`.
+
+Four miners with four places for calls each, and a Dask cluster of the same size, share a fast switch. Each
+row has its own laptop and link, which queues 200 ms of traffic. In `slow-miner`, a miner and one Dask worker
+are behind the link instead. All machines are network namespaces on the same cores. The columns are:
+
+- necessary: A shared input once for each miner that returned a result, or each result that crosses the link
+  once. The data is random, so it does not compress.
+- Noria's bytes: All that the link delivered in the data's direction, including headers and the chain's
+  traffic. The target is 1.2 times the necessary bytes.
+- Noria: The time of one `map` in an open, warm job. Verified calls have two replicas, and native calls one. A
+  `patience` of an hour keeps the client from running calls itself. The target is 1.5 times TCP's time.
+- TCP: The time of the necessary bytes on one plain connection over the same link.
+- Dask: The same map with `scatter`. Dask sends one copy of an input, which its workers pass on. It neither
+  encrypts nor repeats calls.
+- at once: The number of rows that ran together (`--at-once`). They share the miners and the cores, which
+  lengthens short rows most.
+
+At full size, a run takes over an hour. `--only` and `--links` select rows. `--line-seconds 60` shrinks the
+data of each row that would need its link for longer, and the row then names the smaller size. `--keep FILE`
+collects the rows of several runs.
 """
 
 from __future__ import annotations
@@ -293,7 +313,7 @@ def report(kept: KeptRows, record: bool) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="small sizes, on the weak link")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     names = [*ROWS, *link_calls.ROWS]
     parser.add_argument("--only", nargs="*", choices=names, default=names, help="measure these rows")
     parser.add_argument("--links", nargs="+", choices=LINKS, default=list(LINKS))

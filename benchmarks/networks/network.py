@@ -1,8 +1,8 @@
-"""Gossip latency and throughput among local processes, compared with plain TCP.
+"""The transport of gossip: its latency and throughput among local processes, compared with plain TCP.
 
     python -m benchmarks.networks.network [--quick] [--record]
 
-One node sends a 50 KB block to 7 others, which validate it before forwarding it. The baseline sends the block
+One node sends a 50 KB block to 7 others, which forward it unchecked. The baseline sends the block
 over seven TCP connections without encryption, multiplexing or gossip, and so measures the cost of waking
 seven processes. Next, all nodes publish 2 KB messages at increasing rates.
 
@@ -301,8 +301,8 @@ async def measure(quick: bool) -> tuple[list[Table], list[str]]:
         ),
     ]
     notes = [
-        f"{NODES} processes share the machine's cores; each validates every message in Python before "
-        "forwarding it. Latency runs from `publish` to the receiver's validator. Target: 1,000 messages a "
+        f"{NODES} processes share the machine's cores; their validators accept every message "
+        "unchecked. Latency runs from `publish` to the receiver's validator. Target: 1,000 messages a "
         "second, no loss.",
         "If the cores are saturated, messages queue up and are dropped when their timeout (3 to 10 s) "
         "expires.",
@@ -315,7 +315,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--quick", action="store_true", help="fewer blocks, shorter")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     parser.add_argument("--node", nargs="+", help=argparse.SUPPRESS)
     parser.add_argument("--plain", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -1,6 +1,14 @@
 """The time until newcomers get addresses from a full seed, during a flood and a job on that seed's miner.
 
 python -m benchmarks.networks.newcomers [--quick] [--record]
+
+The seed is the only node of a local network, with the default `max_peers` of 64. Its 48 inbound places are
+taken by peers that redial whenever they are dropped. One address holds up to 16 more connections, and renews
+each under a new peer id half a second after it is dropped. Newcomers arrive one a second, ask for a peer
+list, and stay until they are dropped. Halfway through, `noria job run` sends 20 calls to the seed's miner.
+
+The other peers are real transports without a chain, and each has its own source address in 127.0.0.0/8, which
+needs Linux. Loopback adds no latency.
 """
 
 from __future__ import annotations
@@ -83,7 +91,7 @@ async def measure(network: Path, count: int) -> list[tuple[str, str, str]]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="20 newcomers")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     configure_logging("error")
     allow_open_files(8_192)

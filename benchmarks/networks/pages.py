@@ -4,6 +4,17 @@
         [--record]
 
 `--made` reuses the long chain of `benchmarks.networks.fast_sync`. Without it, the chain has 200 blocks.
+
+The chain goes on with one block per second. Headless Chromium shares the machine with the node and has no
+GPU. Load times are medians of five, with an empty cache, up to the first complete frame.
+
+`--otterscan FOLDER` adds the home page of Otterscan, from a production build. That page shows a search box
+and the newest block's number, whereas the overview shows 20 blocks. It needs two methods of Erigon, so a
+script in the browser replaces them with `eth_*` calls.
+
+`--only tabs` keeps the overview, the network and the miner visible, after a warm-up. An equal node without
+tabs runs at the same time. Memory is a renderer's private dirty pages, sampled every 2 s, without Chromium's
+shared processes. The heaps are measured after garbage collection.
 """
 
 from __future__ import annotations
@@ -278,7 +289,7 @@ def main() -> None:
         "--quick", action="store_const", const=4, dest="seconds", help="the same as --seconds 4"
     )
     parser.add_argument("--otterscan", type=Path, help="folder of a built Otterscan, to compare with")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     if CHROMIUM is None:
         print("skipped: Chromium is not installed")

@@ -1,6 +1,8 @@
 """The first answer through a relay and the time to a direct connection, beside raw sockets.
 
 Run as root: ``python -m benchmarks.networks.relays [--quick] [--record]``.
+
+Three network namespaces stand for a relay, a miner and a laptop, and two more for their routers.
 """
 
 from __future__ import annotations
@@ -111,7 +113,7 @@ async def measure(name: str, runs: int) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--quick", action="store_true", help="one requester per case instead of five")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     options = parser.parse_args()
     if reason := missing_requirement():
         print(f"skipped: {reason}")

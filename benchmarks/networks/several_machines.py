@@ -184,7 +184,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=("first", "sixteen"), help="run one of the two measurements")
     parser.add_argument("--quick", action="store_true", help="four nodes instead of sixteen")
-    parser.add_argument("--record", action="store_true", help="write the tables to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
     options = parser.parse_args()
     if reason := missing_requirement():
         print(f"skipped: {reason}")

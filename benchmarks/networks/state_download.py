@@ -4,6 +4,8 @@
 
 The server gets its accounts from a genesis block, which is much faster than executing transfers. The
 downloader's genesis block lacks them. The engines compare their genesis blocks only within 257 blocks.
+
+The process runs only the engine, the transport and the downloader, over loopback and with a durable store.
 """
 
 from __future__ import annotations
@@ -79,7 +81,7 @@ async def measure(folder: Path, accounts: int) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="only 100,000 accounts")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--download", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.download:

@@ -3,6 +3,23 @@
 python -m benchmarks.networks.transfers [--quick] [--record] [--only ROW ...] [--rounds N] [--replicas N ...]
 
 The rows need `pip install distributed` and `apt install bubblewrap openssh-client openssh-server`.
+
+Noria and its baseline take turns, with new data in each round, and all results are checked. Times are wall
+times in an open, warm job. Against Dask, a job hires two miners, and the targets hold for one replica. Dask
+has two workers with one thread each, and no encryption.
+
+- `argument-memory`, `result-memory`: A new client sends or gets one array of random floats. The figure is the
+  rise of the peak resident memory. The client's includes the array itself. The node's excludes the call's
+  jail.
+- `chain`: One miner gets file after file for two epochs, while each node is polled every 50 ms. A block is
+  late if a node shows it only after its slot, or if its miner gives the slot up. A vote is late if it misses
+  its epoch.
+- `file`: A native call gets a file of random bytes. The clock includes the hashing and the miner's copy for
+  the jail. That of `scp` includes the login.
+- `arguments`, `shared`: The arrays hold random floats. Dask scatters them directly to its workers.
+- `results`: Each call returns an array of consecutive floats.
+- `folder`, `sandbox-folder`: One call reads files of 4 KiB. Dask has no files, so its client reads them and
+  sends their bytes.
 """
 
 from __future__ import annotations
@@ -40,7 +57,7 @@ from benchmarks.compute.native import (
     sshd_command,
 )
 from benchmarks.compute.workloads import row
-from benchmarks.dask_peer import WITHOUT_DASHBOARD, stay_local
+from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.kept_rows import KeptRows
 from benchmarks.peers import PeerMissing, running
 from benchmarks.report import publish
@@ -82,18 +99,7 @@ class Run:
     @cached_property
     def dask(self) -> Any:
         need_modules("distributed", package="distributed")
-        from distributed import Client, LocalCluster
-
-        stay_local()
-        cluster = LocalCluster(
-            n_workers=WORKERS,
-            threads_per_worker=1,
-            host="127.0.0.1",
-            dashboard_address=None,
-            scheduler_kwargs=WITHOUT_DASHBOARD,
-            silence_logs=50,
-        )
-        return self.stack.enter_context(Client(self.stack.enter_context(cluster)))
+        return self.stack.enter_context(local_client(WORKERS))
 
 
 def native_job(node: str, memory: str = "1 GiB", **options: Any) -> NativeExecutor:
@@ -393,7 +399,7 @@ def run_program(
     """Measure and publish the rows that the command line chooses."""
     parser = argparse.ArgumentParser(description=usage, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quick", action="store_true", help="a tenth of the sizes, and one round")
-    parser.add_argument("--record", action="store_true", help="write the table to docs/benchmarks")
+    parser.add_argument("--record", action="store_true", help="write the table to benchmarks/results")
     parser.add_argument("--only", nargs="*", choices=measures, default=list(measures), help="measure these")
     parser.add_argument("--rounds", type=int, help="the default is five")
     parser.add_argument("--replicas", nargs="+", type=int, choices=(1, 2), default=(1, 2))

@@ -1,5 +1,8 @@
 """`LocalExecutor`: the interface of `concurrent.futures` over the sandbox, on this machine's cores.
 
+A trivial unit was measured at 2 ms of CPU time, over half of it in the sandboxed interpreter. Short calls
+therefore need chunks: two workers ran 900 single calls a second, and 80,000 in chunks of 500.
+
 ::
 
     from noria import LocalExecutor

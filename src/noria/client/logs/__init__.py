@@ -10,4 +10,7 @@ Nothing verifies a log, so all text is escaped before it is shown. Each stage ke
 marks the gap, so a slow reader loses lines and never delays a call. The threads of the job or of the local
 worker pool feed the logs. The publisher's own thread prints and stores them, and a call's last lines are
 printed before its future completes.
+
+In a measurement on loopback, a call's first line arrived within a second. A call that printed without pause
+took about 1 % longer than without logs.
 """

@@ -1,0 +1,222 @@
+"""Measure the main results, and record each in ``docs/benchmarks/index.md`` as soon as it ends.
+
+    make figures [FIGURES_ARGUMENTS='--only ROW ...']
+
+`figure_rounds.py` has the methods. Each row runs in a process of its own, so a failure costs only that row,
+which keeps its earlier result and commit. ``results/figures.json`` holds the values of all rounds.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from benchmarks.peers import ROOT
+from benchmarks.report import PAGES, RESULTS, commit, machine, today
+
+INDEX: Final = PAGES / "index.md"
+RECORDS: Final = RESULTS / "figures.json"
+BEGIN: Final = "<!-- figures: begin -->\n"
+END: Final = "<!-- figures: end -->\n"
+ROW_SECONDS: Final = 480
+STOP_SECONDS: Final = 90
+
+
+class Figure(NamedTuple):
+    """A row's text. `exceptions` names what departs from the defaults, or favours one side."""
+
+    title: str
+    unit: str
+    peer: str
+    exceptions: str
+
+
+FIGURES: Final = {
+    "start": Figure(
+        "From `noria network up` to the first verified result",
+        "s",
+        "A new Dask cluster",
+        "The Python runtime is already installed.",
+    ),
+    "cold_start": Figure(
+        "The same with empty caches",
+        "s",
+        "A new Dask cluster",
+        "The time includes the runtime's download, which depends on your line.",
+    ),
+    "call": Figure("The round trip of a trivial verified call", "ms", "Dask", "The job is already open."),
+    "python": Figure(
+        "Python in the sandbox, geometric mean of 11 workloads",
+        "ms",
+        "CPython",
+        "This is the CPU time of one run, without a network.",
+    ),
+    "tasks": Figure("200 short verified tasks", "s", "A process pool", "The job is already open."),
+    "search": Figure("A verified grid search of 30 fits", "s", "Dask", "The job is already open."),
+    "csv": Figure(
+        "`pd.read_csv` of 300 MB in the sandbox",
+        "s",
+        "pandas",
+        "This is the CPU time of one run. The sandbox has an older, slower pandas.",
+    ),
+    "native": Figure("200 short native tasks", "s", "A process pool", "The job is already open."),
+    "data": Figure(
+        "Sending 16 native arguments of 10 MB",
+        "s",
+        "Dask",
+        "The job is already open. Dask does not encrypt. Public miners read at most 16 MiB/s from a "
+        "connection.",
+    ),
+    "home": Figure(
+        "16 verified calls on a file of 5 MB, over a home line",
+        "s",
+        "Dask",
+        "The simulated line sends 10 Mbit/s, with a round trip of 40 ms. The open job has four miners at "
+        "normal priority, and no call may run locally.",
+    ),
+    "tokens": Figure(
+        "New tokens of a model with 135 million weights, on one core",
+        "per second",
+        "llama.cpp",
+        "No second miner checks the answer. llama.cpp does not sample, and uses the fastest of Q8_0 and "
+        "the less precise Q4_0 and Q4_1.",
+    ),
+    "page": Figure(
+        "Requests for a hosted Flask page",
+        "per second",
+        "gunicorn",
+        "The gateway's limit for each visitor is off.",
+    ),
+    "download": Figure(
+        "Downloading 1 GB from a native service",
+        "MB/s",
+        "uvicorn",
+        "A public network limits this to 16 MiB/s.",
+    ),
+    "transfers": Figure(
+        "100,000 transfers to new accounts on the development chain",
+        "per second",
+        "anvil",
+        "Both make two blocks a second, with a raised gas limit. anvil keeps no old states. Neither runs "
+        "consensus.",
+    ),
+    "hardhat": Figure(
+        "100 contract tests with Hardhat", "s", "anvil", "The times omit the start of the programs."
+    ),
+    "children": Figure(
+        "Sustained transfers of all child chains together",
+        "per second",
+        "The main chain alone",
+        "This is calculated from the measured gas of large batches, if they take the main chain's whole "
+        "gas target.",
+    ),
+}
+
+
+def shown(value: float) -> str:
+    """Give at least three significant digits."""
+    return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
+
+
+def summary(values: Sequence[float], unit: str) -> str:
+    return f"{shown(statistics.median(values))} {unit} ({shown(min(values))}–{shown(max(values))})"
+
+
+def table_row(name: str, record: Mapping[str, Any] | None) -> str:
+    title, unit, peer, exceptions = FIGURES[name]
+    if record is None:
+        return f"| {title} | Not measured | {peer} | {exceptions} | |"
+    ours, theirs = (summary(record[side], unit) for side in ("noria", "peer"))
+    return f"| {title} | {ours} | {peer}: {theirs} | {exceptions} | `{record['commit']}` |"
+
+
+def table(records: Mapping[str, Any]) -> str:
+    lines = ["| Measurement | Noria | Peer | Exceptions | Commit |", "|---|---|---|---|---|"]
+    lines += [table_row(name, records.get(name)) for name in FIGURES]
+    runs = {(each["date"], each["commit"], each["machine"]) for each in records.values()}
+    lines += [f"\n`{code}` was measured on {date}: {hardware}." for date, code, hardware in sorted(runs)]
+    return "\n".join(lines) + "\n"
+
+
+def save(new: Mapping[str, Any]) -> None:
+    records = json.loads(RECORDS.read_text()) | new
+    RECORDS.write_text(json.dumps(records, indent=1) + "\n")
+    before, rest = INDEX.read_text().split(BEGIN)
+    INDEX.write_text(before + BEGIN + table(records) + END + rest.split(END)[1])
+
+
+def measure(name: str, is_quick: bool) -> dict[str, Any] | None:
+    """Run a row as a new user in an empty folder. Return its record, or ``None`` if it fails."""
+    record = {"commit": commit(), "date": today(), "machine": machine(), "load": round(os.getloadavg()[0], 1)}
+    command = [sys.executable, "-m", "benchmarks.figure_rounds", name, "quick" if is_quick else "full"]
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as home:
+        variables = {"XDG_DATA_HOME": home, "XDG_STATE_HOME": home}
+        variables |= {"PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": ""}
+        process = subprocess.Popen(command, cwd=folder, env=os.environ | variables, start_new_session=True)
+        try:
+            if process.wait(ROW_SECONDS) == 0:
+                return record | json.loads(Path(folder, "rounds.json").read_text())
+            print(f"{name} has ended with code {process.returncode}", file=sys.stderr)
+        except subprocess.TimeoutExpired:
+            print(f"{name} has not ended within {ROW_SECONDS} s", file=sys.stderr)
+        finally:
+            stop(process)
+    return None
+
+
+def stop(process: subprocess.Popen[bytes]) -> None:
+    """End a row, and give it time to stop its nodes, which are daemons."""
+    process.terminate()
+    try:
+        process.wait(STOP_SECONDS)
+    except subprocess.TimeoutExpired:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        print("the row was killed, so its nodes may still run and slow the next rows", file=sys.stderr)
+
+
+def measure_all(names: Sequence[str], is_quick: bool) -> None:
+    failed = []
+    for name in names:
+        begin = time.monotonic()
+        record = measure(name, is_quick)
+        outcome = table_row(name, record) if record else "failed"
+        print(f"==> {name}, after {time.monotonic() - begin:.0f} s: {outcome}", flush=True)
+        if record is None:
+            failed.append(name)
+        elif not is_quick:
+            save({name: record})
+    if failed:
+        raise SystemExit(
+            f"some rows have failed, and are unchanged: repeat them with --only {' '.join(failed)}"
+        )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument(
+        "--quick", action="store_true", help="try one round of tiny sizes, and record nothing"
+    )
+    parser.add_argument(
+        "--only", nargs="+", choices=FIGURES, default=list(FIGURES), help="measure these rows"
+    )
+    options = parser.parse_args()
+    if "--enable-optimizations" not in sysconfig.get_config_var("CONFIG_ARGS"):
+        parser.error("this Python is not optimised, which would slow the peers: run `make figures`")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    measure_all(options.only, options.quick)
+
+
+if __name__ == "__main__":
+    main()
