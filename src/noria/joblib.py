@@ -79,6 +79,7 @@ class _NativeRunner(BatchRunner):
     """Sends batches to a `NativeExecutor`, whose tasks carry their seeds themselves."""
 
     call_some = staticmethod(chunks.call_some)
+    adapt = staticmethod(portable)
 
     def __init__(self, executor: NativeExecutor, *, is_borrowed: bool = False) -> None:
         super().__init__(cast("Executor", executor), is_borrowed=is_borrowed)

@@ -6,6 +6,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+import sklearn
 from joblib import Parallel, delayed, parallel_config
 from scipy import sparse, stats
 from sklearn import ensemble
@@ -23,9 +24,11 @@ from sklearn.metrics import make_scorer
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer, OneHotEncoder, StandardScaler
 from sklearn.svm import SVC
+from sklearn.utils import parallel
 
 import noria.joblib  # noqa: F401 (registers the backend)
 from noria import LocalExecutor
+from noria.client.integrations.sklearn_tasks import RUNTIME_SETTINGS, SettingNotInRuntime, for_sandbox
 from noria.work.runtimes import Runtime
 
 X, Y = load_iris(return_X_y=True)
@@ -136,6 +139,31 @@ def test_the_steps_of_one_estimator_cost_nothing(executor: LocalExecutor, block:
     before = executor.stats().units
     assert voters().fit(X, Y).score(X, Y) > 0.8
     assert executor.stats().units == before
+
+
+def test_a_setting_that_the_runtime_lacks_must_have_its_default(
+    executor: LocalExecutor, block: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = sklearn._config._get_threadlocal_config()
+    monkeypatch.setitem(config, "working_memory", 7)
+    monkeypatch.setitem(config, "newer", True)
+    monkeypatch.setitem(sklearn._config._global_config, "newer", True)
+    task = parallel.delayed(lambda: sklearn.get_config())()
+    assert parallel.Parallel()([task]) == [{name: config[name] for name in RUNTIME_SETTINGS}]
+
+    config["newer"] = False
+    before = executor.stats().units
+    with pytest.raises(SettingNotInRuntime, match=r"newer, which is False here: leave it at True"):
+        parallel.Parallel()([task])
+    assert executor.stats().units == before
+
+
+def test_only_empty_metadata_for_callbacks_is_left_out() -> None:
+    fit = parallel.delayed(selection._validation._fit_and_score)
+    assert for_sandbox(fit(verbose=0, callback_params={"on_fit_task_end": {}}))[2] == {"verbose": 0}
+    assert for_sandbox(parallel.delayed(search)(callback_params={}))[2] == {"callback_params": {}}
+    with pytest.raises(SettingNotInRuntime, match="remove the callbacks"):
+        for_sandbox(fit(callback_params={"on_fit_task_end": {"sample_weight": Y}}))
 
 
 def test_the_models_of_the_folds_return(block: None) -> None:

@@ -6,6 +6,10 @@ import copy
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 
+from noria.primitives.errors import Error
+from noria.work.capture.analysis.libraries import sklearn_defaults
+from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
+
 Task: TypeAlias = tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]]
 """A function with its positional and named arguments, as `joblib.delayed` returns them."""
 
@@ -17,6 +21,26 @@ EVALUATING_MODULES: Final = (
 """Their tasks return scores, predictions or whole models."""
 WARNING_MODULES: Final = frozenset({"builtins", "numpy.exceptions", "sklearn.exceptions"})
 """The runtime has their warning classes. Filters also name classes of IPython, urllib3 and the like."""
+RUNTIME_SETTINGS: Final = frozenset(
+    {
+        "array_api_dispatch",
+        "assume_finite",
+        "display",
+        "enable_cython_pairwise_dist",
+        "enable_metadata_routing",
+        "pairwise_dist_chunk_size",
+        "print_changed_only",
+        "skip_parameter_validation",
+        "sparse_interface",
+        "transform_output",
+        "working_memory",
+    }
+)
+"""The keys of `sklearn.get_config` in the runtime, which refuses any other."""
+
+
+class SettingNotInRuntime(Error, TypeError):
+    """The program has changed a setting that the runtime's version of scikit-learn lacks."""
 
 
 def stays_here(task: Task) -> bool:
@@ -38,6 +62,44 @@ def portable(task: Task) -> Task:
     # scikit-learn takes an empty list for a mistake.
     wrapper.warning_filters = kept or [("default", None, Warning, None, 0)]
     return wrapper, positional, named
+
+
+def for_sandbox(task: Task) -> Task:
+    """Return a `portable` task without the settings that the runtime's scikit-learn lacks.
+
+    Raise `SettingNotInRuntime` if the program has changed one of them, because the result may depend on it.
+    """
+    function, positional, named = portable(task)
+    if _is_wrapper(function):
+        function = _with_runtime_config(function)
+    if _module_of(function).startswith(EVALUATING_MODULES) and "callback_params" in named:
+        # Since 1.10, a search passes the metadata for each hook of its callbacks, even if there is none.
+        named = dict(named)
+        hooks = named.pop("callback_params") or {}
+        if any(hooks.values()):
+            raise _lacking("metadata routing for callbacks", "remove the callbacks that ask for metadata")
+    return function, positional, named
+
+
+def _with_runtime_config(wrapper: Any) -> Any:
+    config = getattr(wrapper, "config", {})
+    unknown = config.keys() - RUNTIME_SETTINGS
+    if not unknown:
+        return wrapper
+    for name in sorted(unknown):
+        default = sklearn_defaults().get(name)
+        if config[name] != default:
+            raise _lacking(f"setting {name}, which is {config[name]!r} here", f"leave it at {default!r}")
+    wrapper = copy.copy(wrapper)
+    wrapper.config = {name: value for name, value in config.items() if name not in unknown}
+    return wrapper
+
+
+def _lacking(what: str, remedy: str) -> SettingNotInRuntime:
+    version = science_packages()["sklearn"]
+    return SettingNotInRuntime(
+        f"scikit-learn {version} in {SCIENCE_RUNTIME} has no {what}: {remedy}, or use native=True"
+    )
 
 
 def _is_wrapper(function: object) -> bool:

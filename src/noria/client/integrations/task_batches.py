@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from noria.client.calls import PreparedFunction
 from noria.client.files.errors import NeedsOwnUnit
-from noria.client.integrations.sklearn_tasks import Task, portable
+from noria.client.integrations.sklearn_tasks import Task, for_sandbox
 from noria.client.local_executor import LocalExecutor
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunk_sizes import ChunkSizer
@@ -68,6 +68,7 @@ class BatchRunner:
     """Sends the batches of one ``parallel_config`` block. `close` leaves a borrowed executor open."""
 
     call_some: Any = staticmethod(CALL_SOME)
+    adapt = staticmethod(for_sandbox)
 
     def __init__(self, executor: Executor | LocalExecutor, *, is_borrowed: bool = False) -> None:
         self.executor = executor
@@ -97,7 +98,7 @@ class BatchRunner:
             self.check_open()
             if problem is not None:
                 raise problem
-            sent = [(key, portable(task)) for key, task in calls]
+            sent = [(key, self.adapt(task)) for key, task in calls]
             while True:
                 try:
                     return self._submit(sent, sizer, lot)
@@ -147,7 +148,7 @@ class BatchRunner:
         prepared: dict[int, PreparedFunction] = {}
         for task in tasks:
             try:
-                function, positional, named = portable(task)
+                function, positional, named = self.adapt(task)
                 if id(task[0]) not in prepared:
                     prepared[id(task[0])] = sandbox.prepare(function)
                 keys.append(prepared[id(task[0])].key(positional, named, 0))
