@@ -148,7 +148,7 @@ class Rows:
     def search(self) -> Rounds:
         from benchmarks.compute.science import search_rounds
 
-        return search_rounds(self._size(30, 5), self._rounds)
+        return search_rounds(self._size(20, 5), self._rounds)
 
     def csv(self) -> Rounds:
         from benchmarks.compute.workloads import read_rounds
@@ -171,15 +171,19 @@ class Rows:
             return alternate(self._rounds, partial(seconds, OnNoria(job)), partial(seconds, OnDask(dask)))
 
     def home(self) -> Rounds:
-        from benchmarks.networks.links import LINKS, ROWS, measure_rounds, new_site
+        from benchmarks.networks.links import DASK, LINKS, ROWS, new_site, transfer
         from tests.lab.wiring import missing_requirement
+
+        def seconds(side: str) -> float:
+            return transfer(laptop, side, case, LINKS["home"], meter.up).seconds
 
         if reason := missing_requirement(firewalls=False, links=True):
             raise SystemExit(reason)
         case = replace(ROWS["file"], size=self._size(5_000_000, 100_000))
         with new_site() as site:
-            rounds = list(measure_rounds(site, case, LINKS["home"], self._rounds))
-        return [each.seconds for each in rounds], [each.dask_seconds for each in rounds]
+            laptop = site.add_laptop()
+            with site.lab.shaped(laptop, LINKS["home"]) as meter:
+                return alternate(self._rounds, partial(seconds, case.tier), partial(seconds, DASK))
 
     def tokens(self) -> Rounds:
         """An answer of 100 tokens follows a prompt of 100."""
@@ -197,7 +201,7 @@ class Rows:
 
         def rate(server: Server) -> float:
             assert server.ask() == ours.ask(), "the pages differ"
-            return server.load(PAGE_CONNECTIONS, self._size(8, 2))[0]
+            return server.load(PAGE_CONNECTIONS, self._size(5, 2))[0]
 
         with patch.dict(os.environ, NORIA_GATEWAY_RATE="0"), network(NODES) as node:
             hosted = Hosted(load_network(Path(node)), Path.cwd())

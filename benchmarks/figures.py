@@ -29,7 +29,7 @@ INDEX: Final = PAGES / "index.md"
 RECORDS: Final = RESULTS / "figures.json"
 BEGIN: Final = "<!-- figures: begin -->\n"
 END: Final = "<!-- figures: end -->\n"
-ROW_SECONDS: Final = 480
+ROW_SECONDS: Final = 300
 STOP_SECONDS: Final = 90
 
 
@@ -47,36 +47,41 @@ FIGURES: Final = {
         "From `noria network up` to the first verified result",
         "s",
         "A new Dask cluster",
-        "The Python runtime is already installed.",
+        "The Python runtime is already installed. A local network makes blocks faster than a public one.",
     ),
     "cold_start": Figure(
         "The same with empty caches",
         "s",
         "A new Dask cluster",
-        "The time includes the runtime's download, which depends on your line.",
+        "The time includes the runtime's download, which depends on your line. Dask downloads nothing.",
     ),
     "call": Figure("The round trip of a trivial verified call", "ms", "Dask", "The job is already open."),
     "python": Figure(
         "Python in the sandbox, geometric mean of 11 workloads",
         "ms",
         "CPython",
-        "This is the CPU time of one run, without a network.",
+        "This is the CPU time of one replica, without a network.",
     ),
-    "tasks": Figure("200 short verified tasks", "s", "A process pool", "The job is already open."),
-    "search": Figure("A verified grid search of 30 fits", "s", "Dask", "The job is already open."),
+    "tasks": Figure(
+        "200 verified tasks, each a Python loop of 300,000 turns",
+        "s",
+        "A process pool",
+        "The job is already open.",
+    ),
+    "native": Figure("The same 200 tasks as native calls", "s", "A process pool", "The job is already open."),
+    "search": Figure("A verified grid search of 20 fits", "s", "Dask", "The job is already open."),
     "csv": Figure(
         "`pd.read_csv` of 300 MB in the sandbox",
         "s",
         "pandas",
-        "This is the CPU time of one run. The sandbox has an older, slower pandas.",
+        "This is the CPU time of one replica, with its worker's start. Its pandas is older and slower.",
     ),
-    "native": Figure("200 short native tasks", "s", "A process pool", "The job is already open."),
     "data": Figure(
         "Sending 16 native arguments of 10 MB",
         "s",
         "Dask",
-        "The job is already open. Dask does not encrypt. Public miners read at most 16 MiB/s from a "
-        "connection.",
+        "The job is already open. Dask does not encrypt. By default, public miners read at most 16.8 MB/s "
+        "from a connection.",
     ),
     "home": Figure(
         "16 verified calls on a file of 5 MB, over a home line",
@@ -96,19 +101,19 @@ FIGURES: Final = {
         "Requests for a hosted Flask page",
         "per second",
         "gunicorn",
-        "The gateway's limit for each visitor is off.",
+        "The gateway's limit for each visitor is off. Other hosts check only one answer in twenty.",
     ),
     "download": Figure(
         "Downloading 1 GB from a native service",
         "MB/s",
         "uvicorn",
-        "A public network limits this to 16 MiB/s.",
+        "Nothing verifies the bytes. By default, a public network limits this to 16.8 MB/s.",
     ),
     "transfers": Figure(
-        "100,000 transfers to new accounts on the development chain",
+        "50,000 transfers to new accounts on the development chain",
         "per second",
         "anvil",
-        "Both make two blocks a second, with a raised gas limit. anvil keeps no old states. Neither runs "
+        "Both aim at two blocks a second, with a raised gas limit. anvil keeps no old states. Neither runs "
         "consensus.",
     ),
     "hardhat": Figure(
@@ -119,7 +124,7 @@ FIGURES: Final = {
         "per second",
         "The main chain alone",
         "This is calculated from the measured gas of large batches, if they take the main chain's whole "
-        "gas target.",
+        "gas target. Every main-chain node then grows by about 2 TB a year.",
     ),
 }
 

@@ -56,7 +56,8 @@ class Plan:
     rounds: int
 
 
-FULL: Final = Plan(Traffic(1000, 100, 200), 3)
+FULL: Final = Plan(Traffic(500, 100, 200), 3)
+"""With 100,000 new accounts, even a small block would take anvil more than half of the interval."""
 QUICK: Final = Plan(Traffic(100, 10, 100), 1)
 
 

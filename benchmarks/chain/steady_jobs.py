@@ -3,10 +3,8 @@
 Two equal networks run side by side, and only one gets jobs. The idle one gives the growth per block, and the
 difference gives the growth per job. Each has a miner with the default pruning and one that is an archive.
 
-`python -m benchmarks.chain.disk --steady` runs two equal networks of two miners for an hour, with a block in
-almost every second. One gets a job every six seconds. The other stays idle and gives the growth per block, so
-the difference is the growth per job. Both rates are least-squares fits to the second half of the run, when
-the nodes prune states and the credit window is full.
+A run lasts an hour, with a block in almost every second and a job every six seconds. Both rates are
+least-squares fits to its second half, when the nodes prune states and the credit window is full.
 
 A quantity levels off if its median in the last quarter exceeds that in the third by at most 1 % for memory,
 or by 2 for descriptors and threads. A leak below about 6 kB a job in a node passes this test. Memory excludes

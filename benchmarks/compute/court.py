@@ -7,8 +7,8 @@ the draw, which a test compares with the contract seat by seat. The honest miner
 the attacker's accounts are additional. The table on framing assumes ten juries. An attacker that also has
 weight can choose among far more.
 
-A liar gets 10,000 units at 0.004 NOR, and lies in random ones until it is caught. The client's rule audits 5
-%, and 100 of the miners confirm every lie. Each caught liar is assumed to be convicted. Its loss omits the
+A liar gets 10,000 units at 0.004 NOR, and lies in random ones until it is caught. The client audits 5 %,
+and 100 of the miners confirm every lie. Each caught liar is assumed to be convicted. Its loss omits the
 refund, which costs it twice the assignment's pay.
 """
 

@@ -1,6 +1,6 @@
 """SmolLM2 in the sandbox beside llama.cpp, on one core.
 
-With `--large`, the first run downloads 3.4 GB.
+With `--large`, the first run downloads 3.4 GB. On processors with AMX, llama.cpp can crash on a prompt.
 
 Noria runs whole units in the sandbox, including sampling and hashing, but no second miner checks them. It
 takes turns with llama.cpp, with a prompt of 200 tokens, and times are medians. llama.cpp runs with and

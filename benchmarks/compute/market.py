@@ -5,6 +5,7 @@
 The network has two miners with one worker each, so all executors use the same two cores. The process pool
 runs on the optimised interpreter of `make cpython`, and neither sandboxes functions nor verifies results.
 
+- `latency`: The rate of `map` comes from one run, and varies by a factor of two.
 - `peers`: The sides alternate for three rounds. The ratio of `LocalExecutor` to the pool is the cost of the
   sandbox, and no job can be faster than that.
 - `cpu`: Each process's CPU clock is read while a job runs trivial units with two replicas. Between the

@@ -6,14 +6,11 @@ Each measurement is a new process with one side's source. The sides alternate.
 
 All miners are honest, and every job has two replicas.
 
-Each version runs its own network of four miners with one worker each. A script's time runs from the
+In the part `network`, each version runs four miners with one worker each. A script's time runs from the
 interpreter's start to its first result. The throughput is that of trivial calls, one in each unit, after a
-warm-up.
+warm-up. With fewer cores than miners, it compares processor time, and cannot show a miner that idles.
 
-With fewer cores than miners, the processor limits the throughput. This part then compares processor time, and
-cannot show a miner that idles.
-
-The real client runs against the tests' fake miners, so the number of cores does not matter. Each miner has
+In the part `virtual`, the real client uses the tests' fake miners, so the cores do not matter. Each miner has
 two workers, and a message takes 5 ms there and back. A job has 200 or 25 units for each miner, and its time
 includes the wait for the last one. Unequal miners need 1, 4, 2 and 1 times a unit's time, in turn, and every
 time varies by 20 %. All have the same bond and price.
