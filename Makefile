@@ -339,9 +339,7 @@ $(STAMPS)/figures: requirements/runtime.lock requirements/bench.lock $(STAMPS)/d
 	$(call say,The peers on an optimised Python (llama.cpp compiles for several minutes))
 	@build/cpython/bin/python -m venv --clear $(FIGURES_VENV)
 	@$(BIN)/uv pip install -q --compile-bytecode --python $(FIGURES_VENV) -r $< -c requirements/dev.lock -c requirements/bench.lock \
-		distributed flask gguf gunicorn httpx llama-cpp-python pandas pytest uvicorn websockets
-	@# A grid search needs the version that python-science has.
-	@$(BIN)/uv pip install -q --compile-bytecode --python $(FIGURES_VENV) scikit-learn==1.9.1
+		distributed flask gguf gunicorn httpx llama-cpp-python pandas pytest scikit-learn uvicorn websockets
 	@cp -R $(VENV)/lib/python*/site-packages/noria{.pth,-*.dist-info} $(FIGURES_VENV)/lib/python*/site-packages/
 	@sed 's|/$(BIN)/|/$(FIGURES_VENV)/bin/|' $(BIN)/noria > $(FIGURES_VENV)/bin/noria
 	@chmod +x $(FIGURES_VENV)/bin/noria
