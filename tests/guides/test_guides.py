@@ -36,6 +36,7 @@ ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle", "oracle-mirrors")),
     *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output", "tables")),
     *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-gateways")),
+    *(f"docs/guide/{name}.md" for name in ("guarantee", "requesting")),
     *(f"docs/operate/{name}.md" for name in ("clusters", "fast-sync", "mining", "native", "node")),
     *(f"docs/operate/{name}.md" for name in ("oracle-reporting", "several-machines", "upgrades")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),

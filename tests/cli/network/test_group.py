@@ -122,7 +122,7 @@ def test_invalid_arguments_leave_no_folder(computer: Computers, words: list[str]
     assert not own.folder.exists()
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_ctrl_c_stops_a_miner_that_waits_for_its_programs(
     computer: Computers, spec: ChainSpec, no_node: str, tmp_path: Path
 ) -> None:

@@ -30,6 +30,7 @@ def has_store(cluster, host) -> bool:
     return any((cluster.folder / host.hex()).iterdir())
 
 
+@pytest.mark.soak
 async def test_clients_see_one_list_while_hosts_die_and_lose_their_disks(tmp_path):
     async with hosting_cluster(tmp_path, 4, QUICK) as cluster:
         await cluster.open()

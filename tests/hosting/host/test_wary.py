@@ -28,7 +28,7 @@ def test_only_a_public_chain_has_strangers_and_only_from_the_fork_on():
         assert not has_strangers(replace(public, extra_data=kind), start)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 async def test_members_turn_writes_away_until_the_change_is_final(tmp_path):
     async with hosting_cluster(tmp_path, 3, Timing(silence=10), extra_data=b"") as cluster:
         chain, (first, second, third) = cluster.chain, await cluster.open()

@@ -91,6 +91,7 @@ class Client:
         return answer
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(240)
 async def test_a_job_on_two_nodes_is_run_paid_and_credited(tmp_path: Path) -> None:
     python_runtime()

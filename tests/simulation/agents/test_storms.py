@@ -54,7 +54,7 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
 
 @pytest.mark.long
 def test_fixed_seeds():
-    assert_holds(SCENARIO, range(1, 11))
+    assert_holds(SCENARIO, range(1, 1 + 4 * CASES))
 
 
 @pytest.mark.soak

@@ -154,6 +154,7 @@ def test_a_justification_that_follows_the_target_costs_a_miner_one_vote():
     assert events_of((21, [founders, start, replace(turns, times=3), spent]), "vote_withheld")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("variant", SCENARIO.variants)
 def test_an_invariant_catches_its_variant(variant):
     invariant, story = CATCHES[variant]

@@ -78,7 +78,7 @@ def test_every_variant_has_a_story():
     assert {each[0] for each in CATCHES} == SCENARIO.variants.keys()
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_seed_repeats_after_other_runs_and_in_another_server():
     first, _, again = (SCENARIO.run(seed).trace for seed in (6, 2, 6))
     with ThreadPoolExecutor(1) as pool:
@@ -86,6 +86,7 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
     assert first == again == elsewhere
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.long
 @pytest.mark.parametrize("first", [1, 11])
 def test_fixed_seeds(first):

@@ -9,6 +9,7 @@ from tests.simulation.kernel.storms import assert_holds
 from tests.simulation.services.scenario import SCENARIO
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.long
 @pytest.mark.parametrize("first", [1, 6, 11])
 def test_fixed_seeds(first):

@@ -239,7 +239,9 @@ async def test_the_journal_keeps_a_credit_beyond_64_bits(miner: Miner, echo) -> 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize(
+    "restarts", [False, pytest.param(True, marks=pytest.mark.soak)], ids=["running", "restarted"]
+)
 @pytest.mark.parametrize(
     ("approves", "included", "credit"),
     [
