@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from noria.bindings.access import ChainAccessError
 from noria.childchain.follower.service import Follower
 from noria.childchain.hub import calls, views
 from noria.childchain.operator.creation import create_child
@@ -12,6 +13,7 @@ from noria.childchain.operator.errors import OperatorError
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from noria.rpc import Backend, RpcConfig, RpcServer
 from tests.childchain.operator.shop import ALICE, BOB, CAROL, HUB, OWNER, balance
@@ -90,6 +92,14 @@ async def test_only_a_final_number_is_returned(parent, access, tmp_path, monkeyp
     parent.finality_lag = 0
     resume.set()
     assert await task == await views.read_count(access) == 2
+
+
+async def test_a_creation_waits_a_while_for_money_that_was_undone(parent, access, tmp_path, monkeypatch):
+    file, key = tmp_path / "shop.json", PrivateKey(b"\x77" * 32)
+    with pytest.raises(ChainAccessError, match="funds"):
+        await create_child(access, key, BOND, file, print, epoch_seconds=0)
+    monkeypatch.setattr(access, "wait_head", lambda *_: parent.transact(BOB, b"", BOND + NOR, key.address))
+    assert await create(access, file, key) == await views.read_count(access) == 1
 
 
 async def test_two_names_get_two_children(access, tmp_path):

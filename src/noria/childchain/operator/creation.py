@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -16,7 +17,14 @@ from typing import Final, Protocol
 import msgspec
 
 from noria._core import InvalidTransaction, Transaction, decode_transaction
-from noria.bindings.access import Head, HistoryAccess, ParentAccess, TransactionRefused, TransactionResult
+from noria.bindings.access import (
+    ChainAccessError,
+    Head,
+    HistoryAccess,
+    ParentAccess,
+    TransactionRefused,
+    TransactionResult,
+)
 from noria.bindings.transactions import sign_transaction, with_margin
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import create_call
@@ -67,6 +75,8 @@ async def create_child(
     OperatorError, ChainAccessError
         If the creation fails or is not final in time. It is safe to call again.
     """
+    call = create_call(rate, portal=portal)
+    funded_by = time.monotonic() + FINALITY_EPOCHS * epoch_seconds
     try:
         with _locked(file):
             async with asyncio.timeout(CREATION_SECONDS):
@@ -74,7 +84,13 @@ async def create_child(
                     head = await access.head()
                     final = await access.finalised_number()
                     if (result := await creation_result(access, file)) is None:
-                        reason = await _send(access, key, create_call(rate, portal=portal), bond, file)
+                        try:
+                            reason = await _send(access, key, call, bond, file)
+                        except ChainAccessError:
+                            # Until the faucet's payment is final, a reorganisation can undo it for a while.
+                            if time.monotonic() >= funded_by or await access.balance(key.address) >= bond:
+                                raise
+                            reason = "the account no longer has the bond; a new block may restore its money"
                         report(Wait("posting the bond", reason, None), head)
                     elif result.block_number <= final:
                         return _conclude(result, file)
