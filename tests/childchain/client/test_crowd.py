@@ -12,6 +12,7 @@ from noria._core import Engine
 from noria.childchain.client.leaving import RESERVE_WEI, leave
 from noria.childchain.client.session import Session
 from noria.childchain.hub.calls import halt_call
+from noria.childchain.replica.chain import Replica
 from noria.execution.spec.hub_parameters import MAIN_HUB
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
@@ -26,9 +27,9 @@ USERS = 300
 async def test_a_crowd_leaves_a_child_without_an_operator(tmp_path, monkeypatch):
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
-    monkeypatch.setattr(
-        "noria.childchain.replica.chain.Engine", partial(Engine, sync=False, max_bytes=1 << 28)
-    )
+    monkeypatch.setattr("noria.childchain.replica.chain.Engine", partial(Engine, sync=False))
+    # At the default of 1 TiB each, the replicas would not fit into the address space of one process.
+    monkeypatch.setattr(Replica, "open", partial(Replica.open, growth_bytes=1 << 28))
     monkeypatch.setattr(User, "pause", Session.pause)
     hub = replace(MAIN_HUB, block_seconds=0)
     async with local_parent(tmp_path / "parent", hub) as parent, AsyncExitStack() as stack:

@@ -10,7 +10,7 @@ import pytest
 
 from noria.bindings.access import CallReverted
 from noria.childchain.hub import calls
-from noria.childchain.hub.events import Challenged, Proven, topic_of
+from noria.childchain.hub.events import Challenged, Committed, Proven, topic_of
 from noria.execution.spec.hub_parameters import MAIN_HUB
 from noria.node.devnet.layout import load_network
 from noria.primitives.types import NOR
@@ -103,9 +103,11 @@ async def test_a_large_proof_crosses_a_network_of_miners(tmp_path: Path) -> None
                 receipt = await shop.pay(alice, None, data=code, gas_limit=6_000_000)
                 reader += bytes.fromhex(f"73{receipt['contractAddress'][2:]}3b")
             await shop.withdraw(alice, 5 * NOR)
-            await shop.pay(alice, None, data=reader, gas_limit=200_000)
-            batch = await shop.committed()
-            await shop.challenge(alice, batch, batch.count - 1)
+            receipt = await shop.pay(alice, None, data=reader, gas_limit=200_000)
+            number = int(receipt["blockNumber"], 16)
+            await shop.committed()
+            batch = next(each.batch for each in await shop.events(Committed) if each.batch.last >= number)
+            await shop.challenge(alice, batch, number - batch.first)
             await shop.events(Proven, 1)
 
             await shop.command(alice, "claim", "--wait").output()
