@@ -1,5 +1,7 @@
 """A map's chunks have results that fit, and a single result that does not fit names the way out."""
 
+from unittest.mock import create_autospec
+
 import pytest
 
 from noria import LocalExecutor
@@ -29,12 +31,20 @@ def test_a_unit_ends_early_if_its_results_grow(make):
 
 
 @pytest.mark.soak
-def test_no_unit_is_wasted_if_results_suddenly_grow(monkeypatch, tmp_path):
+@pytest.mark.parametrize("shares_out", [False, True])
+def test_no_unit_is_wasted_if_results_suddenly_grow(monkeypatch, tmp_path, shares_out):
+    note = create_autospec(ChunkSizer.note, side_effect=ChunkSizer.note)
+    monkeypatch.setattr(ChunkSizer, "note", note)
     monkeypatch.setattr(ChunkSizer, "size", lambda _: 1000)
+    if not shares_out:
+        monkeypatch.setattr(ChunkSizer, "last_size", lambda _: 1000)
     sizes = [1] * 100 + [1 << 20] * 80
     with world(monkeypatch, tmp_path, [Behaviour(), Behaviour()]), executor(miners=2) as made:
         assert list(map(len, made.map(bytes, sizes))) == sizes
-        assert made.stats().units == 10
+        calls = [each.args[1] for each in note.call_args_list]
+        assert (len(calls), sum(calls)) == (made.stats().units, len(sizes))
+        # If idle workers share the rest of a chunk, each part can end with a unit that is not full.
+        assert shares_out or len(calls) == 10
 
 
 @pytest.mark.long
