@@ -89,7 +89,9 @@ def test_corrections_and_the_exact_refund_survive_kills_of_the_client_and_two_ju
 
         epoch = call(node, "noria_epoch") + 2
         left = wait_for("the next snapshot is taken", lambda: weighted_miners(node, epoch), SECONDS)
-        assert left == {each.address.lower() for each in honest}
+        # The liar gets no more jobs, but keeps its vote while it has half of the minimum bond.
+        assert int(call(node, "noria_miner", victim.liar.address)["bondWei"]) < LONG_PHASES.bond_min_wei
+        assert left == {each.address.lower() for each in network.nodes}
         assert victim.disputes()[0]["case"] == 1
         assert victim.assert_compensated() > 0
         assert all(each.has_revealed for each in asyncio.run(jurors_of_first_case(node, crashing)))
