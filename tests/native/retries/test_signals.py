@@ -68,13 +68,16 @@ def test_a_call_saves_at_its_signal_and_goes_on_in_the_next_attempt(executor, co
 
 @pytest.mark.long
 def test_a_signal_that_brings_no_progress_ends_the_retries(executor):
+    began = time.monotonic()
     future = executor.options(checkpoint="state", retries=9, signal="TERM@59").submit_command(
         ["sleep", "100"]
     )
     with pytest.raises(ProgramFailed, match="signal SIGTERM"):
         future.result()
     assert future.attempts == 2
-    assert 1 <= future.fuel / FUEL_PER_CORE_SECOND < 60
+    assert time.monotonic() - began >= 2
+    # The node starts its clock later than the jail, so it may bill less than the second before the signal.
+    assert 0 < future.fuel / FUEL_PER_CORE_SECOND < 60
 
 
 @pytest.mark.long
