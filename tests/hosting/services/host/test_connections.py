@@ -133,4 +133,5 @@ async def test_an_expulsion_resets_a_server_that_still_has_its_grace(tmp_path):
             group.supervisor().log.flush()
             log = await group.log()
             assert "the last words have not left" in log
-            assert log.count("noria: unlisted.noria.test is not listed: add it to --connect") == 1
+            # One lookup sends several queries, which can fall into different periods and repeat the remark.
+            assert "noria: unlisted.noria.test is not listed: add it to --connect" in log
