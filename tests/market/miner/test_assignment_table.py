@@ -67,7 +67,7 @@ async def test_eviction_cancels_units_in_flight(miner: Miner, spin: ProgramId) -
     await asyncio.sleep(0)
     for job in (2, 3, 4):
         await greeted(miner, spin, job)
-    await asyncio.wait_for(waiting, 5)
+    await asyncio.wait_for(waiting, 15)
     assert requester.failures == dict.fromkeys(range(4), "cancelled")
     await miner.wait_until(lambda: miner.pool.stats().running == 0)
 

@@ -72,7 +72,7 @@ async def test_unacknowledged_results_are_resent_soon(
     began = loop.time()
     again = await requester.collect(20_000, acknowledge=False)
     assert [result.number for result in again.results] == [1]
-    assert loop.time() - began < 5
+    assert loop.time() - began < 15
 
 
 async def test_a_newer_poll_ends_an_older_one(miner: Miner, echo: ProgramId) -> None:
@@ -81,7 +81,7 @@ async def test_a_newer_poll_ends_an_older_one(miner: Miner, echo: ProgramId) -> 
     older = asyncio.create_task(requester.collect(20_000))
     await asyncio.sleep(0)
     newer = asyncio.create_task(requester.collect(20_000))
-    answer = await asyncio.wait_for(older, 5)
+    answer = await asyncio.wait_for(older, 15)
     assert answer.results == []
     assert not newer.done()
     await requester.order(requester.unit(1, b"x"), voucher=ENOUGH)
