@@ -169,10 +169,13 @@ def test_a_stale_step_is_noticed(file: str, right: str, wrong: str) -> None:
     "document", [JOURNEY, DOCS / "internals/architecture.md"], ids=lambda path: path.name
 )
 def test_cited_classes_and_members_exist(document: Path) -> None:
-    known = {name for path in PACKAGE.rglob("*.py") for name in names_in(path)}
+    cited = set(re.findall(r"`([A-Z][a-z][\w.]*)`", read(document)))
+    # Parsing every file would take seconds.
+    definition = re.compile(rf"\n(?:class )?(?:{'|'.join(name.partition('.')[0] for name in cited)})\b")
+    files = [path for path in PACKAGE.rglob("*.py") if definition.search(read(path))]
+    known = {name for path in files for name in names_in(path)}
     known |= names_in(PACKAGE / "_core.pyi")
     known |= {path.stem for path in (REPOSITORY / "contracts").glob("*.vy")}
-    cited = set(re.findall(r"`([A-Z][a-z][\w.]*)`", read(document)))
     assert cited
     assert cited - known == set()
 

@@ -4,6 +4,7 @@ import json
 import signal
 import subprocess
 import time
+from contextlib import chdir
 from pathlib import Path
 from typing import Any
 
@@ -207,12 +208,14 @@ def test_results_of_something_else_are_never_mixed_in(script: Path, tmp_path: Pa
 def long_run(script: Path, tmp_path: Path) -> tuple[list[str], Path]:
     lines = file_with(tmp_path / "in", "".join(f"{n}\n" for n in range(40)))
     output = tmp_path / "out"
-    return [*NORIA, "run", str(script), "-f", "busy", "--map", str(lines), "-o", str(output)], output
+    return ["run", str(script), "-f", "busy", "--map", str(lines), "-o", str(output)], output
 
 
 def interrupt(command: list[str], output: Path, results: int, with_signal: signal.Signals) -> tuple[int, str]:
     """Start a run and send it a signal once it has written `results` results."""
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        [*NORIA, *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+    ) as process:
         deadline = time.monotonic() + LIMIT_SECONDS
         while not output.exists() or output.read_bytes().count(b"\n") < results:
             assert time.monotonic() < deadline
@@ -238,11 +241,11 @@ def test_a_killed_run_resumes_where_it_stopped(long_run: tuple[list[str], Path],
     # Simulate a kill in the middle of a write.
     with output.open("ab") as stream:
         stream.write(b'{"line": 9, "resu')
-    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS)
+    done = noria(*command)
     assert done.returncode == 0, done
     assert f"{finished[0].count(bytes([10]))} done before" in done.stderr
     fresh = tmp_path / "fresh"
-    subprocess.run([*command[:-1], str(fresh)], check=True, capture_output=True, timeout=LIMIT_SECONDS)
+    assert noria(*command[:-1], fresh).returncode == 0
     assert output.read_bytes() == fresh.read_bytes()
     assert [row["line"] for row in rows(fresh.read_text())] == list(range(1, 41))
 
@@ -257,7 +260,7 @@ def test_an_interrupted_run_explains_how_to_resume(long_run: tuple[list[str], Pa
     assert "run the same command again to resume" in err
     there = len(rows(output.read_text()))
     assert 2 <= there < 40
-    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS)
+    done = noria(*command)
     assert done.returncode == 0
     assert f"{there} done before" in done.stderr
     assert [row["line"] for row in rows(output.read_text())] == list(range(1, 41))
@@ -266,13 +269,15 @@ def test_an_interrupted_run_explains_how_to_resume(long_run: tuple[list[str], Pa
 @pytest.mark.long
 def test_two_runs_do_not_write_one_file(long_run: tuple[list[str], Path]) -> None:
     command, output = long_run
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(
+        [*NORIA, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+    ) as process:
         deadline = time.monotonic() + LIMIT_SECONDS
         while not output.exists() or not output.read_bytes():
             assert time.monotonic() < deadline
             time.sleep(0.005)
         process.send_signal(signal.SIGSTOP)  # Or it might end before the second begins.
-        second = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_SECONDS)
+        second = noria(*command)
         process.send_signal(signal.SIGCONT)
         assert_one_line_error(second, 1, "written by another process")
         assert process.wait(timeout=LIMIT_SECONDS) == 0
@@ -301,13 +306,8 @@ def test_mistakes_on_the_command_line_are_reported(
 ) -> None:
     (tmp_path / "in").write_text("1\n")
     (tmp_path / "notes").write_text("my notes\n")
-    done = subprocess.run(
-        [*NORIA, "run", "script.py", *arguments],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=LIMIT_SECONDS,
-    )
+    with chdir(tmp_path):
+        done = noria("run", "script.py", *arguments)
     assert_one_line_error(done, code, *words)
     assert (tmp_path / "in").read_text() == "1\n"
     assert (tmp_path / "notes").read_text() == "my notes\n"

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Mapping
+from contextlib import chdir, suppress
 from pathlib import Path
 
 import pytest
@@ -217,15 +218,8 @@ def test_mistakes_on_the_command_line_are_reported(
     (tmp_path / "data.bin").write_bytes(b"\x89PNG")
     (tmp_path / "module.wat").write_text("(module)")
     (tmp_path / "nothing.wasm").write_bytes(NOTHING)
-    done = subprocess.run(
-        [*NORIA, "run", *arguments],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        stdin=subprocess.DEVNULL,
-        timeout=LIMIT_SECONDS,
-        env={**os.environ, **environment, "COLUMNS": "200"},
-    )
+    with chdir(tmp_path):
+        done = noria("run", *arguments, environment=environment)
     assert_one_line_error(done, code, *words)
 
 
@@ -258,7 +252,10 @@ def test_a_limit_in_seconds_ends_a_program_that_has_fuel(
 
 def children(pid: int) -> list[int]:
     """Processes that any thread of a process has started."""
-    lists = [task.read_text() for task in Path(f"/proc/{pid}/task").glob("*/children")]
+    lists = []
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
+            lists.append((task / "children").read_text())
     return [int(child) for text in lists for child in text.split()]
 
 

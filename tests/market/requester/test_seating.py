@@ -368,6 +368,7 @@ async def test_a_slow_download_costs_no_seat():
             return await super().handle(data, *sender)
 
     async with running_job([FakeMiner(0), SlowLine(1)], local_runs=TruthfulRuns(), choose="lot") as job:
+        job.chain.block_seconds = 1  # The usual 200 blocks a second would make these minutes costly.
         units = job.order(*(b"long %d" % number for number in range(STRIKES_MAX)))
         results = await asyncio.gather(*(unit.future for unit in units))
         assert [len(result.replicas) for result in results] == [2] * STRIKES_MAX
