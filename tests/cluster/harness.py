@@ -14,6 +14,7 @@ from noria.cluster.miner.service import Fleet
 from noria.cluster.tickets import Ticket, TicketStore
 from noria.work.folders import compiled_folder
 from noria.work.workers import UnitFuture, WorkerPool
+from tests.node.free_ports import free_port
 
 PATIENCE = 60.0
 
@@ -59,7 +60,7 @@ class Cluster:
         self._numbers = count(1)
         self.local = self._workers(own.cores if own else 1)
 
-    async def start(self, listen="/ip4/127.0.0.1/tcp/0"):
+    async def start(self, listen):
         self.fleet = Fleet(self.tickets, self.folder / "fleet", self._own, clock=self.clock)
         await self.fleet.start(bytes(range(32)), (listen,))
         self.tickets.publish(self.fleet.addresses)
@@ -104,7 +105,7 @@ async def cluster(folder, own=None):
     """Run a `Cluster`, and end all that it has started."""
     async with AsyncExitStack() as stack:
         made = Cluster(folder, own, stack)
-        await made.start()
+        await made.start(f"/ip4/127.0.0.1/tcp/{free_port()}")
         stack.push_async_callback(lambda: made.fleet.close())
         yield made
 

@@ -19,13 +19,13 @@ from noria.execution.spec.forks import FORKS
 from noria.light.anchors import anchor_epoch
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import stop_nodes
-from noria.node.lasting_ports import listen_on_free_port
 from tests.cli.command import NORIA, file_with, noria
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.compatibility.released_code import COMMIT_5, unpack_release
 from tests.fixtures import require_released
 from tests.native.jails import require_jail
+from tests.node.free_ports import free_port
 from tests.node.networks import assert_no_offences, assert_same_final_history, call, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
@@ -35,12 +35,7 @@ WAIT_SECONDS = 400
 
 def on_free_ports(folder: Path) -> Network:
     network = load_network(folder)
-    with ExitStack() as stack:
-        ports = {
-            str(port): str(stack.enter_context(listen_on_free_port("127.0.0.1")).getsockname()[1])
-            for node in network.nodes
-            for port in (node.p2p_port, node.rpc_port)
-        }
+    ports = {str(port): str(free_port()) for node in network.nodes for port in (node.p2p_port, node.rpc_port)}
     pattern = rf"(?<=[/ ])({'|'.join(ports)})\b"
     for node in network.nodes:
         (network.node_folder(node) / "known-peers").unlink(missing_ok=True)

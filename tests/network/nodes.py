@@ -14,6 +14,7 @@ from typing import Any
 from uuid import uuid4
 
 from tests.network.settings import BASE, wait
+from tests.node.free_ports import free_port
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -117,7 +118,7 @@ async def nodes(count: int) -> AsyncIterator[list[Node]]:
     """Run `count` nodes that bootstrap from the first one, and wait until all gossip with it."""
     running = [Node(number) for number in range(1, count + 1)]
     try:
-        await running[0].start()
+        await running[0].start(f"listen=/ip4/127.0.0.1/tcp/{free_port()}")
         await asyncio.gather(*(node.start(running[0].address) for node in running[1:]))
         for node in running[1:]:
             await gossiping(running[0], node)

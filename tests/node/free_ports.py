@@ -1,12 +1,9 @@
-"""What `test_doctor.py` shares with other tests."""
+"""Ports for servers that start later or restart, and ports that must stay closed."""
 
-from __future__ import annotations
-
-import socket
+from noria.node.lasting_ports import listen_on_free_port
 
 
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """Return a port that no other test gets. The kernel can reuse one from port 0 as soon as it is closed."""
+    with listen_on_free_port("127.0.0.1") as probe:
+        return probe.getsockname()[1]

@@ -10,6 +10,7 @@ import pytest
 
 from noria.execution.accounts import dev_accounts
 from tests.cli.command import READY, assert_one_line_error, file_with, hex_strings, noria, noria_dev, rpc
+from tests.node.free_ports import free_port
 from tests.rpc.console_contracts import CONTRACT, FORWARDER, logging
 
 pytestmark = pytest.mark.slow
@@ -34,7 +35,7 @@ def test_it_prints_accounts_endpoints_and_one_ready_line() -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_it_stops_cleanly_on_a_signal(number: signal.Signals) -> None:
-    with noria_dev() as node:
+    with noria_dev(port=free_port()) as node:
         code, _, errors = node.stop(number)
         assert code == 0
         assert "Traceback" not in errors

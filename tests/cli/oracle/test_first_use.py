@@ -2,7 +2,6 @@
 
 import re
 import signal
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -13,6 +12,7 @@ import pytest
 from noria.oracle.sources.document import build_source
 from noria.oracle.sources.file import write_source
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, noria_dev, rpc
+from tests.node.free_ports import free_port
 from tests.oracle.https import HttpsServer, Reply
 
 REPOSITORY = Path(__file__).parents[3]
@@ -76,11 +76,7 @@ def await_line(process, pattern: str) -> str:
 def test_a_signer_survives_outages_and_restarts_and_keeps_its_api_key(tmp_path, monkeypatch):
     file, options = tmp_path / "price.json", ("--quiet", "--data-dir", tmp_path / "chain")
     with ExitStack() as stack:
-        # This socket never listens. It keeps other tests from getting the port while the node is down.
-        reserved = stack.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        node = stack.enter_context(noria_dev(*options, port=reserved.getsockname()[1]))
+        node = stack.enter_context(noria_dev(*options, port=free_port()))
         api = stack.enter_context(HttpsServer(tmp_path, tls=False))
         monkeypatch.setenv("NORIA_NODE", node.url)
         page = {

@@ -15,6 +15,7 @@ from noria.client.providers.rpc_access import CallFailed, NodeUnreachable, NotAN
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Address, Hash32
 from tests.client.providers.scripted_node import HEADER, NONSENSE, SILENT, Node, Refusal
+from tests.node.free_ports import free_port
 
 WHO = Address(b"\2" * 20)
 RECEIPT = {
@@ -251,10 +252,7 @@ async def test_nonsense_ends_the_connection(node: Node, access: RpcAccess) -> No
 
 
 async def test_an_unreachable_node() -> None:
-    async with serve(Node().handle, "127.0.0.1", 0) as server:
-        [socket] = server.sockets
-        port = socket.getsockname()[1]
-    access = RpcAccess(f"http://127.0.0.1:{port}")
+    access = RpcAccess(f"http://127.0.0.1:{free_port()}")
     with pytest.raises(NodeUnreachable, match="cannot reach a node"):
         await access.start()
     with pytest.raises(ChainAccessError, match="not been started"):

@@ -12,6 +12,7 @@ import pytest
 
 from noria.execution.dev.chain import DevChain
 from noria.rpc import Backend, CannotListen, InvalidRpcConfig, RpcConfig, RpcServer
+from tests.node.free_ports import free_port
 from tests.rpc.conftest import WAIT_SECONDS, Rpc, Serve
 
 EMPTY_ACCOUNT = "0x" + "99" * 20
@@ -373,8 +374,8 @@ async def test_address_that_is_not_ours(serve: Serve) -> None:
 
 
 async def test_port_is_free_after_stop(serve: Serve) -> None:
-    async with serve() as server:
-        port = server.port
+    port = free_port()
+    async with serve(port=port) as server:
         assert server.http_url == f"http://127.0.0.1:{port}"
         assert server.websocket_url == f"ws://127.0.0.1:{port}"
     async with serve(port=port) as again:
