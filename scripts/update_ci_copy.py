@@ -14,7 +14,10 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-BUILDS = {Path(name) for name in (".mypy_cache", ".venv", "build", "target", "src/noria/_core.abi3.so")}
+BUILDS = {
+    Path(name)
+    for name in (".hypothesis", ".mypy_cache", ".venv", "build", "target", "src/noria/_core.abi3.so")
+}
 """These and the bytecode stay in the copy. Everything else that the clone lacks is deleted."""
 BYTES_MAX = 10 << 30
 """Cargo never deletes old builds, so a larger copy starts afresh."""
