@@ -15,6 +15,8 @@ from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible, running_scene
 from tests.work.modules import ECHO
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+TERMS_TICKS = 5
+"""The page keeps a miner's terms for so many ticks."""
 
 
 @pytest.fixture(scope="module")
@@ -42,6 +44,11 @@ def wei(tab, name):
 
 def edit(tab, method, part="result", **fields):
     tab.run(f"tap.edits.{method} = (result, message) => Object.assign({part} ?? {{}}, {json.dumps(fields)})")
+
+
+def tick(tab, count=1):
+    """Advance the page's clock, which by itself ticks only every two seconds."""
+    tab.run("document.dispatchEvent(new Event('visibilitychange'));" * count)
 
 
 def check_chain(tab, scene):
@@ -77,6 +84,7 @@ def check_chain(tab, scene):
     tab.sees("paid work that nodes cannot repeat")
     assert (tab.facts()["Assignment"], tab.facts()["Batch"]) == ("3", batch["root"])
     edit(tab, "noria_getCertificate", certificate=None, batch=batch | {"job": "0"}, state="paid")
+    tick(tab)
     tab.sees("Earned by hosting applications")
 
 
@@ -89,6 +97,7 @@ def check_market(tab, scene):
     assert (wei(tab, "Budget"), wei(tab, "Committed")) == (3 * 10**18, 2**53 + 1)
     for head, sentence in ((8, "limited time to commit"), (9, "waits for its refund")):
         edit(tab, "noria_job", state="closing", head_block=head, refund_block=9)
+        tick(tab)
         tab.sees(sentence)
     for path in (f"block/{job['opened_block']}", f"address/{job['requester']}"):
         tab.open(f"{scene.node}#/{path}")
@@ -101,6 +110,7 @@ def check_market(tab, scene):
     assert any(name.endswith("share") and value.endswith(" NOR") for name, value in tab.facts().items())
     for final, sentence in (("0x0", "not final yet"), (hex(job["opened_block"]), "can no longer be undone")):
         edit(tab, "eth_getBlockByNumber", number=final)
+        tick(tab)
         tab.sees(sentence)
     tab.run("delete tap.edits.eth_getBlockByNumber")
     tab.open(f"{scene.node}#/network")
@@ -126,8 +136,10 @@ def check_feeds_and_children(tab, scene):
     challenge = {"batch": 1, "index": 0, "challenger": signer, "depositWei": "1", "answerBy": 1}
     for overdue, sentence in ((False, "must answer 1 challenge"), (True, "not answered a challenge in time")):
         edit(tab, "noria_getChild", openChallenges=1, challenges=[challenge | {"overdue": overdue}])
+        tick(tab)
         tab.sees(sentence)
     edit(tab, "noria_getChild", operator=None)
+    tick(tab)
     tab.sees(f"noria child leave 1 --node '{scene.node}'")
 
 
@@ -164,8 +176,10 @@ def check_averages_and_missed_votes(tab, scene):
     assert [wei(tab, name) for name in ("Today", "Daily average", "Last 4 days")] == [17, 200, 428]
     assert "missed" not in tab.text()
     edit(tab, "noria_minerTerms", missedVotes=3)
+    tick(tab, TERMS_TICKS)
     tab.until("document.querySelector('main').innerText.includes('missed 3 votes in a row')")
     edit(tab, "noria_minerTerms", missedVotes=0)
+    tick(tab, TERMS_TICKS)
     tab.sees("The miner votes again.")
 
 
@@ -184,6 +198,7 @@ def check_a_slashed_founder(tab, scene):
     assert not any(advice in tab.text() for advice in ("clock", "Compare its price"))
     # A miner that has left has no terms, but still has money.
     edit(tab, "noria_minerTerms", "message", result=None)
+    tick(tab, TERMS_TICKS)
     tab.until("!document.querySelector('main').innerText.includes('Blocks and votes')")
     assert {"Balance", "Address"} <= tab.facts().keys()
     edit(tab, "noria_status", rehearsal="demo is a rehearsal")
@@ -268,6 +283,7 @@ def check_a_waiting_job(tab, scene):
     assert ["another" in row["State"] for row in tab.table("Jobs from this machine")] == [True, False]
     assert [row["Failed"] for row in tab.table("Jobs from this machine")] == ["3", "0"]
     waiting_job(scene.user.home / "jobs.sqlite", 1)
+    tick(tab)
     tab.sees("Show 1 new job")
     assert len(tab.table("Jobs from this machine")) == 2
     tab.choose("Show 1 new job")
