@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from noria.hosting.http_messages import HttpError, HttpRequest, HttpResponse, parse_response
 from noria.hosting.messages import RESPONSE_BYTES_MAX
+from tests.cases import CASES
 
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
@@ -113,7 +114,7 @@ FRAGMENTS = st.sampled_from(
 
 
 @pytest.mark.long
-@settings(max_examples=1_000)
+@settings(max_examples=300 * CASES)
 @given(st.lists(FRAGMENTS | st.binary(max_size=3), max_size=12), st.sampled_from(["GET", "HEAD"]))
 def test_any_output_is_refused_or_safe_to_send(fragments, method):
     try:

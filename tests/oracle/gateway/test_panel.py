@@ -224,8 +224,9 @@ async def test_equal_requests_spoil_the_later_tries_of_a_slow_call(story):
         assert f"request {first.id}: fetches came only before its result" in it.log[-1]
 
 
+@pytest.mark.parametrize("count", [25, pytest.param(100, marks=pytest.mark.soak)])
 @virtual
-async def test_with_the_main_networks_block_times_a_slow_function_answers_all_of_100_equal_requests(story):
+async def test_with_the_main_networks_block_times_a_slow_function_answers_all_equal_requests(story, count):
     async with story(older_reporters=1) as it:
         net, lottery = it.net, random.Random(1)
         it.api.seconds = 7
@@ -239,13 +240,13 @@ async def test_with_the_main_networks_block_times_a_slow_function_answers_all_of
             await asyncio.sleep(0.01)
 
         net.blocks = next_block
-        for _ in range(100):
+        for _ in range(count):
             await net.send(calls.ask_call(SOURCE.name, FLIGHT, 0), NOR)
         while await views.read_open_requests(net.access):
             await next_block()
         answers = {each.id: each.answer for each in await net.events(Answered)}
-        assert answers == {number: SIGNATURE.result.encode((True, number)) for number in range(1, 101)}
-        assert (it.api.calls, await it.earned()) == (100, 100 * FEE_WEI)
+        assert answers == {number: SIGNATURE.result.encode((True, number)) for number in range(1, count + 1)}
+        assert (it.api.calls, await it.earned()) == (count, count * FEE_WEI)
 
 
 @virtual

@@ -14,7 +14,7 @@ from noria.bindings.transactions import sign_transaction
 from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle import observer, observer_sandbox
 from noria.oracle.computations import reporting
-from noria.oracle.fetching import fetcher, resolver
+from noria.oracle.fetching import addresses, fetcher, resolver
 from noria.oracle.fetching.connections import Connection, Response
 from noria.oracle.fetching.page import FetchError, Page, Priority
 from noria.oracle.hub import calls, views
@@ -65,6 +65,7 @@ class Web:
 
         monkeypatch.setattr(resolver, "threading", SimpleNamespace(Thread=thread))
         monkeypatch.setattr(fetcher, "interface_addresses", tuple)
+        monkeypatch.setattr(addresses, "interface_subnets", tuple)
         monkeypatch.setattr(Connection, "exchange", exchange)
         self._fetcher = fetcher.Fetcher(lookup=self._lookup, connect=self._connect, **options)
 
