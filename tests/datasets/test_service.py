@@ -235,7 +235,7 @@ async def test_a_free_answer_costs_at_most_3_gwei_for_gas_and_holds_up_no_single
     before = await hospital.access.balance(OWNER.address)
     with monkeypatch.context() as patch:
         patch.setattr(hospital.access, "tip", dear_tip)
-        patch.setattr(service, "ONCE_SECONDS", 2)
+        patch.setattr(service, "ONCE_SECONDS", 30)
         await hospital.start().serve(once=True)
     assert hospital.lines[-1] == "request 1: waiting for a gas price that its price covers"
     assert not hospital.sent

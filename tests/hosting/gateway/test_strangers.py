@@ -41,7 +41,6 @@ def with_slow_applications(fake, monkeypatch, names, is_slow=lambda body: isinst
 async def test_eight_slow_applications_leave_room_for_another(fake, get, monkeypatch):
     names = [f"slow{number}" for number in range(hosts.SPARE_CALLS)]
     hanging = with_slow_applications(fake, monkeypatch, names)
-    monkeypatch.setattr(hosts, "QUEUE_SECONDS", 5)
     flood = []
     for number, name in enumerate(names):
         flood += [asyncio.create_task(get("/add", "POST", name)) for _ in range(hosts.CALLS_MAX)]

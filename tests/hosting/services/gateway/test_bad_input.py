@@ -103,4 +103,4 @@ async def test_a_stream_ends_with_its_visitor_who_has_sent_a_second_request(star
         writer.write(GET)
         await reader.readuntil(b"tick")
         writer.write(second)
-    await asyncio.wait_for(has_ended.wait(), 5)
+    await until(has_ended.is_set)

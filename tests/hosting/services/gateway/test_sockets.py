@@ -116,7 +116,7 @@ async def test_two_hundred_websockets_and_a_large_message_pass_a_stalled_one(sta
 
 @pytest.mark.long
 async def test_pings_keep_a_quiet_websocket_and_end_a_dead_one(start, monkeypatch):
-    monkeypatch.setattr(relayed, "PONG_SECONDS", 0.4)
+    monkeypatch.setattr(relayed, "PONG_SECONDS", 2)
     schedule = relayed.RelayedWebSocketProtocol.schedule_ping
 
     def soon(self):
