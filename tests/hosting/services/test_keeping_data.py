@@ -22,8 +22,7 @@ from tests.hosting.services.host.group import NAME, service_group
 from tests.hosting.services.jail.folders import EMPTY, Store
 
 
-async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path, monkeypatch):
-    monkeypatch.setattr(working, "sync_data", lambda _: None)
+async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path):
     lease, first, late, *failed = (bytes([number]) * 32 for number in range(4 + working.PENDING_MAX))
     update = Update(1, bytes(32), is_native=True).encode()
     replica = Mock(keep=AsyncMock(), versions=(), roots=Roots(state=late, update=update))

@@ -5,7 +5,6 @@ from textwrap import dedent
 
 import pytest
 
-from noria.hosting.services.jail import data
 from noria.hosting.services.jail.server import ServerJail
 from noria.hosting.services.settings import ServiceSettings
 from noria.native.jail.view import View
@@ -64,13 +63,6 @@ class Service:
         started = await self.shell(script)
         assert await started.wait() == 0, started.output
         return started.output[1].decode()
-
-
-@pytest.fixture
-def no_flush(monkeypatch):
-    """Flushing a whole disk would wait for the other tests' files."""
-    monkeypatch.setattr(data, "sync_data", lambda _: None)
-    monkeypatch.setattr(data, "sync_folder", lambda _: None)
 
 
 @pytest.fixture

@@ -29,10 +29,7 @@ from noria.work.files.manifest import Entry
 from noria.work.units.ids import blob_id
 from tests.hosting.services.jail.folders import EMPTY, Store, described
 
-pytestmark = [
-    pytest.mark.usefixtures("no_flush"),
-    pytest.mark.skipif(sys.platform != "linux", reason="services run on Linux"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="services run on Linux")
 LONG_AGO = 10**18 + 123
 FOLDER = ["folder", None, 0]
 

@@ -19,10 +19,7 @@ from noria.hosting.state import removal
 from noria.hosting.version import CHUNK_BYTES
 from tests.hosting.services.jail.folders import EMPTY, Store, content, described
 
-pytestmark = [
-    pytest.mark.usefixtures("no_flush"),
-    pytest.mark.skipif(sys.platform != "linux", reason="services run on Linux"),
-]
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="services run on Linux")
 DATABASE = b"SQLite format 3\0"
 
 paths = st.lists(st.sampled_from(["a", "a-wal", "tmp", "é\n"]), min_size=1, max_size=3).map("/".join)

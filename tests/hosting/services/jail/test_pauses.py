@@ -28,7 +28,6 @@ for turn in itertools.count(1):
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("no_flush")
 @pytest.mark.parametrize("mode", ["delete", "wal"])
 async def test_each_copy_of_a_busy_database_is_sound_and_has_all_commits(
     service, tmp_path, mode, monkeypatch

@@ -1,0 +1,1 @@
+from tests.flushes import no_database_flushes as no_database_flushes
