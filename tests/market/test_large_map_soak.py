@@ -28,7 +28,7 @@ ITEM_MIB = {"generator": 4, "files": 32}
 """An argument of 4 MiB is small enough for a receipt with weight."""
 
 PROGRAM = """
-import json, os, resource, sys, zlib
+import json, os, sys, zlib
 from pathlib import Path
 
 import noria
@@ -56,7 +56,7 @@ else:
 limits = {"time_limit": "1m"} if tier == "NativeExecutor" else {"linger": 0}
 with getattr(noria, tier)(budget="500 NOR", replicas=1, progress=False, **limits) as executor:
     results = list(executor.map(checksum, items, **options))
-print(json.dumps([results == expected, len(results), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss]))
+print(json.dumps([results == expected, len(results), Path("/proc/self/status").read_text()]))
 """
 
 
@@ -97,9 +97,11 @@ def test_a_map_over_many_quotas_finishes_in_bounded_memory(user, tier, source, q
         timeout=SECONDS,
     )
     assert done.returncode == 0, done.stderr
-    is_right, results, client_kib = json.loads(done.stdout)
-    status = Path(f"/proc/{running(user.network, user.network.nodes[0])}/status").read_text()
-    node_kib = int(re.search(r"VmHWM:\s*(\d+)", status)[1])
+    is_right, results, client_status = json.loads(done.stdout)
+    node_status = Path(f"/proc/{running(user.network, user.network.nodes[0])}/status").read_text()
+    client_kib, node_kib = (
+        int(re.search(r"VmHWM:\s*(\d+)", each)[1]) for each in (client_status, node_status)
+    )
     print(f"\n{time.monotonic() - began:.0f} s; at most {client_kib >> 10} MiB in the client", end="")
     print(f" and {node_kib >> 10} MiB in the node\n{done.stderr}")
     assert (is_right, results) == (True, count)
