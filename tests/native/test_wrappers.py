@@ -140,10 +140,10 @@ EDITS = {
 @needs_numba
 @pytest.mark.long
 def test_real_wrappers_run_and_resume_until_they_are_edited(script):
-    script(SWEEP, "first")
-    script("\n    # This moves every line." + SWEEP, "again")
+    script(SWEEP, "first", is_forked=False)
+    script("\n    # This moves every line." + SWEEP, "again", is_forked=False)
     for old, new in EDITS.items():
-        script(SWEEP.replace(old, new), "edited")
+        script(SWEEP.replace(old, new), "edited", is_forked=False)
 
 
 @needs_numba
@@ -163,7 +163,7 @@ def test_a_wrapper_does_not_name_the_folders_of_its_file(script):
         for function in (lambda: kernels.square, lambda: kernels.twice, lambda: kernels.copy):
             assert os.getcwd().encode() not in payload(function)
     """
-    script(text, kernels=kernels)
+    script(text, kernels=kernels, is_forked=False)
 
 
 @needs_numba
@@ -188,4 +188,4 @@ def test_a_global_that_has_changed_since_the_compilation_warns(script):
         SCALE, IS_ON = 1, False
         with pytest.warns(noria.SandboxWarning, match="IS_ON has changed"): payload(scaled)
     """
-    script(text)
+    script(text, is_forked=False)
