@@ -41,7 +41,8 @@ def check(module: Module, away: GuestServer | LocalExecutor, folder: Path) -> No
 
 
 @settings(
-    max_examples=50 * CASES, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
+    max_examples=25 if CASES == 1 else 50 * CASES,
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
 )
 @given(modules())
 @pytest.mark.long

@@ -23,6 +23,7 @@ from noria.work.capture.scripts import read_script
 from noria.work.functions import SCIENCE, capture, decode_result
 from noria.work.results.notices import SandboxWarning
 from noria.work.science_patches.intent import marks
+from tests.cases import CASES
 from tests.client.runtime import python_runtime
 from tests.science.units import FUEL_LIMIT, load, run
 
@@ -388,7 +389,8 @@ def test_a_script_is_edited(outcome, tmp_path):
 @pytest.mark.long
 def test_edits_keep_the_syntax_and_lines_of_the_standard_library():
     changed = 0
-    for path in sorted(Path(inspect.getfile(random)).parent.glob("[a-f]*.py")):
+    paths = sorted(Path(inspect.getfile(random)).parent.glob("[a-f]*.py"))
+    for path in paths[::3] if CASES == 1 else paths:
         text = path.read_text("utf-8")
         changed += (new := edited(text, frozenset(SHARED))) != text
         with warnings.catch_warnings(action="ignore"):

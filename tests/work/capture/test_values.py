@@ -1,7 +1,6 @@
 import collections
 import datetime
 import enum
-import gc
 import inspect
 import math
 import struct
@@ -17,6 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from noria.primitives.concurrency.collector import collector_paused
 from noria.work.capture import values
 from noria.work.capture.values import MalformedValue, UnencodableValue, decode, encode
 from tests.growth import Stopwatch, least_seconds
@@ -487,6 +487,8 @@ def test_colliding_keys_cost_no_more_than_others() -> None:
 @pytest.mark.long
 def test_few_bytes_never_become_many() -> None:
     nested = b"\x01l\x80\x80\x80\x01" + b"S\x00" * (1 << 21)
-    gc.collect()
-    with pytest.raises(MalformedValue, match=f"more than {values.MAX_CONTAINERS} containers"):
+    with (
+        collector_paused(),
+        pytest.raises(MalformedValue, match=f"more than {values.MAX_CONTAINERS} containers"),
+    ):
         decode(nested)
