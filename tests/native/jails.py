@@ -12,6 +12,7 @@ from textwrap import dedent
 import pytest
 
 from noria.native.calls import Call
+from noria.native.jail.exchange import Exchange
 from noria.native.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
 from noria.native.outputs import split_output, spooled
 from noria.work.units.receipts import Status
@@ -33,6 +34,24 @@ def require_jail() -> None:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(problem)
 
 
+UNTIL_BILLED = "until [ -e ~/billed ]; do sleep 0.05; done"
+
+
+def announce_billing(monkeypatch, milliseconds: int) -> None:
+    """End a script's `UNTIL_BILLED` once the node has counted this time.
+
+    A sleep would not do, because a busy node starts its clock later than the call.
+    """
+    check_time = Exchange.check_time
+
+    def announcing(exchange):
+        check_time(exchange)
+        if exchange.is_running and exchange.milliseconds >= milliseconds:
+            (exchange._jail.folder / "home" / "billed").touch()
+
+    monkeypatch.setattr(Exchange, "check_time", announcing)
+
+
 KIT_SOURCE = """
 def main(rest):
     names = {"__name__": "call"}
@@ -48,6 +67,7 @@ class Bench:
         require_jail()
         self.folder = folder
         self.spool = folder / "spool"
+        settings.setdefault("niceness", 0)  # Calls would starve beside the other tests.
         self.machine = Machine(MachineSettings(folder, 2, 4 << 30, storage_bytes, **settings), installer)
 
     def start(self, script: str, *, is_python=False, files=None, owner=0, requester="", **limits) -> Run:

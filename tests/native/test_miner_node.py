@@ -18,14 +18,16 @@ from noria.node.view import NodeView
 from noria.primitives.types import NOR
 from tests.market.miner.world import declined
 from tests.native.hired_node import USER, a_node, hire
-from tests.native.jails import require_jail
+from tests.native.jails import UNTIL_BILLED, announce_billing, require_jail
 from tests.native.miner_world import call
 from tests.node.services.market_nodes import PRICE, blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
 
 
-async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_s_call_ends(tmp_path):
+async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_s_call_ends(
+    tmp_path, monkeypatch
+):
     require_jail()
     async with asyncio.timeout(200), a_node(tmp_path) as (node, miner, offer):
         access, view, founder = node.access, NodeView(node), TransactionSender(node.access, miner.key)
@@ -35,7 +37,8 @@ async def test_a_member_s_call_is_paid_and_earns_weight_and_an_expelled_account_
         boss = await hire(node, miner)
         job = boss.job
 
-        script = "sleep 0.3; echo frame > new; echo done"
+        announce_billing(monkeypatch, 300)
+        script = f"{UNTIL_BILLED}; echo frame > new; echo done"
         small = {"memory_bytes": 256 << 20, "seconds": 600}
         await boss.order(call(boss, 0, command=("sh", "-c", script), **small), voucher=10 * NOR)
         await boss.collect_all(1, seconds=60)

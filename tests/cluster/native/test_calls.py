@@ -23,7 +23,7 @@ from noria.work.units.receipts import Status
 from tests.cluster.harness import result_of, until
 from tests.cluster.native.child_processes import children_of
 from tests.cluster.native.world import FEATURES, GIB, PYTHON, Scripted, a_call, a_world, returned
-from tests.native.jails import Bench
+from tests.native.jails import UNTIL_BILLED, Bench, announce_billing
 
 pytestmark = pytest.mark.slow
 
@@ -113,7 +113,7 @@ async def test_a_lost_attempt_leaves_no_time_and_no_bytes_in_the_result(world):
     [
         ("kill $$", {}),
         ("has_succeeded = False", {"python": PYTHON}),
-        ("trap 'echo partial; exit 0' TERM; sleep 0.02; kill $$", {}),
+        (f"{UNTIL_BILLED}; trap 'echo partial; exit 0' TERM; kill $$", {}),
     ],
 )
 async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world, monkeypatch, script, fields):
@@ -127,7 +127,9 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
     monkeypatch.setattr(runner, "follow", note_end)
     monkeypatch.setattr(runner, "HOLD_SECONDS", 100)
     monkeypatch.setattr(runner, "HOLD_SHARE", 10_000)
+    monkeypatch.setattr(runner, "CHILDREN_HOLD_SECONDS", 0)
     first = await world.add_agent()
+    announce_billing(monkeypatch, 20)
     run = world.start(script, **fields)
     await until(lambda: ends)
     await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))

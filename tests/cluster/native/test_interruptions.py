@@ -19,13 +19,12 @@ from tests.cluster.native.child_processes import children_of
 from tests.cluster.native.world import PYTHON, Scripted, a_call, returned
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
-HANDLER = "trap 'echo partial; exit 0' TERM; sleep 0.6; echo begun >&2; sleep 100 & wait"
-CARELESS = "sh -c 'sleep 0.6; echo begun >&2; exec sleep 100'; echo partial"
+HANDLER = "trap 'echo partial; exit 0' TERM; echo begun >&2; sleep 100 & wait"
+CARELESS = "sh -c 'echo begun >&2; exec sleep 100'; echo partial"
 PYTHON_HANDLER = """
 import signal, sys, time
 stops = []
 signal.signal(signal.SIGTERM, lambda *_: stops.append(1))
-time.sleep(0.6)
 print("begun", file=sys.stderr, flush=True)
 while not stops:
     time.sleep(0.01)
@@ -53,7 +52,13 @@ async def test_a_success_is_discarded_if_the_sigterm_reaches_the_call_before_its
     world, monkeypatch, script, fields, depth
 ):
     ends = []
+    looks = []
     follow = runner.follow
+    look_for_handlers = exchange.Exchange.look_for_handlers
+
+    def note_look(running):
+        look_for_handlers(running)
+        looks.append(running.has_children if script == CARELESS else running.catches_sigterm)
 
     async def note_end(*arguments):
         ends.append(await follow(*arguments))
@@ -64,8 +69,9 @@ async def test_a_success_is_discarded_if_the_sigterm_reaches_the_call_before_its
     monkeypatch.setattr(runner, "HOLD_SHARE", 0)
     monkeypatch.setattr(runner, "CHILDREN_HOLD_SECONDS", 100 if script == CARELESS else 0)
     first = await world.add_agent()
+    monkeypatch.setattr(exchange.Exchange, "look_for_handlers", note_look)
     run = world.start(script, **fields)
-    await until(run.log)
+    await until(lambda: run.log() and any(looks))
     process = jails_worker()
     for _ in range(depth):
         [process] = children_of(process)
@@ -96,6 +102,8 @@ async def test_a_suspension_brings_the_checkpoint_signal_no_nearer(world):
     run = world.start(script, checkpoint="state", seconds=60, signal="USR1", signal_seconds=57)
     await until(run.log)
     worker = jails_worker()
+    # The worker notices only a suspension that begins while it waits.
+    await until(lambda: "(sleeping)" in Path(f"/proc/{worker}/status").read_text())
     os.kill(worker, signal.SIGSTOP)
     await asyncio.sleep(3)
     os.kill(worker, signal.SIGCONT)

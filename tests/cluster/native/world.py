@@ -89,7 +89,7 @@ class World:
         if runner is None:
             require_jail()
             settings = MachineSettings(
-                self.folder / f"jails-{next(self._numbers)}", 2, 4 * GIB, GIB, gpus=devices
+                self.folder / f"jails-{next(self._numbers)}", 2, 4 * GIB, GIB, gpus=devices, niceness=0
             )
             runner = self._stack.enter_context(closing(NativeRunner(settings, GIB)))
         agent = await self.cluster.add_agent(runners={NATIVE: runner}, **{"features": FEATURES} | fields)

@@ -61,7 +61,7 @@ def _serve(pins: Sequence[str]) -> None:
     policy = ConnectionPolicy.parse(pins)
     connect = tuple(map(str, parse_destinations(pin.partition("=")[0] for pin in pins)))
     with tempfile.TemporaryDirectory() as folder:
-        bench = Bench(Path(folder), connections=policy, niceness=0)
+        bench = Bench(Path(folder), connections=policy)
         with closing(bench.machine):
             for line in sys.stdin:
                 script, is_python = json.loads(line)

@@ -86,10 +86,7 @@ def test_a_call_has_no_privileges_and_writes_only_to_its_scratch_space(bench):
     assert writable.split() == ["/job", "/tmp", "/dev/shm", "/.home"]
     assert bench.stdout("unshare --user true || echo refused") == "refused\n"
     assert bench.stdout("kill -9 1; kill -INT 1; head -c 0 /proc/1/mem || echo refused") == "refused\n"
-    assert bench.stdout("cat /proc/self/oom_score_adj; nice").split() == [
-        "1000",
-        str(min(19, os.nice(0) + 10)),
-    ]
+    assert bench.stdout("cat /proc/self/oom_score_adj") == "1000\n"
     bench.stdout("touch ~/mine")
     (mine,) = bench.folder.glob("jails/*/home/mine")
     assert mine.stat().st_uid == (os.geteuid() or 65534)
@@ -197,6 +194,7 @@ def test_a_jail_that_does_not_start_names_the_remedy(words, remedy, tmp_path, mo
 
 
 def test_a_call_and_its_session_get_the_machines_niceness(tmp_path):
+    assert MachineSettings(tmp_path, 1, 1 << 30, 1 << 30).niceness == 10
     script = "while grep -sqv 'nice 1$' /proc/self/autogroup; do sleep 0.05; done; nice"
     bench = Bench(tmp_path, niceness=1)
     try:
