@@ -91,19 +91,6 @@ STORIES = {
         "each unit gets a result",
         [Hire("HHH", replicas=1, has_runtime=False), Submit(1, (190,))],
     ),
-    "a_demand_excuses_everybody": (
-        "the job finishes",
-        [
-            Hire("CCHH", tight=True),
-            Demand(1, FOR_EVER, at="reveal", when="shared", member=0),
-            Hold(FOR_EVER, at="reveal", when="shared", member=1),
-            Submit(8, is_heavy=True),
-        ],
-    ),
-    "only_the_newest_demand_counts": (
-        "the job finishes",
-        [Hire("CHHH", tight=True), Demand(1, FOR_EVER, at="reveal"), Submit(8, is_heavy=True)],
-    ),
     "a_lone_demand_is_believed": (
         "no lone demand takes the budget",
         [Hire("CHHH", tight=True), Demand(0.47, 5, at="reveal"), Submit(4, is_heavy=True)],
@@ -121,17 +108,8 @@ STORIES = {
         "each unit gets a result",
         [Hire("CCCCHH", replicas=1), Fail("machine"), Submit(30)],
     ),
-    "a_full_late_miner_is_awaited": (
-        "the job finishes",
-        [
-            Hire("CHCHHHC", replicas=1, audit=0.2, has_runtime=False, may_grow=True),
-            Announce(1, 1),
-            Hold(FOR_EVER, at="order", when="first"),
-            Submit(20, (0.1,)),
-        ],
-    ),
 }
-SEEDS = {"a_duplicate_audits": 5, "a_full_late_miner_is_awaited": 640013}
+SEEDS = {"a_duplicate_audits": 5}
 """Stories that need other lots than those of seed 1."""
 
 

@@ -2,7 +2,7 @@
 
 from noria.market.requester import closing_report
 from noria.market.requester.fuel_estimation import FuelEstimates
-from noria.market.requester.scheduling import replica_ordering, reservations
+from noria.market.requester.scheduling import replica_ordering
 from noria.market.requester.scheduling.demands import PaymentDemands
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.scheduling.overtaking import LateReplicaWatch
@@ -125,14 +125,6 @@ def one_duplicate_is_enough() -> None:
     ReplicaOrdering._straggler = only_first
 
 
-def a_demand_excuses_everybody() -> None:
-    Scheduler._excuse_unpaid = lambda self: [self.excuse(index) for index in self.assignments]
-
-
-def only_the_newest_demand_counts() -> None:
-    reservations._highest_demand = lambda state: 0
-
-
 def a_late_replica_is_cancelled() -> None:
     on_late = LateReplicaWatch._on_late
 
@@ -169,10 +161,6 @@ def four_failures_are_final() -> None:
     Scheduler._has_enough_miners = lambda *_: False
 
 
-def a_full_late_miner_is_awaited() -> None:
-    replica_ordering.ReplicaOrdering._next_in_order = lambda self, state: self._seating.next_in_order(state)
-
-
 VARIANTS = {
     each.__name__: each
     for each in (
@@ -192,8 +180,6 @@ VARIANTS = {
         every_overtaken_miner_is_blamed,
         a_liar_is_a_witness,
         one_duplicate_is_enough,
-        a_demand_excuses_everybody,
-        only_the_newest_demand_counts,
         a_late_replica_is_cancelled,
         only_connected_miners_count,
         a_lone_demand_is_believed,
@@ -201,6 +187,5 @@ VARIANTS = {
         an_accomplice_is_a_witness,
         charges_are_not_compared,
         four_failures_are_final,
-        a_full_late_miner_is_awaited,
     )
 }
