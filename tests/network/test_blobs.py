@@ -67,8 +67,8 @@ class BlobFolder:
         return file
 
 
-def settings(**changes: object) -> TransportConfig:
-    return replace(config(**changes), protocols=(replace(PROTOCOL, timeout_seconds=2.0),))
+def settings(timeout_seconds: float = PROTOCOL.timeout_seconds, **changes: object) -> TransportConfig:
+    return replace(config(**changes), protocols=(replace(PROTOCOL, timeout_seconds=timeout_seconds),))
 
 
 class DishonestServer:
@@ -272,7 +272,7 @@ async def test_a_peer_that_hangs_delays_and_does_not_hinder(tmp_path: Path) -> N
             await asyncio.Event().wait()
         return await server.answer(request)
 
-    async with connected(settings(), settings(), settings()) as nodes:
+    async with connected(settings(2.0), settings(2.0), settings()) as nodes:
         nodes[1].serve(PROTOCOL.name, hang)
         nodes[2].serve(PROTOCOL.name, server.answer)
         assert await fetched(tmp_path, data, tuple(nodes)) == data

@@ -167,12 +167,12 @@ async def test_a_message_beyond_the_topic_s_size_counts_as_invalid() -> None:
 
 @pytest.mark.long
 async def test_a_validator_may_take_its_time_and_no_more() -> None:
-    slow = asyncio.Event()
+    slow = asyncio.get_running_loop().create_future()
     heard: list[bytes] = []
 
     async def validate(message: Message) -> Verdict:
         if message.data == b"slow":
-            await slow.wait()
+            await slow
         if message.data == b"broken":
             raise ValueError(message.data)
         return Verdict.ACCEPT
@@ -180,6 +180,11 @@ async def test_a_validator_may_take_its_time_and_no_more() -> None:
     def listen(message: Message) -> Verdict:
         heard.append(message.data)
         return Verdict.ACCEPT
+
+    def given_up() -> int:
+        # The swarm has the same limit as the validator, and either can reach it first.
+        counts = validating.statistics()
+        return counts["messages_ignored"] + counts["messages_expired"]
 
     settings = config(validation_seconds=2.0)
     async with connected(settings, config(), config()) as (validating, author, listener):
@@ -189,7 +194,7 @@ async def test_a_validator_may_take_its_time_and_no_more() -> None:
         await subscriptions_known(validating, author, listener)
         for text in (b"slow", b"broken"):
             await publish_until_heard(author, "blocks", text)
-        await eventually(lambda: validating.statistics()["messages_ignored"] == 2)
+        await eventually(lambda: slow.cancelled() and given_up() == 2)
         # The duplicate cache still holds the first message, so test the path with a new one.
         await publish_until_heard(author, "blocks", b"quick")
         await eventually(lambda: heard == [b"quick"])

@@ -12,7 +12,7 @@ import pytest
 
 from noria.execution.spec.chain_spec import dev_spec
 from noria.network.blobs import PROTOCOL, REQUEST, BlobKind, BlobName, BlobServer
-from noria.network.transport import Request, Transport
+from noria.network.transport import Request, TransportProtocol
 from noria.node.config import NodeConfig
 from noria.node.full import FullNode
 from noria.node.programs.files import ProgramFiles, ProgramsMissing, fetch_programs, find_programs
@@ -20,12 +20,14 @@ from noria.work.runtimes.errors import RuntimeMissing
 from noria.work.runtimes.local import installed
 from noria.work.units.ids import ProgramId, program_id
 from tests.chain.harness import PROGRAM, Network
+from tests.network.memory import MemoryNetwork
 from tests.network.settings import config, connected, eventually
+from tests.virtual_time import run_virtually
 from tests.work.modules import SPIN
 
 MODULE = bytes(range(251)) * 4_000
 """A module of four pieces. It does not have to be valid WebAssembly."""
-SETTINGS = replace(config(), protocols=(replace(PROTOCOL, timeout_seconds=5.0),))
+SETTINGS = replace(config(), protocols=(PROTOCOL,))
 
 
 def shelf(folder: Path, data: bytes = MODULE) -> dict[ProgramId, Path]:
@@ -34,7 +36,7 @@ def shelf(folder: Path, data: bytes = MODULE) -> dict[ProgramId, Path]:
     return {program_id(data): path}
 
 
-def serve(node: Transport, programs: dict[ProgramId, Path]) -> BlobServer:
+def serve(node: TransportProtocol, programs: dict[ProgramId, Path]) -> BlobServer:
     server = BlobServer(ProgramFiles(programs))
     node.serve(PROTOCOL.name, server.answer)
     return server
@@ -51,8 +53,7 @@ async def test_a_missing_program_comes_from_a_peer_that_has_it(tmp_path: Path) -
             server.close()
 
 
-@pytest.mark.long
-async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
+def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
     asked: list[int] = []
     broken = True
 
@@ -67,7 +68,11 @@ async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
 
         return answer
 
-    async with connected(SETTINGS, SETTINGS) as (reader, full):
+    async def story() -> None:
+        nonlocal broken
+        network = MemoryNetwork([], [PROTOCOL])
+        reader = network.connect("reader")
+        full = network.connect("full")
         server = BlobServer(ProgramFiles(shelf(tmp_path)))
         full.serve(PROTOCOL.name, flaky(server))  # type: ignore[arg-type]
         with pytest.raises(ProgramsMissing, match=r"on this machine, and peers have not sent it \(.+\)"):
@@ -78,6 +83,8 @@ async def test_what_has_come_is_not_fetched_again(tmp_path: Path) -> None:
         await fetch_programs(reader, [program_id(MODULE)], tmp_path)
         assert set(asked) == {3}
         server.close()
+
+    run_virtually(story())
 
 
 async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tmp_path: Path) -> None:
@@ -106,16 +113,18 @@ async def test_a_program_with_changed_bytes_is_refused_and_the_true_one_taken(tm
         server.close()
 
 
-@pytest.mark.long
-async def test_an_unavailable_program_gives_an_error_with_a_remedy(tmp_path: Path) -> None:
-    async with connected(SETTINGS, SETTINGS) as (reader, empty):
-        server = serve(empty, {})
-        with pytest.raises(ProgramsMissing, match=r"not here.*pass its folder with --programs"):
-            await fetch_programs(reader, [program_id(MODULE)], tmp_path, idle_seconds=0.5)
-        server.close()
-    async with connected(SETTINGS) as (alone,):
+def test_an_unavailable_program_gives_an_error_with_a_remedy(tmp_path: Path) -> None:
+    async def story() -> None:
+        network = MemoryNetwork([], [PROTOCOL])
+        reader = network.connect("reader")
         with pytest.raises(ProgramsMissing, match="no peer is connected"):
-            await fetch_programs(alone, [program_id(MODULE)], tmp_path, idle_seconds=0.2)
+            await fetch_programs(reader, [program_id(MODULE)], tmp_path)
+        server = serve(network.connect("empty"), {})
+        with pytest.raises(ProgramsMissing, match=r"not here.*pass its folder with --programs"):
+            await fetch_programs(reader, [program_id(MODULE)], tmp_path)
+        server.close()
+
+    run_virtually(story())
 
 
 async def test_a_folder_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
