@@ -13,12 +13,15 @@ from noria.node.config import NodeConfig
 from tests.chain.harness import Network
 from tests.node.served import solo_miner
 
+LARGE_GRANT = 10**9
+"""A solo miner has no archive, so it loses each slot that draws its work. With this grant, few slots do."""
 
-def specified(folder: Path, genesis_seconds: int) -> NodeConfig:
+
+def specified(folder: Path, genesis_seconds: int, grant: int = LARGE_GRANT) -> NodeConfig:
     """The configuration for the only running miner of a new chain."""
     folder.mkdir()
     spec = folder / "chain.json"
-    spec.write_bytes(Network(folder, 1, genesis_seconds=genesis_seconds).spec.to_json())
+    spec.write_bytes(Network(folder, 1, grant=grant, genesis_seconds=genesis_seconds).spec.to_json())
     return solo_miner(folder, folder / "node", spec=spec)
 
 

@@ -257,7 +257,8 @@ def counted(status: MinerStatus) -> tuple[int, int, int]:
 async def test_a_miners_metrics_count_what_it_does(tmp_path: Path) -> None:
     # With a new signing record the miner first votes in the next epoch, so start just before it.
     slots = PARAMETERS.epoch_slots - 2
-    config = specified(tmp_path / "one", int(time.time()) - slots)
+    # The grant is about the weight of its work, so blocks and lost slots are equally frequent.
+    config = specified(tmp_path / "one", int(time.time()) - slots, grant=3_400_000)
     async with served(config) as (node, url):
         assert node.miner is not None
         async with asyncio.timeout(60):

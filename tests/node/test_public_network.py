@@ -23,6 +23,7 @@ from tests.chain.harness import PARAMETERS, Network
 from tests.cli.command import noria
 from tests.contracts.market import key_of
 from tests.network.public_files import as_public, public_chain, signed_file
+from tests.node.monitored import LARGE_GRANT
 from tests.node.served import served, solo_miner
 
 SPEC, KEYS = public_chain()
@@ -89,7 +90,7 @@ def test_a_new_node_does_not_start_after_an_upgrade_that_it_lacks(tmp_path):
 
 @pytest.mark.long
 async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_path):
-    spec = as_public(Network(tmp_path, 1, genesis_seconds=int(time.time())).spec)
+    spec = as_public(Network(tmp_path, 1, grant=LARGE_GRANT, genesis_seconds=int(time.time())).spec)
     (tmp_path / "chain.json").write_bytes(spec.to_json())
     founder_config = solo_miner(tmp_path, tmp_path / "founder", spec=tmp_path / "chain.json")
     source = tmp_path / "source.json"
@@ -113,7 +114,8 @@ async def test_a_node_stops_at_an_upgrade_that_it_lacks_and_loses_no_blocks(tmp_
             await until(lambda: node.chain.head.node.height >= 1)
             node.sync.forks.record("stranger", ForkId(b"\1" * 32))
             assert (node.sync.forks.has_split("stranger"), node.sync.forks.problems()) == (True, [])
-            last_slot = node.chain.slot + 2
+            # The node must have stored the file by then, also on a busy disk.
+            last_slot = node.chain.slot + 10
             halt_seconds = spec.timestamp + (last_slot + 1) * PARAMETERS.slot_seconds
             source.write_bytes(published(2, unknown(halt_seconds)))
             await node.follower.refresh()
