@@ -8,6 +8,7 @@ seed decides the order. An event loop that a process creates runs its tasks on t
 import _thread
 import asyncio
 import contextvars
+import itertools
 import math
 import queue
 import random
@@ -213,6 +214,9 @@ def allow_threads(dice: random.Random) -> None:
         while function.__self__.is_alive():
             await asyncio.sleep(THREAD_SECONDS_MAX)
 
+    # `as_completed` iterates over a set of futures, whose order must not depend on their addresses.
+    numbers = itertools.count()
+    Future.__hash__ = lambda future: vars(future).setdefault("_simulated_hash", next(numbers))
     asyncio.to_thread = to_thread
     loop.set_task_factory(create_owned_task)
     loop.call_soon_threadsafe = loop.call_soon
