@@ -24,7 +24,9 @@ from noria.client.resume import folder, program, samples
 from noria.client.wallet import Wallet
 from noria.market.protocol import work_protocol
 from noria.native.client.detached import collecting
+from noria.work.capture.analysis import changes
 from tests.hosting.chain import OWNER
+from tests.simulation.jobs import functions
 from tests.simulation.jobs.miners import PYTHON
 from tests.simulation.kernel.chain import ChainView
 from tests.simulation.kernel.network import SimulatedTransport
@@ -59,6 +61,8 @@ class Laptop(io.TextIOBase):
         # Without the runtime, the client repeats no unit itself.
         thread.obtain_runtime = lambda *_, **__: None
         collecting.open_wallet = lambda **_: WALLET
+        # Each run would otherwise parse all loaded modules of the simulation, as parts of the user's script.
+        changes._own_modules = lambda: [functions]
         sys.stderr = self
         warnings.simplefilter("always")
         warnings.showwarning = lambda message, kind, *_, **__: self.write(f"{kind.__name__}: {message}")

@@ -145,9 +145,11 @@ CAUGHT = {
     "no_refund_is_sent": ("close refunds the rest", []),
 }
 """For each variant, some words of the invariant that catches it, and the story."""
+STORIES = {repr(CAUGHT[variant][1]): variant for variant in VARIANTS}
+"""One variant for each story, because some share theirs."""
 
 
-@pytest.mark.parametrize("variant", VARIANTS)
+@pytest.mark.parametrize("variant", STORIES.values())
 def test_noria_passes_the_story_that_catches(variant):
     outcome = SCENARIO.run(1, CAUGHT[variant][1])
     assert not outcome.invariant, str(outcome)
