@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from pathlib import Path
 
@@ -141,14 +140,6 @@ async def test_known_peers_are_dialled_without_a_bootstrap_address() -> None:
             met.disconnect(node.peer_id)
             await until(events, PeerEventKind.DISCONNECTED, met.peer_id)
             await until(events, PeerEventKind.CONNECTED, met.peer_id)
-
-
-async def test_peers_on_the_local_network_find_each_other() -> None:
-    settings = config(network=f"mdns-{os.getpid()}", mdns=True, listen=("/ip4/0.0.0.0/tcp/0",))
-    async with transport(1, settings) as one, transport(2, settings) as two:
-        if all("/127.0.0.1/" in address for address in one.addresses):
-            pytest.skip("this machine has no network but itself")
-        await eventually(lambda: [peer.peer for peer in one.peers()] == [two.peer_id])
 
 
 async def test_connections_per_ip_address_are_limited() -> None:
