@@ -138,8 +138,13 @@ def checked_certificate(node: NodeEntry) -> dict[str, Any] | None:
 
 def check_watching(node: NodeEntry) -> None:
     """Health, metrics, peers, tags and subscriptions of a running node."""
-    code, health = get(f"{node.rpc_url}/health")
-    assert (code, json.loads(health)["problems"]) == (200, [])
+
+    def is_healthy() -> bool:
+        code, health = get(f"{node.rpc_url}/health")
+        assert (code, json.loads(health)["problems"]) == (200, [])
+        return len(call(node, "noria_peers")) == 3
+
+    wait_for("the node is healthy, and the visitor has left", is_healthy, SECONDS)
     _, metrics = get(f"{node.rpc_url}/metrics")
     values = dict(line.rsplit(" ", 1) for line in metrics.splitlines() if not line.startswith("#"))
     assert float(values["noria_peers"]) == 3
@@ -153,7 +158,8 @@ def check_watching(node: NodeEntry) -> None:
     assert numbers == sorted(numbers)
     assert 0 < numbers[0] < numbers[2]
     finality = call(node, "noria_finality")
-    assert finality["lagEpochs"] == finality["epoch"] - finality["finalised"]["epoch"] <= 4
+    assert finality["lagEpochs"] == finality["epoch"] - finality["finalised"]["epoch"]
+    wait_for("finality keeps up", lambda: call(node, "noria_finality")["lagEpochs"] <= 4, SECONDS)
 
     async def subscribe() -> dict[str, Any]:
         async with websockets.connect(node.rpc_url.replace("http", "ws")) as socket:
