@@ -14,11 +14,13 @@ MARK = b"Invented Patient"
 
 
 @pytest.mark.conformance
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(2400)
 @pytest.mark.usefixtures("science")
-def test_a_reader_fits_a_regression_and_only_the_owner_stores_a_record(tmp_path) -> None:
+def test_a_reader_fits_a_regression_and_only_the_owner_stores_a_record(tmp_path, monkeypatch) -> None:
     if reason := missing_requirement():
         pytest.skip(reason)
+    # The first start compiles the runtime for six minutes, even on an idle machine.
+    monkeypatch.setattr("tests.guides.reader.COMMAND_SECONDS", 1800)
     text = SKIPPED.sub("", section(PAGE, "Try it in simulated enclaves"))
     home = tmp_path / "reader"
     with offline_machine(tmp_path / "machine") as machine, closing(Reader(machine, home)) as reader:
