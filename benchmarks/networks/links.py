@@ -147,8 +147,6 @@ class Site:
         for machine in self.miners:
             (machine.home / "bin").mkdir()
             (machine.home / "bin/bwrap").symlink_to(need_program("bwrap", "bubblewrap"))
-            # All machines share this one's cores, so workers with a low priority would starve.
-            machine.environment["NORIA_NICENESS"] = "0"
             machine.environment["PYTHONPATH"] = PYTHON_PATH
             machine.environment |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
         self._invitation, commands = start_founding(self.miners, "--native", cores=CORES)

@@ -66,7 +66,6 @@ class Reader:
             "COLUMNS": "200",
             "PIP_NO_INDEX": "1",
             CACHE_VARIABLE: str(cache_folder()),
-            "NORIA_NICENESS": os.environ["NORIA_NICENESS"],
             "NORIA_MODELS": os.environ["NORIA_MODELS"],
         }
         lines = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]

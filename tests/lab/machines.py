@@ -98,6 +98,8 @@ class Machine:
         home.mkdir(parents=True)
         self.name, self.home = home.name, home
         self.environment = {"HOME": str(home), "PATH": str(home / "bin"), "LANG": "C.UTF-8", "TERM": "dumb"}
+        # All machines share this one's cores, so workers with a low priority would starve.
+        self.environment["NORIA_NICENESS"] = "0"
         self.commands: list[Command] = []
         self._init = subprocess.Popen(
             [*UNSHARE, sys.executable, "-IS", "-c", _INIT, self.name],

@@ -67,8 +67,6 @@ class PublicLab:
         machine.administer("mount", "--bind", str(self._folder / "hosts"), "/etc/hosts")
         machine.environment["SSL_CERT_FILE"] = str(self._certificate)
         machine.environment["PYTHONPATH"] = str(Path(__file__).with_name("site"))
-        # All machines share this one's cores, so workers with a low priority would starve.
-        machine.environment["NORIA_NICENESS"] = "0"
         set_clock(machine, 0)
         return machine
 
