@@ -8,9 +8,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
+from noria.bindings.access import CallReverted
 from noria.bindings.market.calls import assign_call, close_call, open_call, open_directed_call, refund_call
 from noria.bindings.market.events import Opened, decode_event
-from noria.bindings.market.views import read_assignments, read_rules
+from noria.bindings.market.values import JobState
+from noria.bindings.market.views import read_assignments, read_job, read_rules
 from noria.bindings.sending import TransactionSender
 from noria.bindings.typed_data import Domain, details_hash, sign_approval, sign_session, sign_voucher
 from noria.client.providers.rpc_access import RpcAccess
@@ -101,7 +103,12 @@ class Requester:
         """Refund the remaining budget as soon as the contract permits."""
         rules = await read_rules(self.access)
         await self.blocks(rules.close_blocks + 1)
-        await self.sender.send_call(JOB_MARKET, refund_call(job))
+        try:
+            await self.sender.send_call(JOB_MARKET, refund_call(job))
+        except CallReverted:
+            # A miner may have sent the refund first.
+            if (await read_job(self.access, job)).state is not JobState.ENDED:
+                raise
 
     async def blocks(self, count: int) -> None:
         """Wait for blocks."""
