@@ -13,7 +13,7 @@ from noria.bindings.market.calls import assign_call, close_call, open_call, open
 from noria.bindings.market.events import Opened, decode_event
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignments, read_job, read_rules
-from noria.bindings.sending import TransactionSender
+from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.bindings.typed_data import Domain, details_hash, sign_approval, sign_session, sign_voucher
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.system_contracts import JOB_MARKET
@@ -105,7 +105,7 @@ class Requester:
         await self.blocks(rules.close_blocks + 1)
         try:
             await self.sender.send_call(JOB_MARKET, refund_call(job))
-        except CallReverted:
+        except (CallReverted, TransactionReverted):
             # A miner may have sent the refund first.
             if (await read_job(self.access, job)).state is not JobState.ENDED:
                 raise
