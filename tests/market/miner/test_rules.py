@@ -31,12 +31,13 @@ from noria.market.miner.payment.batching import (
     pay_gas,
 )
 from noria.market.miner.terms import agreement_hash
-from noria.market.miner.units import FinishedUnit, OrderedUnit, ReceiptSigner
+from noria.market.miner.units import FinishedUnit, OrderedUnit, ReceiptSigner, answer_bytes
 from noria.primitives.types import Hash32, Wei
 from noria.work.units.batches import BATCH_RECEIPTS_MAX, build_batch
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id
 from noria.work.units.receipts import Receipt, Status
 from noria.work.workers import ProgramSource, UnitFuture
+from tests.cases import CASES
 from tests.market.miner.assignments import ASSIGNMENT, CAP, JOB, finished, new_assignment, record, run_all
 from tests.market.miner.fake_chain import MINER, ROOT
 from tests.market.miner.world import WEIGHT
@@ -341,8 +342,8 @@ def test_a_long_output_is_dropped_by_each_unit_that_had_it() -> None:
 class OneAssignment(RuleBasedStateMachine):
     """Applies requests and unit outcomes to one assignment in any order."""
 
-    @initialize()
-    def begin(self) -> None:
+    @initialize(fuels=st.lists(st.integers(0, 100), max_size=10), total=st.integers(0, 2 * CAP))
+    def begin(self, fuels: list[int], total: int) -> None:
         self.record = record()
         self.assignment = Assignment(
             self.record, JOB, ASSIGNMENT, ReceiptSigner(ROOT, MINER, b"secret", lambda _: WEIGHT), pinned=True
@@ -351,6 +352,14 @@ class OneAssignment(RuleBasedStateMachine):
         self.unwritten: list[Any] = []
         self.written: list[Any] = []
         self.taken: set[int] = set()
+        # Random steps alone hardly ever take a unit as far as its receipt.
+        self.voucher(total)
+        for number, fuel in enumerate(fuels):
+            self.order(number, sealed=False, size=0)
+            if self.assignment.may_begin():
+                unit = self.assignment.begin()
+                self.assignment.finish(unit, replace(finished(unit), fuel=fuel))
+                self.release()
 
     @rule(number=st.integers(0, 30), sealed=st.booleans(), size=st.integers(0, 2))
     def order(self, number: int, sealed: bool, size: int) -> None:
@@ -442,7 +451,8 @@ class OneAssignment(RuleBasedStateMachine):
             assert assignment.running == len(self.running)
             assert assignment.unreleased <= UNRELEASED_MAX + assignment.running
             assert assignment._inline_bytes == sum(unit.inline_bytes for unit in assignment.units.values())
-            assert assignment._unacknowledged_bytes == sum(each.size for each in assignment.results.values())
+            sizes = [answer_bytes(each.result) for each in assignment.results.values()]
+            assert assignment._unacknowledged_bytes == sum(sizes)
             held = [unit for unit in assignment.units.values() if unit.state.value == "held"]
             sealed = [unit for unit in assignment.units.values() if unit.state.value == "unrevealed"]
             assert (assignment.held, assignment._unrevealed) == (len(held), len(sealed))
@@ -471,7 +481,7 @@ class OneAssignment(RuleBasedStateMachine):
 
 
 TestOneAssignment = OneAssignment.TestCase
-TestOneAssignment.settings = settings(max_examples=25, stateful_step_count=40, deadline=None)
+TestOneAssignment.settings = settings(max_examples=25 * CASES, stateful_step_count=40, deadline=None)
 
 
 @pytest.mark.parametrize(("opened_block", "weights"), [(9, [1, 0, 0]), (10, [1, 1, 0])])
