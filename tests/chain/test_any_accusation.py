@@ -51,7 +51,7 @@ from noria.consensus.votes import (
 )
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Address, BlsSignature, Hash32
-from tests.cases import costly_cases
+from tests.cases import CASES
 from tests.chain.harness import PARAMETERS, FakeKey, Node, address, fast_network, state_of
 from tests.chain.mortal import NEVER, Mortal
 from tests.chain.network_machine import NetworkMachine, WatchedNode
@@ -498,7 +498,7 @@ TestAccusations = pytest.mark.timeout(600)(pytest.mark.long(Accusations.TestCase
 # No shrinking: a failure prints its steps, and each run takes seconds.
 TestAccusations.settings = settings(
     phases=[Phase.generate],
-    max_examples=costly_cases(6),
+    max_examples=6 * CASES,
     stateful_step_count=40,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

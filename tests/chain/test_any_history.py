@@ -11,7 +11,7 @@ from noria.execution.accounts import dev_accounts
 from noria.execution.system_contracts import MINER_REGISTRY
 from noria.operate.miner.registration import unbond_call, withdraw_call
 from noria.primitives.types import NOR
-from tests.cases import costly_cases
+from tests.cases import CASES
 from tests.chain.harness import (
     address,
     fast_network,
@@ -60,7 +60,7 @@ TestHistories = pytest.mark.timeout(600)(pytest.mark.long(Histories.TestCase))
 # No shrinking: a failure prints its steps, and each run takes seconds.
 TestHistories.settings = settings(
     phases=[Phase.generate],
-    max_examples=costly_cases(3),
+    max_examples=3 * CASES,
     stateful_step_count=18,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

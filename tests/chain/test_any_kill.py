@@ -17,7 +17,7 @@ from noria.consensus.slashing import slashable
 from noria.consensus.slots import epoch_of
 from noria.consensus.votes import Vote, decode_signed_vote
 from noria.primitives.types import HASH_BYTES, Hash32
-from tests.cases import costly_cases
+from tests.cases import CASES
 from tests.chain.harness import PARAMETERS, agree, fast_network, final_roots
 from tests.chain.mortal import NEVER, Mortal, RecordingKey
 from tests.chain.network_machine import NetworkMachine
@@ -183,7 +183,7 @@ TestKills = pytest.mark.timeout(600)(pytest.mark.long(Kills.TestCase))
 # No shrinking: a failure prints its steps, and each run takes seconds.
 TestKills.settings = settings(
     phases=[Phase.generate],
-    max_examples=costly_cases(5),
+    max_examples=5 * CASES,
     stateful_step_count=12,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from noria.chain.validation_outcome import Accepted, AlreadyKnown
-from tests.cases import costly_cases
+from tests.cases import CASES
 from tests.chain.harness import PARAMETERS, agree, chain_of, fast_network, final_roots, sent, with_wages
 from tests.virtual_time import run_virtually
 
@@ -161,7 +161,7 @@ RECOVERY_EPOCHS = 3 * LEAK + 16
 """A gap, LEAK epochs with blocks, and time to finalise. So short an epoch often has no block."""
 
 
-@settings(max_examples=costly_cases(4), deadline=None, suppress_health_check=list(HealthCheck))
+@settings(max_examples=4 * CASES, deadline=None, suppress_health_check=list(HealthCheck))
 @given(
     grants=st.lists(st.sampled_from([0, 1, GRANT, 10**9]), min_size=3, max_size=3),
     fork_epoch=st.sampled_from([0, 3.5, 11, 40]),

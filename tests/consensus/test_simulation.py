@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from noria.consensus.parameters import DEVNET, DEVNET_GRANT_FUEL
 from noria.consensus.weight import bond_weight_limit
-from tests.cases import costly_cases
+from tests.cases import CASES
 from tests.consensus.byzantine import (
     LIAR,
     Behaviour,
@@ -456,7 +456,7 @@ def plans(draw: st.DrawFn) -> Plan:
 
 
 @pytest.mark.long
-@settings(max_examples=costly_cases(8), suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=8 * CASES, suppress_health_check=[HealthCheck.too_slow])
 @given(plans())
 def test_whatever_less_than_a_third_does_the_honest_agree_and_go_on(plan: Plan) -> None:
     assert_finalising(run(plan), behind=5)
