@@ -256,7 +256,7 @@ soak: build tools peers science newest ## Run five times as many random cases wi
 	@seed=$$RANDOM$$RANDOM; echo "PROPTEST_RNG_SEED=$$seed"; \
 		NORIA_CASES=5 PROPTEST_RNG_SEED=$$seed $(CARGO) test --release --workspace --locked
 	@NORIA_CASES=5 NORIA_NEW_SEEDS=1 $(PYTEST) --timeout 1800
-	@$(BIN)/python -m pytest -q -n0 -s -m soak
+	@NORIA_NEW_SEEDS=1 $(BIN)/python -m pytest -q -n0 -s -m soak
 
 contracts: tools ## Compile the system contracts into the package
 	@$(BIN)/python contracts/build.py
