@@ -178,7 +178,9 @@ async def audit(desk: Desk) -> None:
     sent = 0
     for receiver, (wei, is_confirmed) in desk.payments.items():
         received = await access.balance(receiver)
-        require(received == wei or not (received or is_confirmed), "a payment arrives once", received)
+        # A reorganisation can undo a payment for good, together with the refund that has paid for it.
+        must_arrive = is_confirmed and not _has_reorganised(desk)
+        require(received == wei or not (received or must_arrive), "a payment arrives once", received)
         sent += received
     left = await access.balance(WALLET.address)
     left += sum(each.locked for each in await accounts.own_jobs(desk))
