@@ -118,6 +118,11 @@ class PeerHeads:
             known.backoff_until = now + BACKOFF_SECONDS
             self._peers[peer] = known
 
+    def ask_first(self, peer: PeerId) -> None:
+        """Move a peer to the start of the request order."""
+        if peer in self._peers:
+            self._peers = {peer: self._peers[peer]} | self._peers
+
     def ask_last(self, peer: PeerId) -> None:
         """Move a peer to the end of the request order."""
         if peer in self._peers:

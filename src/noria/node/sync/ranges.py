@@ -211,7 +211,8 @@ class RangeSync:
             heights = {peer: at for peer, at in heights.items() if peer == only_peer}
         best = max(heights.values(), default=0)
         # Sync starts no round for a single remaining block, so this round may be one block longer.
-        if best > first + self._round_blocks():
+        has_more = best > first + self._round_blocks()
+        if has_more:
             best = first + self._round_blocks() - 1
         tasks = []
         used: dict[PeerId, int] = {}
@@ -258,6 +259,10 @@ class RangeSync:
                     # A short response leaves a gap before the next chunk. Ask this peer last next time.
                     self._heads.ask_last(peer)
                     break
+                # `follow` has put the peer last. Behind silent peers, the rest of its branch would wait so
+                # long that a miner forks again. Only a whole chunk that brings a new head earns the front.
+                if only_peer is not None and has_more and new_blocks and self._chain.head.root == found.root:
+                    self._heads.ask_first(peer)
         finally:
             checking.cancel()
             for _, _, _, task in tasks:
