@@ -312,6 +312,43 @@ def test_blocks_of_its_own_do_not_keep_a_node_on_its_fork() -> None:
     run_virtually(story())
 
 
+@pytest.mark.parametrize(
+    ("fork", "blocks_max"), [(FINAL, CHUNK), (FINAL, 5), (110, 1)], ids=["whole", "cut", "single"]
+)
+def test_a_node_that_leaves_its_fork_waits_for_silent_peers_only_once(
+    fork: int, blocks_max: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        monkeypatch.setattr(ranges, "ANSWER_BYTES", blocks_max * len(TRUNK[FINAL]) - 1)
+        world = World(Chain(forked(TRUNK, fork, fork + 2, "own")))
+        for _ in range(8):
+            world.peer(TRUNK, claim=10**6).delay = 1_000.0
+        honest = world.peer(TRUNK[:160])
+        honest.part = lambda first, count: honest.chain[first - 1 :][: min(count, blocks_max)]
+        await world.start()
+        await world.run(12 * 8, until=160)
+        assert world.chain.head.root == root_of(honest.chain[-1])
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
+def test_a_slow_peer_cannot_keep_its_turn_by_feigning_forks(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story() -> None:
+        monkeypatch.setattr(ranges, "ANSWER_BYTES", 1)
+        world = World(Chain(TRUNK[: FINAL + 1]))
+        bad = world.peer(TRUNK)
+        bad.part = lambda first, count: (one_by_one if bad.asked.count(first) > 1 else unlinked)(first, 1)
+        bad.asked.append(FINAL + 1)
+        bad.delay = 5.0
+        world.peer(TRUNK[:160])
+        await world.start()
+        assert await world.run(60, until=160) < 30
+        await world.sync.stop()
+
+    run_virtually(story())
+
+
 def test_peers_on_its_own_fork_do_not_keep_a_node_there() -> None:
     async def story() -> None:
         own = forked(TRUNK, 150, 320, "own")

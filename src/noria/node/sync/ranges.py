@@ -110,6 +110,8 @@ class RangeSync:
         self._caption = RateCaption("blocks")
         self._block_bytes = 0
         """The mean size of the last imported chunk's blocks, or 0 before the first."""
+        self._gaining_until = 0.0
+        """The start of the current branch's download, plus one slot for each new block."""
 
     def wake(self) -> None:
         """Make `run` check whether a peer has blocks to fetch."""
@@ -157,6 +159,7 @@ class RangeSync:
         if branch is not None and branch.peer is not None and not self._is_head_of(branch.peer, branch.root):
             # The peer no longer reports the head that this branch was fetched for.
             self._heads.back_off(branch.peer)
+        self._gaining_until = loop_time()
         # Peers that failed come last in this order, so that they cannot starve the others.
         for peer, height in heights.items():
             # A single missing block usually arrives by gossip.
@@ -211,8 +214,7 @@ class RangeSync:
             heights = {peer: at for peer, at in heights.items() if peer == only_peer}
         best = max(heights.values(), default=0)
         # Sync starts no round for a single remaining block, so this round may be one block longer.
-        has_more = best > first + self._round_blocks()
-        if has_more:
+        if best > first + self._round_blocks():
             best = first + self._round_blocks() - 1
         tasks = []
         used: dict[PeerId, int] = {}
@@ -251,23 +253,36 @@ class RangeSync:
                     raise
                 found = _Branch(peer, blocks[-1].root, start + len(blocks) - 1)
                 self._require_height(peer, found)
-                self._block_bytes = sum(map(len, encoded)) // len(encoded)
+                size = sum(map(len, encoded))
+                self._block_bytes = size // len(encoded)
                 self._blocks_since_flush += new_blocks
-                if self._caption.add(sum(map(len, encoded))):
+                self._gaining_until += new_blocks * self._chain.rules.parameters.slot_seconds
+                if self._caption.add(size):
                     _log.info("sync_progress", height=found.height, transfer=self._caption.text)
                 if found.height < last:
-                    # A short response leaves a gap before the next chunk. Ask this peer last next time.
-                    self._heads.ask_last(peer)
+                    # A short response leaves a gap before the next chunk. Only the size limit excuses that.
+                    if size < ANSWER_BYTES or not self._is_gaining(found):
+                        self._heads.ask_last(peer)
+                    else:
+                        self._heads.ask_first(peer)
                     break
                 # `follow` has put the peer last. Behind silent peers, the rest of its branch would wait so
-                # long that a miner forks again. Only a whole chunk that brings a new head earns the front.
-                if only_peer is not None and has_more and new_blocks and self._chain.head.root == found.root:
+                # long that a miner forks again.
+                if only_peer is not None and self._is_gaining(found):
                     self._heads.ask_first(peer)
         finally:
             checking.cancel()
             for _, _, _, task in tasks:
                 task.cancel()
         return found
+
+    def _is_gaining(self, branch: _Branch) -> bool:
+        """Return whether a branch is the head, has more blocks, and arrives faster than a chain grows.
+
+        A slower peer must give up its turn, or it could keep the node behind for ever.
+        """
+        has_more = branch.peer in self._heads.heights()
+        return has_more and branch.root == self._chain.head.root and loop_time() < self._gaining_until
 
     def _round_blocks(self) -> int:
         """Return how many blocks to request. An answer that is cut short would waste all later ones."""
