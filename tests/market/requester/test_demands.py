@@ -175,7 +175,8 @@ async def test_an_overcharge_is_reported_and_bans_only_if_it_is_proven(count):
     [
         (JobState.CLOSING, 0, 7, ["3 NOR more"]),
         (JobState.ENDED, 0, 6, ["3 NOR more", "1 NOR less"]),
-        (JobState.ENDED, 10, 7, ["3 NOR more"]),
+        (JobState.CLOSING, 10, 7, ["3 NOR more"]),
+        (JobState.ENDED, 10, 6, ["3 NOR more", "1 NOR less"]),
     ],
 )
 async def test_a_charge_after_the_programs_end_is_shown(tmp_path, state, earlier, spent, differences):

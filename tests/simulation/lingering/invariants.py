@@ -200,11 +200,9 @@ def _check_charges(desk: Desk, turn: Turn, charges: Counter[tuple[int, bytes]]) 
 
 
 async def _check_listing(desk: Desk, job: Job) -> None:
-    """``noria job list`` shows what the chain has charged, or more if a miner has not committed all."""
+    """``noria job list`` shows what the chain has charged, also if a miner has not committed all."""
     found = await read_job_on_chain(desk.chain.direct.access, job.number)
     rows = [row for row in desk.rows() if PrivateKey(row.session_key).address == job.session_key]
     shown = sum(int(job_values(with_chain(row, found))["spent_wei"]) for row in rows)
-    signed = PRICE * sum(each.fuel for (number, *_), each in desk.receipts.items() if number == job.number)
-    # After a reorganisation, the job's receipts may have another number.
-    is_true = found.committed <= shown and (shown <= signed or _has_reorganised(desk))
+    is_true = shown == found.committed
     desk.world.require(is_true, "the list of jobs shows what they cost", f"{shown} for {found.committed} wei")

@@ -8,10 +8,11 @@ from unittest.mock import patch
 import pytest
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
 from noria.client.providers.node_errors import NodeUnreachable
-from noria.client.stored_jobs.store import explain_job, job_values
+from noria.client.stored_jobs.store import explain_job, job_values, view_of
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobNotOpened
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
@@ -192,6 +193,16 @@ def test_two_payments_at_once_unlock_the_money_and_each_pays_once(by_node):
 # ---------------------------------------------------------------- reorganisations
 
 
+async def receipts_that_a_miner_never_commits_are_not_listed(world):
+    steps = [*LINGERS, Congest(6), Script(linger=2), Pause(3), Cut("miner0", 35), Wait(), Pause(30)]
+    desk = await play(world, steps)
+    found = await read_job_on_chain(desk.chain.direct.access, 1)
+    assert [each.view.job for each in desk.turns] == [1, 1]
+    assert found.committed < sum(int(each.view.spent) for each in desk.turns)
+    # The listing asks the chain only about rows that are not settled.
+    assert not view_of(desk.rows()[-1]).is_settled
+
+
 async def a_reorganised_job_is_left_to_its_guard(world):
     steps = [
         Market(1),
@@ -278,6 +289,7 @@ async def cancel_repeats_a_failed_closing_once_a_block(world):
         cancel_closes_a_lingering_job_and_waits_for_the_refund,
         cancel_does_not_call_a_job_closing_that_its_script_could_not_close,
         cancel_closes_a_job_that_its_script_could_not_close,
+        receipts_that_a_miner_never_commits_are_not_listed,
         a_reorganised_job_is_left_to_its_guard,
         an_adopted_job_that_is_renumbered_starts_from_zero_and_closes,
         an_adopted_job_that_vanishes_fails_by_name,

@@ -87,7 +87,7 @@ class LingerHandover:
                 # The job must have a guard at every moment. The claim dismisses the earlier guard, so the new
                 # one starts first. If the claim fails, the stack ends it again.
                 guard = stack.enter_context(self._guarded(adopted))
-                if (row := self._take(stored, config)) is not None:
+                if (row := self._take(stored, snapshot, config)) is not None:
                     self._stack = stack.pop_all()
                     self._guard = guard
                     self._claimed = row, snapshot
@@ -101,7 +101,7 @@ class LingerHandover:
         except (msgspec.DecodeError, UnicodeDecodeError):
             return None  # Another script has claimed the job, or another release wrote this.
 
-    def _take(self, stored: StoredJob, config: JobConfig) -> int | None:
+    def _take(self, stored: StoredJob, snapshot: LingerState, config: JobConfig) -> int | None:
         """Claim a job in the journal, and return this script's new row; None if the claim fails."""
         try:
             last = msgspec.json.decode(stored.view or b"", type=JobView)
@@ -115,13 +115,14 @@ class LingerHandover:
             last.miners,
             last.replicas,
             job=last.job,
+            assignments=snapshot.job.inherited_assignments(),
             spent_earlier=str(int(last.spent_earlier) + int(last.spent)),
         )
         return self._journal.claim(
             stored.id,
             title=config.title,
             node=config.node,
-            last_view=msgspec.json.encode(msgspec.structs.replace(last, state=ADOPTED, is_settled=True)),
+            last_view=msgspec.json.encode(msgspec.structs.replace(last, state=ADOPTED)),
             first_view=msgspec.json.encode(first),
         )
 

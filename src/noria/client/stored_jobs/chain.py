@@ -73,7 +73,7 @@ async def look_up_on_chain(
 
 def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     """Return a job with the chain's state and charge, unless its process still reports them."""
-    if found is None or stored.is_alive or is_adopted(stored):
+    if found is None or stored.is_alive:
         return stored
     job = found.job
     view = view_of(stored) or JobView(
@@ -85,13 +85,22 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
         job.replicas,
         lacks_units=True,
     )
-    state = _STATES.get(job.state, stored.state)
     has_ended = job.state is JobState.ENDED
-    earlier = int(view.spent_earlier)
+    is_shared = is_adopted(stored) or int(view.spent_earlier) > 0
+    # A snapshot of release 0.5.0 does not say which miners the earlier scripts have paid.
+    can_divide = is_shared and has_ended and any(each.received is not None for each in view.assignments)
+    if can_divide:
+        view = _without_void_receipts(view, found)
+    if is_adopted(stored):
+        if not has_ended:
+            return stored
+        view = _adopted_view(view, found) if can_divide else view
+        return replace(stored, view=msgspec.json.encode(msgspec.structs.replace(view, is_settled=True)))
+    state = _STATES.get(job.state, stored.state)
+    earlier = _charged_earlier(view, found) if can_divide else int(view.spent_earlier)
     # The chain's total includes what earlier scripts spent before this one adopted the job.
     charged = found.committed - earlier
-    # In a shared job, the receipts that a miner has not committed may be any program's.
-    is_exact = has_ended and not earlier
+    is_exact = can_divide or (has_ended and not earlier)
     assignments = tuple(_with_charge(each, found, is_exact=is_exact) for each in view.assignments)
     earned = sum(int(each.earned) for each in assignments)
     view = msgspec.structs.replace(
@@ -100,6 +109,7 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
         state=_STATES.get(job.state, view.state),
         assignments=assignments,
         spent=str(charged if is_exact else max(charged, earned, int(view.spent))),
+        spent_earlier=str(earlier),
         is_settled=has_ended,
         # The process writes its snapshot twice a second, so a killed one has not noted its last results.
         lacks_units=view.lacks_units or charged > int(view.spent),
@@ -112,10 +122,51 @@ def _with_charge(assignment: AssignmentView, found: JobOnChain, *, is_exact: boo
     if assignment.received is None:
         # An older snapshot does not say how much of the chain's amount belongs to earlier scripts.
         return assignment
-    committed = {(row.k, checksum_address(row.miner)): row.committed for row in found.assignments}
-    charged = committed.get((assignment.index, assignment.miner), 0) - int(assignment.earlier)
+    charged = _charged_since(assignment, found)
     earned = charged if is_exact else max(charged, int(assignment.earned))
     return msgspec.structs.replace(assignment, earned=str(earned))
+
+
+def _without_void_receipts(view: JobView, found: JobOnChain) -> JobView:
+    """Forget the receipts from before a reorganisation that has changed the job's number or a price."""
+    prices = {row.k: row.price + found.job.royalty for row in found.assignments}
+    assignments = []
+    for each in view.assignments:
+        is_valid = view.job == found.job.number and int(each.price) == prices.get(each.index)
+        assignments.append(each if is_valid else msgspec.structs.replace(each, received="0", earlier="0"))
+    return msgspec.structs.replace(view, assignments=tuple(assignments))
+
+
+def _adopted_view(view: JobView, found: JobOnChain) -> JobView:
+    """Return the final snapshot of a script whose job a later script has continued."""
+    # A job lingers only once all its receipts have arrived, so any further charge is a later script's.
+    assignments = tuple(
+        msgspec.structs.replace(each, earned=str(min(_charged_since(each, found), int(each.received or 0))))
+        for each in view.assignments
+    )
+    return msgspec.structs.replace(
+        view,
+        assignments=assignments,
+        spent=str(sum(int(each.earned) for each in assignments)),
+        spent_earlier=str(_charged_earlier(view, found)),
+    )
+
+
+def _charged_earlier(view: JobView, found: JobOnChain) -> int:
+    """Return the chain's charge for earlier scripts. A miner commits in order, so that comes first."""
+    return sum(min(_committed(each, found), int(each.earlier)) for each in view.assignments)
+
+
+def _charged_since(assignment: AssignmentView, found: JobOnChain) -> int:
+    """Return what a miner has committed beyond the receipts of earlier scripts."""
+    return max(0, _committed(assignment, found) - int(assignment.earlier))
+
+
+def _committed(assignment: AssignmentView, found: JobOnChain) -> int:
+    for row in found.assignments:
+        if row.k == assignment.index and checksum_address(row.miner) == assignment.miner:
+            return row.committed
+    return 0
 
 
 def settle(journal: JobJournal, stored: StoredJob, found: JobOnChain | None) -> StoredJob:
@@ -141,12 +192,7 @@ async def listed_jobs(
     async with _optional_access(node, "only this machine's journal is shown", warn) as access:
         if access is not None:
             chain = access.genesis_root
-            for place, stored in enumerate(jobs):
-                if not stored.is_alive and not ((view := view_of(stored)) and view.is_settled):
-                    try:
-                        jobs[place] = settle(journal, stored, await read_on_chain(access, stored))
-                    except IncompleteSearch as error:
-                        warn(f"only the journal's entry of job {stored.number} is shown: {error}")
+            await _settle_all(journal, access, jobs, warn)
             found = await find_jobs(access, owner, ended=limit)
             warn_of_unread(found, warn)
             shown = {stored.id for stored in jobs}
@@ -156,6 +202,24 @@ async def listed_jobs(
                     jobs.append(with_chain(stored, each))
     jobs.sort(key=lambda stored: (stored.created, stored.number or 0), reverse=True)
     return [stored for place, stored in enumerate(jobs) if place < limit or stored.state != "closed"], chain
+
+
+async def _settle_all(
+    journal: JobJournal, access: RequesterAccess, jobs: list[StoredJob], warn: Callable[[str], None]
+) -> None:
+    """Update the rows in place, so that the finished ones remain if the node stops answering."""
+    # The scripts that have shared a job each have a row, but one reading serves them all.
+    by_key: dict[bytes, JobOnChain | None] = {}
+    for place, stored in enumerate(jobs):
+        if stored.is_alive or ((view := view_of(stored)) and view.is_settled):
+            continue
+        if stored.session_key not in by_key:
+            try:
+                by_key[stored.session_key] = await read_on_chain(access, stored)
+            except IncompleteSearch as error:
+                by_key[stored.session_key] = None
+                warn(f"only the journal's entry of job {stored.number} is shown: {error}")
+        jobs[place] = settle(journal, stored, by_key[stored.session_key])
 
 
 async def locate(

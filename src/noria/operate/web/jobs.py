@@ -85,7 +85,7 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     return {
         **_job_row(shown, summary),
         **_forecast(stored),
-        "explanation": asdict(job_store.explain_job(stored, found, problem)),
+        "explanation": asdict(job_store.explain_job(shown, found, problem)),
         "chain": found and chain_values(found),
         "chain_problem": problem,
         "audits": job_store.audit_story(stored),
@@ -102,7 +102,7 @@ async def explain(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     if (stored := await _stored(job)) is None:
         return None
     found, problem = (None, "") if stored.is_alive else await _on_chain(visitor, stored)
-    return {"job": stored.number, **asdict(job_store.explain_job(stored, found, problem))}
+    return {"job": stored.number, **asdict(job_store.explain_job(with_chain(stored, found), found, problem))}
 
 
 @registry.method("jobs_units", an_object("Page of units"))

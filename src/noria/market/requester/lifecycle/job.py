@@ -150,6 +150,7 @@ class JobLifecycle(Generic[A]):
         self._keep: Callable[[], bool] | None = None
         self._is_over_on_chain = False
         self._inherited_wei = 0
+        self._adopted: ParkedJob | None = None
         self._refilling = asyncio.Lock()
 
     @property
@@ -165,6 +166,9 @@ class JobLifecycle(Generic[A]):
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
         config = self.config
+        assignments = tuple(each.view() for each in self.roster.current)
+        if not assignments and self._adopted is not None and self._adopted.number == self.number:
+            assignments = self._adopted.inherited_assignments()
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
@@ -176,12 +180,12 @@ class JobLifecycle(Generic[A]):
             balance=None if self._balance is None else str(self._balance),
             free=str(self.budget.free),
             spent=str(self.budget.spent),
-            spent_earlier=str(self.budget.earlier if self.roster.current else self._inherited_wei),
+            spent_earlier=str(sum(int(each.earlier) for each in assignments)),
             is_directed=bool(config.plan.named),
             opened_block=0 if self._tracker.opened is None else self._tracker.opened.block,
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
-            assignments=tuple(assignment.view() for assignment in self.roster.current),
+            assignments=assignments,
             problem=self.problem,
             upload=self.roster.line.up.view(),
             download=self.roster.line.down.view(),
@@ -373,6 +377,7 @@ class JobLifecycle(Generic[A]):
         self._tracker.adopt(OpenedJob(parked.number, parked.block))
         self.roster.adopt(parked.channels)
         self._inherited_wei = sum(each.earlier.wei for each in parked.channels if each.earlier is not None)
+        self._adopted = parked
 
     # ------------------------------------------------------------ following the chain
 

@@ -9,6 +9,8 @@ import msgspec
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
+from noria.market.requester.status import AssignmentView
+from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Address
 from noria.work.units.receipts import decode_receipt
@@ -85,6 +87,25 @@ class ParkedJob(msgspec.Struct, frozen=True):
     def configure(self, config: JobConfig) -> JobConfig:
         """Return the configuration with this job's key and plan."""
         return replace(config, session_key=PrivateKey(self.session_key), plan=self.plan)
+
+    def inherited_assignments(self) -> tuple[AssignmentView, ...]:
+        """Return what each miner has earned earlier, for an adopter's snapshots until it has channels.
+
+        If the adopter is killed at once, only these tell its part of the chain's charge.
+        """
+        return tuple(
+            AssignmentView(
+                index=each.index,
+                miner=checksum_address(each.miner),
+                price=str(each.price),
+                cap="0",
+                state="finding",
+                received="0",
+                earlier=str(each.earlier.wei),
+            )
+            for each in self.channels
+            if each.earlier is not None
+        )
 
     def __repr__(self) -> str:
         """Omit the session key, because representations end up in logs."""
