@@ -108,7 +108,7 @@ class PreparedFunction:
 
     def freeze(self) -> None:
         """Fix the random stream and the data of a call whose arguments, and so its runtime, come later."""
-        self.begin_map()
+        self._choose_streams()
         if self._captured.is_incomplete:
             # The call raises this error again if it needs that runtime.
             with suppress(UnencodableValue, ArchiveTooLarge):
@@ -117,6 +117,9 @@ class PreparedFunction:
     def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> None:
         """Choose a map's streams and note the state of its known `items`: calls are encoded much later."""
         self._items = ItemState(self._captured, items)
+        self._choose_streams()
+
+    def _choose_streams(self) -> None:
         if self._streams is not None:
             self._map_key = self._streams.next_key(b"map" + self._digest)
 
@@ -137,7 +140,7 @@ class PreparedFunction:
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
         if self._items is not None:
-            self._items.check(call)
+            self._items.check(call, [tuple(positional)])
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
@@ -162,7 +165,7 @@ class PreparedFunction:
             raise NeedsOwnUnit
         warn_of_set_order(self.name, self._function, calls, {})
         if self._items is not None:
-            self._items.check(call)
+            self._items.check(call, calls)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]

@@ -350,7 +350,7 @@ class CapturedFunction:
         return replace(self._science_unit(buffers, tail, walks), has_columns=True)
 
     def state_digest(self, code: list[object]) -> bytes:
-        """Hash the state that these functions and classes read, beyond this function's. See `call`."""
+        """Hash the state that these functions, classes and names add to this function's. See `call`."""
         call = self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
         return blake3(b"".join(call.pieces[call.shared :]))
 
@@ -596,6 +596,7 @@ def _capture(
         graph.send_library_settings()
         entry = graph.encode(function, name if is_data(function) else "", "")
         graph.finish(entry)
+        graph.note_searched_modules()
         graph.aliases.index(graph)
         return graph, entry
 

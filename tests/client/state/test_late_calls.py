@@ -1,6 +1,7 @@
 """The later calls of a map or of joblib, which other threads encode, see the caller's state."""
 
 import copy
+import warnings
 from concurrent.futures import ThreadPoolExecutor
 
 import joblib
@@ -62,3 +63,66 @@ def test_to_copy_an_item_changes_no_state(load):
     function = PreparedFunction(id, RuntimeChoice(None, []))
     function.begin_map([(item,)])
     assert "study:Item" in function.call([copy.copy(item)]).classes
+
+
+MODELS = """
+RATE, WEIGHTS = 1, [1]
+def linear(): return RATE
+def optional(): return globals().get("LATER", 1)
+"""
+OR_DEFAULT = """
+import models
+NAME = "LATER"
+def lookup():
+    try: return getattr(models, NAME)
+    except AttributeError: return 1
+"""
+BY_NAME = "import models\ndef call(item): return getattr(models, item['model'])"
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [
+        ("linear", "RATE = 5"),
+        ("Linear", "RATE = 5"),
+        ("RATE", "RATE = 5"),
+        ("WEIGHTS", "WEIGHTS.append(5)"),
+        ("WEIGHTS", "del WEIGHTS"),
+        ("LATER", "LATER = 5"),
+    ],
+)
+def test_a_change_to_what_an_item_names_warns(name, change, is_known, load):
+    study = load(BY_NAME, {"models.py": MODELS})
+    function = PreparedFunction(study.call, RuntimeChoice(None, []))
+    other, item = ({"model": "other"},), ({"model": name} if is_known else {name: 1},)
+    function.begin_map([other, item] if is_known else [])
+    with warnings.catch_warnings(action="error"):
+        function.call(other if is_known else item)
+        exec(change, vars(study.models))
+        function.call(other, index=1)
+    with pytest.warns(SandboxWarning, match=f"while the map ran.*(?i:{name})"):
+        function.group([other, item], first=2)
+
+
+@pytest.mark.parametrize(
+    "lookup",
+    ["getattr(models, 'OPTIONAL'.lower())()", "lookup()"],
+)
+@pytest.mark.filterwarnings("ignore:models.LATER cannot be sent")
+def test_a_global_that_appears_during_a_map_stays_absent(lookup, sandbox, load):
+    study = load(f"{OR_DEFAULT}def call(_): return {lookup}", {"models.py": MODELS})
+    results = sandbox.map(study.call, range(3), buffersize=1)
+    study.models.LATER = 5
+    assert list(results) == [1, 1, 1]
+
+
+def test_a_submodule_that_an_argument_imports_is_not_absent(sandbox, load):
+    text = """
+    import plugins
+    NAME = "extra"
+    def prepare(): import plugins.extra
+    def call(first): return first() or getattr(plugins, NAME).run()
+    """
+    study = load(text, {"plugins/__init__.py": "", "plugins/extra.py": "def run(): return 7"})
+    assert sandbox.submit(study.call, study.prepare).result() == 7

@@ -224,6 +224,10 @@ class FunctionCapture:
     """Whether the code searches one of the user's named packages, which must then be sent whole."""
     texts: frozenset[str] = state(frozenset, inherit=same, truncate=False)
     """The function's strings, from which it may compute the names of modules and globals."""
+    sought: frozenset[str] = state(frozenset, inherit=same, truncate=False)
+    """The names that the function's walk has searched modules for."""
+    present: Mapping[str, frozenset[str]] = state(dict, inherit=same, truncate=False)
+    """The names that each searched module had at the end of the function's walk."""
 
     def __post_init__(self) -> None:
         self.seen = Seen(self.hints.shared)
@@ -562,8 +566,24 @@ class FunctionCapture:
             count = len(self.steps)
             for module, needed_by in self.module_values:
                 for name in sorted(self.used_names & vars(module).keys()):
-                    bind(self, vars(module), module.__name__, name, needed_by)
+                    if not self.was_absent(module.__name__, name):
+                        bind(self, vars(module), module.__name__, name, needed_by)
             self.drain()
+
+    def note_searched_modules(self) -> None:
+        """Prepare `was_absent` at the end of the function's walk."""
+        searched = {module.__name__: vars(module) for module, _ in self.module_values}
+        if self.has_lookups:
+            searched |= {source.home: source.names for source in self.sources}
+        if searched:
+            self.sought = self.texts | self.used_names
+            self.present = {home: frozenset(names) for home, names in searched.items()}
+
+    def was_absent(self, home: str, name: str) -> bool:
+        """Whether the function's walk did not find a global, which a map's late calls must then lack too."""
+        if f"{home}.{name}" in self.module_steps:
+            return False  # The code of the arguments imports this submodule.
+        return name in self.sought and home in self.present and name not in self.present[home]
 
     def module_name_for(self, names: dict[str, Any], needed_by: str) -> str:
         """Return a unique module name for these globals. Different namespaces can share a ``__name__``."""

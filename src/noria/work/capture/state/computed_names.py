@@ -48,7 +48,8 @@ def send_computed_names(summary: CaptureSummary) -> None:
         homes |= {module.__name__: vars(module) for module, _ in graph.module_values}
     for home, names in homes.items():
         for name in _suggested(names, texts):
-            if (home, name) not in graph.bound and is_new(graph, "global", home, name):
+            is_wanted = (home, name) not in graph.bound and not graph.was_absent(home, name)
+            if is_wanted and is_new(graph, "global", home, name):
                 _send(summary, f"{home}.{name}", partial(_bind, summary, names, home, name))
 
 
