@@ -52,6 +52,14 @@ def test_a_sample_has_no_fault(python, tier):
     assert_no_fault(python, tier, "--count", str(100 * (CASES - 1)))
 
 
+@pytest.mark.parametrize("python", ["newest"], indirect=True)
+@pytest.mark.parametrize("tier", ["native"], indirect=True)
+def test_the_scripts_own_type_variables_travel(python, tier):
+    assert_no_fault(
+        python, tier, "--all", "--only", "^script/generic/assignment/direct/script/submit/no_path"
+    )
+
+
 @pytest.mark.soak
 @pytest.mark.timeout(SOAK_SECONDS)
 def test_the_whole_matrix_has_no_fault(python, tier):

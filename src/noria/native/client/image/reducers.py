@@ -316,10 +316,18 @@ def _name_of_marker(value: object, origins: ModuleTransferPolicy) -> str:
             library = next((name for name in libraries if origins.way(name) is TransferMode.LIBRARY), "")
             _MARKERS[id(value)] = value, next(_names(library, value), "")
         return _MARKERS[id(value)][1]
-    if kind.__bases__ != (object,) or not kind.__dictoffset__ or object.__getattribute__(value, "__dict__"):
+    if kind.__bases__ != (object,) or not kind.__dictoffset__ or not _has_empty_dictionary(value):
         return ""
     module = module_of(kind)
     return next(_names(module, value), "") if origins.way(module) is TransferMode.LIBRARY else ""
+
+
+def _has_empty_dictionary(value: object) -> bool:
+    # In newer Pythons, a `TypeVar` has a `__dictoffset__`, but no `__dict__`.
+    try:
+        return not object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        return False
 
 
 def _name_of_compiled_function(value: object, origins: ModuleTransferPolicy) -> str:
