@@ -226,7 +226,7 @@ class FunctionCapture:
     """The function's strings, from which it may compute the names of modules and globals."""
     sought: frozenset[str] = state(frozenset, inherit=same, truncate=False)
     """The names that the function's walk has searched modules for."""
-    present: Mapping[str, frozenset[str]] = state(dict, inherit=same, truncate=False)
+    present: Mapping[str, frozenset[str]] = state(dict, inherit=dict, truncate=False)
     """The names that each searched module had at the end of the function's walk."""
 
     def __post_init__(self) -> None:
