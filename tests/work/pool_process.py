@@ -5,6 +5,7 @@ Usage: ``python -m tests.work.pool_process FOLDER TASK``; each task prints one l
 
 import gc
 import os
+import select
 import sys
 import time
 from pathlib import Path
@@ -49,6 +50,12 @@ def forked(pool: WorkerPool, folder: Path) -> None:
     sys.stdin.read()
 
 
+def wait_for_interrupt() -> None:
+    """Wait in short steps: a signal that comes just before a blocking call does not interrupt it."""
+    while not select.select([sys.stdin], [], [], 0.05)[0]:
+        pass
+
+
 def interrupted(pool: WorkerPool, folder: Path) -> None:
     """Continue after Ctrl-C."""
     single, spin = WorkerPool(1, cache=folder / "cache"), place(folder, SPIN)
@@ -56,7 +63,7 @@ def interrupted(pool: WorkerPool, folder: Path) -> None:
     unit = single.submit(spin, turns(300_000_000), 2**63)
     try:
         report(*single.process_ids())
-        sys.stdin.read()
+        wait_for_interrupt()
     except KeyboardInterrupt:
         report("interrupted")
     report(unit.result(60).status.name, single.stats().retries)
@@ -86,7 +93,7 @@ def forgotten(pool: WorkerPool, folder: Path) -> None:
 def raises(pool: WorkerPool, folder: Path) -> None:
     """Exit with an uncaught interrupt."""
     report(*busy(pool, folder))
-    sys.stdin.read()
+    wait_for_interrupt()
 
 
 if __name__ == "__main__":
