@@ -9,7 +9,7 @@ from msgspec import json, structs
 
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.client.stored_jobs.chain import with_chain
+from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.store import job_values, view_of
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.parking import EarlierWork, ParkedChannel

@@ -9,7 +9,7 @@ from msgspec import json, structs
 
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
-from noria.client.stored_jobs.chain import with_chain
+from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.store import job_values
 from noria.market.requester.assignment.result_poller import REPEAT_SECONDS
 from noria.market.requester.closing_report import charge_lines

@@ -16,7 +16,8 @@ from noria.bindings.market.views import has_keyed_endings, read_job
 from noria.client import wallet_jobs
 from noria.client.job import guard
 from noria.client.job.recovery import close_orphaned_jobs
-from noria.client.stored_jobs.chain import read_on_chain, with_chain
+from noria.client.stored_jobs.chain import read_on_chain
+from noria.client.stored_jobs.charges import with_chain
 from noria.execution.spec.forks import DEFENCES, FORKS_AT_GENESIS
 from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig

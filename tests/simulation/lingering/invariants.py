@@ -7,7 +7,7 @@ from noria.bindings.market.job_on_chain import read_job_on_chain
 from noria.bindings.market.values import Job, JobState
 from noria.bindings.market.views import read_assignments
 from noria.client.job.guard import GRACE_SECONDS, RETRY_SECONDS
-from noria.client.stored_jobs.chain import with_chain
+from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.store import job_values
 from noria.market.requester.errors import OPENING_MAY_COME, BudgetSpent
 from noria.market.requester.job import JobRunner

@@ -8,7 +8,7 @@ from noria.bindings.sending import TransactionSender
 from noria.client.job import guard, recovery, thread
 from noria.client.linger import waiting
 from noria.client.linger.lingering import LingerHandover
-from noria.client.stored_jobs import chain
+from noria.client.stored_jobs import charges
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.parking import ParkedChannel
 from tests.hosting.chain import STRANGER
@@ -94,7 +94,7 @@ def cancel_takes_closing_for_refunded() -> None:
 
 
 def each_entry_shows_the_whole_job() -> None:
-    chain.is_adopted = lambda _: False
+    charges.is_adopted = lambda _: False
 
 
 def a_payment_is_repeated() -> None:

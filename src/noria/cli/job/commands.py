@@ -23,8 +23,8 @@ from noria.client.stored_jobs.chain import (
     look_up_on_chain,
     require_named,
     settle,
-    with_chain,
 )
+from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.closing import cancel_job
 from noria.client.stored_jobs.disputes import read_dispute_values
 from noria.client.stored_jobs.store import (

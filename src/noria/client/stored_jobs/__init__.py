@@ -2,8 +2,9 @@
 
 The *journal* is the user's local database of jobs. It has the details that a job's process wrote, but may be
 stale or lack a job. The chain has the truth about states and money. `store.py` reads and explains the
-journal's rows, and `chain.py` completes them from the chain. `closing.py` cancels a job, `disputes.py` finds
-those with evidence against a miner, and `receipts.py` reads their receipts and logs.
+journal's rows, and `chain.py` completes them from the chain, with the arithmetic of `charges.py`.
+`closing.py` cancels a job, `disputes.py` finds those with evidence against a miner, and `receipts.py` reads
+their receipts and logs.
 
 A job's number is unique only on one chain, and a reorganisation can change it. A row therefore matches a job
 on chain by its requester and its session key.

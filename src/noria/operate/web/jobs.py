@@ -22,7 +22,8 @@ from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
 from noria.client.logs.following import last_lines
 from noria.client.stored_jobs import store as job_store
-from noria.client.stored_jobs.chain import read_on_chain, with_chain
+from noria.client.stored_jobs.chain import read_on_chain
+from noria.client.stored_jobs.charges import with_chain
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
