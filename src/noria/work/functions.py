@@ -47,6 +47,7 @@ from noria.work.capture.origins import (
 from noria.work.capture.pickled import SentCode, code_of
 from noria.work.capture.pickling_hooks import HookedValues, returning_as_pool
 from noria.work.capture.state.changeable import changeable_modules
+from noria.work.capture.state.computed_names import NamedGlobals
 from noria.work.capture.state.library_state import CHANGES_LIBRARY
 from noria.work.capture.state.sending import unsent_of
 from noria.work.capture.state.survey import GUEST, NO_OPTIONS, CaptureOptions
@@ -132,6 +133,8 @@ class Call:
     """The user's modules, if the call is able to change a global."""
     has_columns: bool = False
     """Whether the first arguments part holds several calls. See `noria.work.preludes.groups`."""
+    named: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
+    """The globals and modules that are sent with the arguments, because a string names them."""
 
     @property
     def archive(self) -> bytes:
@@ -222,6 +225,11 @@ class CapturedFunction:
         return self._graph.has_lookups
 
     @property
+    def searched_modules(self) -> Mapping[str, Mapping[str, int]]:
+        """The modules in which the function may look up names, with the `id` that each global had."""
+        return self._graph.present
+
+    @property
     def is_incomplete(self) -> bool:
         """Whether the scientific runtime needs another snapshot than this one."""
         graph = self._graph
@@ -274,6 +282,7 @@ class CapturedFunction:
             steps_hash=_steps_hash([graph]),
             files=graph.files.named,
             changeable=self._changeable_with([graph]),
+            named=self._named_by([graph]),
         )
 
     def group(self, calls: Calls, fuel: int | None = None) -> Call:
@@ -350,7 +359,7 @@ class CapturedFunction:
         return replace(self._science_unit(buffers, tail, walks), has_columns=True)
 
     def state_digest(self, code: list[object]) -> bytes:
-        """Hash the state that these functions, classes and names add to this function's. See `call`."""
+        """Hash the state that these functions, classes and values add to this function's. See `call`."""
         call = self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
         return blake3(b"".join(call.pieces[call.shared :]))
 
@@ -414,7 +423,12 @@ class CapturedFunction:
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
             files=walks[-1].files.named,
             changeable=self._changeable_with(walks),
+            named=self._named_by(walks),
         )
+
+    def _named_by(self, walks: list[FunctionCapture]) -> NamedGlobals:
+        copied = self._graph.bound
+        return {key: names for walk in walks for key, names in walk.named.items() if key not in copied}
 
     def _changeable_with(self, walks: list[FunctionCapture]) -> frozenset[str]:
         return self._changeable.union(*(changeable_modules(walk) for walk in walks if walk.steps))

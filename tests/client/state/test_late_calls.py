@@ -100,9 +100,59 @@ def test_a_change_to_what_an_item_names_warns(name, change, is_known, load):
     with warnings.catch_warnings(action="error"):
         function.call(other if is_known else item)
         exec(change, vars(study.models))
-        function.call(other, index=1)
+        if not change.startswith("del"):
+            function.call(other, index=1)
     with pytest.warns(SandboxWarning, match=f"while the map ran.*(?i:{name})"):
         function.group([other, item], first=2)
+
+
+def assert_only_the_change_warns(call, items, module, change, *, is_known=True):
+    function = PreparedFunction(call, RuntimeChoice(None, []))
+    unchanged = PreparedFunction(call, RuntimeChoice(None, []))
+    with warnings.catch_warnings(action="error"):
+        function.begin_map(items if is_known else [])
+        unchanged.begin_map(items if is_known else [])
+        function.call(items[0])
+        unchanged.call(items[0])
+        unchanged.call(items[-1])
+    exec(change, vars(module))
+    with pytest.warns(SandboxWarning, match="while the map ran"):
+        function.call(items[-1], index=len(items) - 1)
+
+
+def test_a_name_is_watched_behind_any_number_of_strings(load):
+    names = [f"W{number}" for number in range(300)]
+    study = load(BY_NAME, {"models.py": "".join(f"{name} = [1]\n" for name in names)})
+    labels = [f"label{number}".ljust(127, "x") for number in range(3000)]
+    items = [({"model": name},) for name in labels + names]
+    assert_only_the_change_warns(study.call, items, study.models, "W299.append(5)")
+
+
+def test_a_function_is_watched_behind_any_number_of_others(load):
+    study = load(STUDY + "".join(f"def f{number}(): pass\n" for number in range(300)))
+    items = [([getattr(study, f"f{number}")],) for number in range(300)]
+    assert_only_the_change_warns(study.call, [*items, ([study.rate],)], study, "RATE = 5")
+
+
+@pytest.mark.parametrize(
+    ("lookup", "strings", "change"),
+    [
+        ("getattr(models, a + b)", ("lin", "ear"), "RATE = 5"),
+        ("getattr(import_module(a), b)", ("models", "WEIGHTS"), "WEIGHTS.append(5)"),
+        ("getattr(import_module(a), b, 1)", ("models", "LATER"), "LATER = 5"),
+        ("import_module(a).linear()", ("models", ""), "RATE = 5"),
+    ],
+)
+def test_a_name_from_several_strings_is_watched(lookup, strings, change, load):
+    text = f"import models\nfrom importlib import import_module\ndef call(a, b): return {lookup}"
+    study = load(text, {"models.py": MODELS})
+    assert_only_the_change_warns(study.call, [("", ""), strings], study.models, change)
+
+
+def test_an_assignment_before_a_lazy_item_names_the_global_warns(load):
+    study = load(BY_NAME, {"models.py": MODELS})
+    items = [({"model": "other"},), ({"model": "RATE"},)]
+    assert_only_the_change_warns(study.call, items, study.models, "RATE = 5", is_known=False)
 
 
 @pytest.mark.parametrize(

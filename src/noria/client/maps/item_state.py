@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import gc
-import re
 import warnings
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
@@ -14,6 +12,7 @@ from typing import Any, Final
 
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import Origin, origin_of
+from noria.work.capture.state.computed_names import NamedGlobals, identities
 from noria.work.functions import SCIENCE, Call, CapturedFunction
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.notices import SandboxWarning
@@ -21,86 +20,133 @@ from noria.work.results.notices import SandboxWarning
 DEPTH_MAX: Final = 8
 PARTS_MAX: Final = 1 << 20
 """The search for code goes no deeper than a level with so many objects."""
-CODE_MAX: Final = 256
-NAMES_MAX: Final = 256
-"""Each watched string costs a walk, so only the most frequent ones of a map are watched."""
-NAME: Final = re.compile(r"[A-Za-z_][\w.:]{0,126}")
+CHECKED_MAX: Final = 256
+CODE_BATCH: Final = 256
+"""So many functions and classes share a hash, so that the data that all of them read is encoded once."""
+NAME_LENGTH_MAX: Final = 127
+NAME_BATCH: Final = 1024
+"""So many strings are looked up at once. They fit into `survey.SEARCHED_BYTES`."""
 CODE: Final = (type, FunctionType)
 OPAQUE: Final = (*CODE, ModuleType)
 
 
 class ItemState:
-    """Warns if a variable changes during a map, and the functions or classes among its items read it.
+    """Warns if a variable changes during a map, and the code or a string among its items leads to it.
 
-    Items are encoded only when their unit starts, so later calls would see the new value. This class holds
-    that code and a hash of what it reads. Without `items`, it takes both from the first unit.
-    If the function computes names, it also holds a hash of what each string among the items names.
+    Items are encoded only when their unit starts, so later calls would see the new value. `items` are those
+    that are known when the map begins.
     """
 
     def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
-        self._captured = captured
-        self._code = _code_in(items)
-        self._state = self._state_of(self._code) if self._code else b""
+        self._name = captured.name
+        self._code = _CodeState(captured, items)
+        self._names = _NamedState(captured, items)
         self._checked: set[int] = set()
-        self._named = {name: self._state_of([name]) for name in self._names_in(items)[:NAMES_MAX]}
-        self._last_steps: dict[str, int] = {}
         self._has_warned = False
 
-    def check(self, call: Call, items: Sequence[object]) -> None:
+    def check(self, call: Call) -> None:
         """Warn, once, if a unit that has just been encoded may hold other state than the map began with."""
-        if self._has_warned:
-            return
-        if names := self._changed_code(call) or self._changed_name(call, items):
+        if not self._has_warned and (names := self._names.deleted() or self._changed(call)):
             self._has_warned = True
             warnings.warn(
-                f"a variable that the items of a map of {self._captured.name} may use has changed while "
+                f"a variable that the items of a map of {self._name} may use has changed while "
                 f"the map ran, and later calls see the new value: change it afterwards, or use submit "
                 f"[used by {names}]",
                 SandboxWarning,
                 stacklevel=1,
             )
 
-    def _changed_code(self, call: Call) -> str:
-        """Name the items' functions and classes if their state has changed."""
-        if not any(call.code.arguments) or call.steps_hash in self._checked:
+    def _changed(self, call: Call) -> str:
+        if _is_all_in_steps(call):
+            if call.steps_hash in self._checked:
+                return ""
+            if len(self._checked) < CHECKED_MAX:
+                self._checked.add(call.steps_hash)
+        return self._code.changed(call) or self._names.changed(call)
+
+
+class _CodeState:
+    """Hashes of what the items' functions and classes read. Without any, it takes the first unit's."""
+
+    def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
+        self._captured = captured
+        self._batches: list[tuple[list[object], bytes]] = []
+        self._batch_of: dict[int, int] = {}
+        self._watch(_code_in(items))
+
+    def _watch(self, code: list[object]) -> None:
+        for first in range(0, len(code), CODE_BATCH):
+            batch = code[first : first + CODE_BATCH]
+            if state := _state_of(self._captured, batch):
+                self._batch_of |= dict.fromkeys(map(_definition_id, batch), len(self._batches))
+                self._batches.append((batch, state))
+
+    def changed(self, call: Call) -> str:
+        """Name some functions and classes if their state has changed."""
+        sent = [one for part in call.code.arguments for one in part.values()]
+        if not self._batches:
+            self._watch(sent)
             return ""
-        if _is_all_in_steps(call) and len(self._checked) < CODE_MAX:
-            self._checked.add(call.steps_hash)
-        if not self._state:
-            self._code = [one for sent in call.code.arguments for one in sent.values()]
-            self._state = self._state_of(self._code)
-        elif self._state_of(self._code) != self._state:
-            return ", ".join(sorted({str(getattr(one, "__qualname__", "?")) for one in self._code})[:4])
+        # Code that was not known at the start often reads the same variables as the first batch.
+        for number in {self._batch_of.get(_definition_id(one), 0) for one in sent}:
+            batch, state = self._batches[number]
+            if _state_of(self._captured, batch) != state:
+                return ", ".join(sorted({str(getattr(one, "__qualname__", "?")) for one in batch})[:4])
         return ""
 
-    def _changed_name(self, call: Call, items: Sequence[object]) -> str:
-        """Quote a string among a unit's items that names something which has changed."""
-        for name in self._names_in(items):
-            is_watched = name in self._named or len(self._named) < NAMES_MAX
-            is_as_before = _is_all_in_steps(call) and self._last_steps.get(name) == call.steps_hash
-            if is_watched and not is_as_before:
-                self._last_steps[name] = call.steps_hash
-                state = self._state_of([name])
-                if self._named.setdefault(name, state) != state:
-                    return repr(name)
+
+class _NamedState:
+    """A hash of each global and module that a string among the items names, as for `getattr`."""
+
+    def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
+        self._captured = captured
+        self._identities = dict(captured.searched_modules)
+        self._watched: NamedGlobals = {}
+        self._states: dict[tuple[str, str], bytes] = {}
+        strings = _strings_in(items) if captured.computes_names else []
+        for first in range(0, len(strings), NAME_BATCH):
+            self._watch(_named_by(captured, strings[first : first + NAME_BATCH]))
+
+    def _watch(self, named: NamedGlobals) -> None:
+        for home, name in named.keys() - self._watched.keys():
+            value = named[home, name].get(name)
+            self._watched[home, name] = named[home, name]
+            self._states[home, name] = _state_of(self._captured, [value])
+            if type(value) is ModuleType:
+                self._identities.setdefault(value.__name__, identities(vars(value)))
+
+    def deleted(self) -> str:
+        """Quote a watched name that no longer exists, which no unit would show."""
+        return next((repr(name) for (_, name), names in self._watched.items() if name not in names), "")
+
+    def changed(self, call: Call) -> str:
+        """Quote a name whose value has changed, and begin to watch the unit's new names."""
+        for (home, name), names in call.named.items():
+            if self._differs(home, name, names.get(name)):
+                return repr(name)
+        self._watch(call.named)
         return ""
 
-    def _names_in(self, items: Sequence[object]) -> list[str]:
-        """Return the strings from which the function may compute a name, the most frequent first."""
-        if not self._captured.computes_names:
-            return []
-        counts: Counter[str] = Counter()
-        for level in _levels(items):
-            # The garbage collector does not list a dictionary's keys if all of them are strings.
-            dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
-            keys = map(list, map(dict.keys, dictionaries.values()))
-            counts.update(one for one in chain(level, *keys) if type(one) is str)
-        return [text for text, _ in counts.most_common() if NAME.fullmatch(text)]
+    def _differs(self, home: str, name: str, value: object) -> bool:
+        if (home, name) in self._states:
+            return _state_of(self._captured, [value]) != self._states[home, name]
+        if home not in self._identities or type(value) is ModuleType:
+            return False  # A later import adds a module to its package, which changes no result.
+        return self._identities[home].get(name) != id(value)
 
-    def _state_of(self, parts: list[object]) -> bytes:
-        with suppress(UnencodableValue, ArchiveTooLarge):
-            return self._captured.state_digest(parts)
-        return b""
+
+def _state_of(captured: CapturedFunction, parts: list[object]) -> bytes:
+    with suppress(UnencodableValue, ArchiveTooLarge):
+        return captured.state_digest(parts)
+    return b""
+
+
+def _named_by(captured: CapturedFunction, strings: list[str]) -> NamedGlobals:
+    """Return what the strings name, even if no single call has room for all of it."""
+    with suppress(UnencodableValue, ArchiveTooLarge):
+        return captured.call([strings]).named
+    half = len(strings) // 2
+    return _named_by(captured, strings[:half]) | _named_by(captured, strings[half:]) if half else {}
 
 
 def _is_all_in_steps(call: Call) -> bool:
@@ -126,6 +172,17 @@ def _opaque_types(level: list[Any]) -> set[type]:
     return {kind for kind in set(map(type, level)) if issubclass(kind, OPAQUE)}
 
 
+def _strings_in(items: Sequence[object]) -> list[str]:
+    """Return the distinct strings among the items and their parts that may be names."""
+    found: dict[str, None] = {}
+    for level in _levels(items):
+        # The garbage collector does not list a dictionary's keys if all of them are strings.
+        dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
+        keys = map(list, map(dict.keys, dictionaries.values()))
+        found |= dict.fromkeys(one for one in chain(level, *keys) if type(one) is str)
+    return [text for text in found if len(text) <= NAME_LENGTH_MAX and text.isascii()]
+
+
 def _code_in(items: Sequence[object]) -> list[object]:
     """Return the user's classes among the items and their parts, and one function for each definition."""
     found: dict[int, object] = {}
@@ -134,8 +191,12 @@ def _code_in(items: Sequence[object]) -> list[object]:
         if opaque := _opaque_types(level):
             for one in level:
                 if type(one) in opaque:
-                    found.setdefault(id(one.__code__ if type(one) is FunctionType else one), one)
-    return [one for one in found.values() if _is_users_code(one)][:CODE_MAX]
+                    found.setdefault(_definition_id(one), one)
+    return [one for one in found.values() if _is_users_code(one)]
+
+
+def _definition_id(code: object) -> int:
+    return id(code.__code__ if type(code) is FunctionType else code)
 
 
 def _is_users_code(value: object) -> bool:

@@ -67,6 +67,7 @@ from noria.work.capture.schedulers import starts_calls
 from noria.work.capture.science_writer import ScienceWriter
 from noria.work.capture.source import base_name
 from noria.work.capture.state.callers import callers_attributes
+from noria.work.capture.state.computed_names import NamedGlobals, identities
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunction
@@ -226,8 +227,10 @@ class FunctionCapture:
     """The function's strings, from which it may compute the names of modules and globals."""
     sought: frozenset[str] = state(frozenset, inherit=same, truncate=False)
     """The names that the function's walk has searched modules for."""
-    present: Mapping[str, frozenset[str]] = state(dict, inherit=dict, truncate=False)
-    """The names that each searched module had at the end of the function's walk."""
+    present: Mapping[str, Mapping[str, int]] = state(dict, inherit=dict, truncate=False)
+    """The `identities` of each searched module's globals at the end of the function's walk."""
+    named: NamedGlobals = state(dict, inherit=None, truncate=True)
+    """The sent globals and modules that this walk's strings name."""
 
     def __post_init__(self) -> None:
         self.seen = Seen(self.hints.shared)
@@ -577,7 +580,7 @@ class FunctionCapture:
             searched |= {source.home: source.names for source in self.sources}
         if searched:
             self.sought = self.texts | self.used_names
-            self.present = {home: frozenset(names) for home, names in searched.items()}
+            self.present = {home: identities(names) for home, names in searched.items()}
 
     def was_absent(self, home: str, name: str) -> bool:
         """Whether the function's walk did not find a global, which a map's late calls must then lack too."""

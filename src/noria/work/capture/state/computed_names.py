@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from functools import partial
 from types import FunctionType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from noria.work.capture.analysis.state import CodeBehaviour
 from noria.work.capture.dependencies import bind, is_users
@@ -21,6 +21,14 @@ from noria.work.capture.state.survey import CaptureSummary, attempt, is_new
 BYTES_MAX: Final = 8 << 20
 CASES: Final = frozenset({"lower", "upper"})
 LABEL: Final = "a computed name"
+
+NamedGlobals: TypeAlias = dict[tuple[str, str], dict[str, Any]]
+"""The dictionary that holds each (module, name). A module itself is ("", name), in `sys.modules`."""
+
+
+def identities(names: dict[str, Any]) -> dict[str, int]:
+    """Return the `id` of each global, which shows most assignments and keeps no value alive."""
+    return {name: id(value) for name, value in names.copy().items()}
 
 
 def computed_lookups(summary: CaptureSummary) -> set[CodeBehaviour]:
@@ -41,6 +49,8 @@ def send_computed_names(summary: CaptureSummary) -> None:
     for name in _modules(summary, texts) if CodeBehaviour.IMPORT in behaviours else ():
         if is_new(graph, "module", name):
             _send(summary, name, partial(graph.module, sys.modules[name], LABEL))
+            if name not in graph.refusals:
+                graph.named["", name] = sys.modules
     homes = {
         one.home: one.names for one in summary.sources if CodeBehaviour.GLOBAL in one.uses.reads.behaviours
     }
@@ -51,6 +61,8 @@ def send_computed_names(summary: CaptureSummary) -> None:
             is_wanted = (home, name) not in graph.bound and not graph.was_absent(home, name)
             if is_wanted and is_new(graph, "global", home, name):
                 _send(summary, f"{home}.{name}", partial(_bind, summary, names, home, name))
+            if (home, name) in graph.bound:
+                graph.named[home, name] = names
 
 
 def send_lazy_attributes(summary: CaptureSummary) -> None:
