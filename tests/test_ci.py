@@ -105,6 +105,22 @@ def test_a_new_compiler_or_lock_file_discards_its_builds(project):
     assert project.rebuilt() == {"installing"}
 
 
+def test_python_is_fetched_once_and_a_failed_fetch_leaves_the_machines(project):
+    command = "env", "-u", "PYTHON", ".ci/run"
+    install = f'echo fetching; mkdir -p "$5/bin"; ln -s {sys.executable} "$5/bin/python"'
+    project.add_program("make", 'echo "$@"')
+    project.add_program("python3", f'exec {sys.executable} "$@"')
+    project.add_program("micromamba", f"{install}; exit 1")
+    output = project.run(*command)
+    assert "uses the machine's Python" in output
+    assert "PYTHON=" not in output
+    project.add_program("micromamba", install)
+    assert "fetching" in project.run(*command)
+    output = project.run(*command)
+    assert "fetching" not in output
+    assert f"PYTHON={project.copy.parent}/python-3.11." in output
+
+
 def test_a_change_of_the_sandbox_discards_compiled_code(project):
     code = write(project.home / ".cache/noria/compiled/a.code")
     project.run()
