@@ -9,6 +9,7 @@ from msgspec import json, structs
 
 from noria.bindings.market.job_on_chain import JobOnChain
 from noria.bindings.market.values import JobState
+from noria.client.stored_jobs.chain import settle
 from noria.client.stored_jobs.charges import with_chain
 from noria.client.stored_jobs.store import job_values, view_of
 from noria.market.requester.journal import JobJournal
@@ -101,3 +102,12 @@ async def test_rows_of_the_fifth_release_keep_their_receipts(shared):
     found = shared.on_chain((6, 6))
     assert [spent(shared.row(script, received=None), found) for script in range(3)] == [4, 4, 4]
     assert view_of(with_chain(shared.row(0, received=None), found)).is_settled
+
+
+async def test_a_closed_row_is_rewritten_only_once_the_job_has_ended(shared, tmp_path):
+    with closing(JobJournal(tmp_path / "jobs.db")) as journal:
+        before = journal.jobs()
+        settle(journal, shared.row(2), shared.on_chain((2, 1), JobState.ASSIGNED, number=77))
+        assert journal.jobs() == before
+        settle(journal, shared.row(2), shared.on_chain((2, 1), number=77))
+        assert view_of(journal.find(77)).spent == "3"

@@ -70,7 +70,8 @@ async def look_up_on_chain(
 def settle(journal: JobJournal, stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     """Return `with_chain`, and store it if the job has ended."""
     now = with_chain(stored, found)
-    if now is not stored and now.id and now.state == "closed" and now.view is not None:
+    has_ended = found is not None and found.job.state is JobState.ENDED
+    if has_ended and now is not stored and now.id and now.state == "closed" and now.view is not None:
         with suppress(JournalError):
             journal.update(now.id, number=now.number, state=now.state, view=now.view)
     return now
