@@ -134,7 +134,9 @@ class Call:
     has_columns: bool = False
     """Whether the first arguments part holds several calls. See `noria.work.preludes.groups`."""
     named: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
-    """The globals and modules that are sent with the arguments, because a string names them."""
+    """The modules that are sent with the arguments, and the globals that are because a string names them."""
+    computes_names: bool = False
+    """Like `CapturedFunction.computes_names`, but the code among the arguments counts too."""
 
     @property
     def archive(self) -> bytes:
@@ -283,6 +285,7 @@ class CapturedFunction:
             files=graph.files.named,
             changeable=self._changeable_with([graph]),
             named=self._named_by([graph]),
+            computes_names=graph.has_lookups,
         )
 
     def group(self, calls: Calls, fuel: int | None = None) -> Call:
@@ -424,6 +427,7 @@ class CapturedFunction:
             files=walks[-1].files.named,
             changeable=self._changeable_with(walks),
             named=self._named_by(walks),
+            computes_names=any(walk.has_lookups for walk in walks),
         )
 
     def _named_by(self, walks: list[FunctionCapture]) -> NamedGlobals:

@@ -90,6 +90,8 @@ BY_NAME = "import models\ndef call(item): return getattr(models, item['model'])"
         ("WEIGHTS", "WEIGHTS.append(5)"),
         ("WEIGHTS", "del WEIGHTS"),
         ("LATER", "LATER = 5"),
+        ("LATER", "import math as LATER"),
+        ("linear", "linear = optional"),
     ],
 )
 def test_a_change_to_what_an_item_names_warns(name, change, is_known, load):
@@ -146,7 +148,40 @@ def test_a_function_is_watched_behind_any_number_of_others(load):
 def test_a_name_from_several_strings_is_watched(lookup, strings, change, load):
     text = f"import models\nfrom importlib import import_module\ndef call(a, b): return {lookup}"
     study = load(text, {"models.py": MODELS})
-    assert_only_the_change_warns(study.call, [("", ""), strings], study.models, change)
+    others = [(strings[0], f"label{number}") for number in range(1100)]
+    assert_only_the_change_warns(study.call, [("", ""), *others, strings], study.models, change)
+
+
+@pytest.mark.parametrize("item", ["(lookup, 'WEIGHTS')", "(models, None)"])
+def test_an_items_module_or_own_lookup_is_watched(item, load):
+    text = f"""
+    import models
+    def lookup(name): return getattr(models, name)
+    def call(first, name): return first(name) if name else first.WEIGHTS
+    ITEMS = [(len, "other"), {item}]
+    """
+    study = load(text, {"models.py": MODELS})
+    assert_only_the_change_warns(study.call, study.ITEMS, study.models, "WEIGHTS.append(5)")
+
+
+def test_a_named_global_that_can_no_longer_be_sent_warns(sandbox, load):
+    text = """
+    import models
+    def call(name):
+        try: return getattr(models, name)
+        except AttributeError: return 0
+    """
+    study = load(text, {"models.py": MODELS})
+    results = sandbox.map(study.call, ["RATE"] * 3, buffersize=1)
+    study.models.RATE = (each for each in ())
+    with pytest.warns(SandboxWarning, match="models.RATE cannot be sent"):
+        list(results)
+
+
+def test_each_function_of_one_decorator_is_watched(load):
+    study = load(STUDY + "def wrap(function): return lambda: function()")
+    items = [([study.wrap(study.settings)],), ([study.wrap(study.rate)],)]
+    assert_only_the_change_warns(study.call, items, study, "RATE = 5")
 
 
 def test_an_assignment_before_a_lazy_item_names_the_global_warns(load):

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import gc
 import warnings
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from types import FunctionType, ModuleType
@@ -21,11 +22,14 @@ DEPTH_MAX: Final = 8
 PARTS_MAX: Final = 1 << 20
 """The search for code goes no deeper than a level with so many objects."""
 CHECKED_MAX: Final = 256
+"""So many hashes of units are remembered, to skip the check of another unit with the same state."""
 CODE_BATCH: Final = 256
 """So many functions and classes share a hash, so that the data that all of them read is encoded once."""
 NAME_LENGTH_MAX: Final = 127
 NAME_BATCH: Final = 1024
 """So many strings are looked up at once. They fit into `survey.SEARCHED_BYTES`."""
+COMMON_STRINGS: Final = 256
+"""The most frequent strings join every batch, because a name may need two, such as a module and a global."""
 CODE: Final = (type, FunctionType)
 OPAQUE: Final = (*CODE, ModuleType)
 
@@ -39,8 +43,11 @@ class ItemState:
 
     def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
         self._name = captured.name
-        self._code = _CodeState(captured, items)
-        self._names = _NamedState(captured, items)
+        code = _code_in(items)
+        self._code = _CodeState(captured)
+        self._code.watch([one for one in code if type(one) is not ModuleType])
+        self._names = _NamedState(captured, self._code)
+        self._names.watch(_named_by_items(captured, items, code))
         self._checked: set[int] = set()
         self._has_warned = False
 
@@ -62,33 +69,36 @@ class ItemState:
                 return ""
             if len(self._checked) < CHECKED_MAX:
                 self._checked.add(call.steps_hash)
-        return self._code.changed(call) or self._names.changed(call)
+        return self._names.changed(call) or self._code.changed(call)
 
 
 class _CodeState:
     """Hashes of what the items' functions and classes read. Without any, it takes the first unit's."""
 
-    def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
+    def __init__(self, captured: CapturedFunction) -> None:
         self._captured = captured
         self._batches: list[tuple[list[object], bytes]] = []
-        self._batch_of: dict[int, int] = {}
-        self._watch(_code_in(items))
+        self._batches_of: dict[Hashable, set[int]] = {}
 
-    def _watch(self, code: list[object]) -> None:
-        for first in range(0, len(code), CODE_BATCH):
-            batch = code[first : first + CODE_BATCH]
-            if state := _state_of(self._captured, batch):
-                self._batch_of |= dict.fromkeys(map(_definition_id, batch), len(self._batches))
-                self._batches.append((batch, state))
+    def watch(self, code: list[object]) -> None:
+        """Hash the state now, in smaller batches if no single call can hold it."""
+        if 0 < len(code) <= CODE_BATCH and (state := _state_of(self._captured, code)):
+            for one in code:
+                self._batches_of.setdefault(_definition_of(one), set()).add(len(self._batches))
+            self._batches.append((code, state))
+        elif half := len(code) // 2:
+            self.watch(code[:half])
+            self.watch(code[half:])
 
     def changed(self, call: Call) -> str:
         """Name some functions and classes if their state has changed."""
         sent = [one for part in call.code.arguments for one in part.values()]
         if not self._batches:
-            self._watch(sent)
+            self.watch(sent)
             return ""
         # Code that was not known at the start often reads the same variables as the first batch.
-        for number in {self._batch_of.get(_definition_id(one), 0) for one in sent}:
+        numbers = {number for one in sent for number in self._batches_of.get(_definition_of(one), {0})}
+        for number in numbers:
             batch, state = self._batches[number]
             if _state_of(self._captured, batch) != state:
                 return ", ".join(sorted({str(getattr(one, "__qualname__", "?")) for one in batch})[:4])
@@ -96,24 +106,28 @@ class _CodeState:
 
 
 class _NamedState:
-    """A hash of each global and module that a string among the items names, as for `getattr`."""
+    """Hashes of the items' modules, and of the globals that their strings name, as for `getattr`."""
 
-    def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
+    def __init__(self, captured: CapturedFunction, code: _CodeState) -> None:
         self._captured = captured
+        self._code = code
         self._identities = dict(captured.searched_modules)
         self._watched: NamedGlobals = {}
-        self._states: dict[tuple[str, str], bytes] = {}
-        strings = _strings_in(items) if captured.computes_names else []
-        for first in range(0, len(strings), NAME_BATCH):
-            self._watch(_named_by(captured, strings[first : first + NAME_BATCH]))
+        self._states: dict[tuple[str, str], bytes | int] = {}
 
-    def _watch(self, named: NamedGlobals) -> None:
-        for home, name in named.keys() - self._watched.keys():
-            value = named[home, name].get(name)
-            self._watched[home, name] = named[home, name]
-            self._states[home, name] = _state_of(self._captured, [value])
+    def watch(self, named: NamedGlobals) -> None:
+        """Hash the values that are not watched yet."""
+        values = {key: names.get(key[1]) for key, names in named.items() if key not in self._watched}
+        self._watched |= named
+        self._code.watch([value for value in values.values() if issubclass(type(value), CODE)])
+        for key, value in values.items():
+            self._states[key] = self._state(value)
             if type(value) is ModuleType:
                 self._identities.setdefault(value.__name__, identities(vars(value)))
+
+    def _state(self, value: object) -> bytes | int:
+        # `_CodeState` keeps code alive, and watches what it reads.
+        return id(value) if issubclass(type(value), CODE) else _state_of(self._captured, [value])
 
     def deleted(self) -> str:
         """Quote a watched name that no longer exists, which no unit would show."""
@@ -124,15 +138,15 @@ class _NamedState:
         for (home, name), names in call.named.items():
             if self._differs(home, name, names.get(name)):
                 return repr(name)
-        self._watch(call.named)
+        self.watch(call.named)
         return ""
 
     def _differs(self, home: str, name: str, value: object) -> bool:
         if (home, name) in self._states:
-            return _state_of(self._captured, [value]) != self._states[home, name]
-        if home not in self._identities or type(value) is ModuleType:
+            return self._state(value) != self._states[home, name]
+        if type(value) is ModuleType and value.__name__ == f"{home}.{name}":
             return False  # A later import adds a module to its package, which changes no result.
-        return self._identities[home].get(name) != id(value)
+        return home in self._identities and self._identities[home].get(name) != id(value)
 
 
 def _state_of(captured: CapturedFunction, parts: list[object]) -> bytes:
@@ -141,12 +155,34 @@ def _state_of(captured: CapturedFunction, parts: list[object]) -> bytes:
     return b""
 
 
-def _named_by(captured: CapturedFunction, strings: list[str]) -> NamedGlobals:
+def _named_by_items(captured: CapturedFunction, items: Sequence[object], code: list[object]) -> NamedGlobals:
+    """Return what `Call.named` will hold in the items' units."""
+    probe = _probe(captured, code) if code else None
+    named = dict(probe.named) if probe else {}
+    if (probe or captured).computes_names:
+        counts = _strings_in(items)
+        common = [text for text, _ in counts.most_common(COMMON_STRINGS)]
+        strings = list(counts)
+        for first in range(0, len(strings), NAME_BATCH):
+            batch = dict.fromkeys(common + strings[first : first + NAME_BATCH])
+            named |= _named_by(captured, list(batch), code if probe else [])
+    return named
+
+
+def _named_by(captured: CapturedFunction, strings: list[str], code: list[object]) -> NamedGlobals:
     """Return what the strings name, even if no single call has room for all of it."""
+    if probe := _probe(captured, [*strings, *code]):
+        return probe.named
+    if half := len(strings) // 2:
+        return _named_by(captured, strings[:half], code) | _named_by(captured, strings[half:], code)
+    return {}
+
+
+def _probe(captured: CapturedFunction, parts: list[object]) -> Call | None:
+    # The unit of such an item raises the error again.
     with suppress(UnencodableValue, ArchiveTooLarge):
-        return captured.call([strings]).named
-    half = len(strings) // 2
-    return _named_by(captured, strings[:half]) | _named_by(captured, strings[half:]) if half else {}
+        return captured.call([parts])
+    return None
 
 
 def _is_all_in_steps(call: Call) -> bool:
@@ -172,33 +208,38 @@ def _opaque_types(level: list[Any]) -> set[type]:
     return {kind for kind in set(map(type, level)) if issubclass(kind, OPAQUE)}
 
 
-def _strings_in(items: Sequence[object]) -> list[str]:
-    """Return the distinct strings among the items and their parts that may be names."""
-    found: dict[str, None] = {}
+def _strings_in(items: Sequence[object]) -> Counter[str]:
+    """Count the strings among the items and their parts that may be names."""
+    counts: Counter[str] = Counter()
     for level in _levels(items):
         # The garbage collector does not list a dictionary's keys if all of them are strings.
         dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
         keys = map(list, map(dict.keys, dictionaries.values()))
-        found |= dict.fromkeys(one for one in chain(level, *keys) if type(one) is str)
-    return [text for text in found if len(text) <= NAME_LENGTH_MAX and text.isascii()]
+        strings = (one for one in chain(level, *keys) if type(one) is str)
+        counts.update(text for text in strings if len(text) <= NAME_LENGTH_MAX and text.isascii())
+    return counts
 
 
 def _code_in(items: Sequence[object]) -> list[object]:
-    """Return the user's classes among the items and their parts, and one function for each definition."""
-    found: dict[int, object] = {}
+    """Return the user's modules and classes among the items' parts, and one function for each definition."""
+    found: dict[Hashable, object] = {}
     # The garbage collector tracks every container that holds code, so the others need no search.
     for level in _levels(items, only_tracked=True):
         if opaque := _opaque_types(level):
             for one in level:
                 if type(one) in opaque:
-                    found.setdefault(_definition_id(one), one)
+                    found.setdefault(_definition_of(one), one)
     return [one for one in found.values() if _is_users_code(one)]
 
 
-def _definition_id(code: object) -> int:
-    return id(code.__code__ if type(code) is FunctionType else code)
+def _definition_of(code: object) -> Hashable:
+    """Identify a definition. All functions with one decorator have its code, but wrap different ones."""
+    if type(code) is not FunctionType:
+        return id(code)
+    enclosed = gc.get_referents(*code.__closure__ or ())
+    return code.__qualname__, *(id(one.__code__) for one in (code, *enclosed) if type(one) is FunctionType)
 
 
 def _is_users_code(value: object) -> bool:
-    module = value.__module__ if isinstance(value, CODE) else None
+    module = value.__module__ if isinstance(value, CODE) else type(value) is ModuleType and value.__name__
     return isinstance(module, str) and origin_of(module, SCIENCE) is Origin.PROJECT

@@ -23,7 +23,7 @@ CASES: Final = frozenset({"lower", "upper"})
 LABEL: Final = "a computed name"
 
 NamedGlobals: TypeAlias = dict[tuple[str, str], dict[str, Any]]
-"""The dictionary that holds each (module, name). A module itself is ("", name), in `sys.modules`."""
+"""The dictionary that holds each (module, name). A module itself is ("", name)."""
 
 
 def identities(names: dict[str, Any]) -> dict[str, int]:
@@ -49,8 +49,6 @@ def send_computed_names(summary: CaptureSummary) -> None:
     for name in _modules(summary, texts) if CodeBehaviour.IMPORT in behaviours else ():
         if is_new(graph, "module", name):
             _send(summary, name, partial(graph.module, sys.modules[name], LABEL))
-            if name not in graph.refusals:
-                graph.named["", name] = sys.modules
     homes = {
         one.home: one.names for one in summary.sources if CodeBehaviour.GLOBAL in one.uses.reads.behaviours
     }
