@@ -6,6 +6,8 @@ import subprocess
 import sys
 from contextlib import suppress
 
+from tests.pidfds import pidfd_open
+
 PATIENCE = 60.0
 
 
@@ -44,7 +46,7 @@ class Program:
 def assert_gone(process: int) -> None:
     """Wait for the exit of a process that is not our child."""
     try:
-        watched = os.pidfd_open(process)
+        watched = pidfd_open(process)
     except ProcessLookupError:
         return
     try:

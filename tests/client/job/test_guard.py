@@ -13,6 +13,7 @@ from noria.client.job.guard import GUARD_VARIABLE
 from tests.client.job.guard_command import command_of, words
 from tests.market.processes import SECONDS
 from tests.node.networks import wait_for
+from tests.pidfds import pidfd_open, pidfd_send_signal
 
 pytestmark = pytest.mark.slow
 
@@ -47,13 +48,13 @@ def handles(monkeypatch):
     yield found
     for handle in found:
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(handle, signal.SIGKILL)
+            pidfd_send_signal(handle, signal.SIGKILL)
         os.close(handle)
 
 
 def guard_of(pid, handles):
     [guard] = guards_of(pid)
-    handles.append(os.pidfd_open(guard))
+    handles.append(pidfd_open(guard))
     return guard
 
 

@@ -44,7 +44,7 @@ def test_a_segment_is_sized_and_shared_as_nccl_does_it(bench):
 def test_no_mode_and_no_ioctl_takes_space_on_any_file_system(bench):
     source = """
         files = {folder: new(folder + "/a") for folder in ("/job", "/tmp", "/.home", "/dev/shm")}
-        files["memfd"] = os.memfd_create("a")
+        files["memfd"] = libc.memfd_create(b"a", 0)
         granted = []
         for name, file in files.items():
             granted += [(name, mode) for mode in range(256) if not fallocate(file, 100 << 20, mode)]

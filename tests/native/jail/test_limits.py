@@ -31,7 +31,10 @@ def assert_ends(bench, source, status, reason, **limits):
         "import os; os.fork(); os.fork(); kept = b'x' * (25 << 20)",
         "import mmap; kept = mmap.mmap(-1, 100 << 20)\nfor _ in range(100): kept.write(bytes(1 << 20))",
         "with open('/dev/shm/a', 'wb') as file:\n for _ in range(100): file.write(bytes(1 << 20))",
-        "import os; kept = os.memfd_create('a')\nfor _ in range(100): os.write(kept, bytes(1 << 20))",
+        (
+            "import ctypes, os; kept = ctypes.CDLL(None).memfd_create(b'a', 0)\n"
+            "for _ in range(100): os.write(kept, bytes(1 << 20))"
+        ),
     ],
     ids=["heap", "children", "shared", "/dev/shm", "memfd"],
 )
