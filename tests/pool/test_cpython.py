@@ -1,9 +1,10 @@
 """CPython's own tests of `multiprocessing.Pool`, on Noria's. The installed Python supplies them."""
 
-import importlib.util
 import json
+import shutil
 import subprocess
 import sys
+import sysconfig
 
 import pytest
 
@@ -44,16 +45,35 @@ LEFT_OUT_IN_SANDBOX = {
 }
 
 
+def has_the_tests(python):
+    check = f"import sys, test._test_multiprocessing; assert sys.version_info[:2] == {sys.version_info[:2]}"
+    return subprocess.run([python, "-c", check], capture_output=True, timeout=60).returncode == 0
+
+
+@pytest.fixture
+def python(tmp_path_factory):
+    """This Python or, because conda's lacks the tests, the machine's with this one's packages."""
+    if has_the_tests(sys.executable):
+        return sys.executable
+    other = shutil.which("python3")
+    if not (other and has_the_tests(other)):
+        pytest.skip("no Python of this version was installed with its test package")
+    folder = tmp_path_factory.mktemp("python")
+    subprocess.run([other, "-m", "venv", "--without-pip", folder], check=True, timeout=60)
+    (packages,) = folder.glob("lib/*/site-packages")
+    packages.rmdir()
+    packages.symlink_to(sysconfig.get_path("purelib"))
+    return folder / "bin/python"
+
+
 @pytest.mark.parametrize("tier", ["sandbox", "native"])
-def test_cpythons_pool_tests_pass(tier, tmp_path):
-    if not (importlib.util.find_spec("test") and importlib.util.find_spec("test._test_multiprocessing")):
-        pytest.skip("this Python was installed without its test package")
+def test_cpythons_pool_tests_pass(tier, python, tmp_path):
     require_jail() if tier == "native" else python_runtime()
     options = {"local": True, "native": tier == "native"}
     (tmp_path / "script.py").write_text(SCRIPT)
 
     left_out = LEFT_OUT if tier == "native" else LEFT_OUT | LEFT_OUT_IN_SANDBOX
-    command = [sys.executable, "script.py", json.dumps([options, left_out])]
+    command = [python, "script.py", json.dumps([options, left_out])]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=280)
 
     assert done.returncode == 0, done.stderr
