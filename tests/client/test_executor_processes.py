@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+import noria
 from tests.client.runtime import python_runtime
 from tests.work.programs import Program, assert_gone
 
@@ -35,9 +36,7 @@ def test_ctrl_c_ends_the_program_and_everything_that_it_started(started: list[Pr
     code, lines, complaint = program.finish()
     assert (code, lines) == (-signal.SIGINT, [])
     assert complaint.count("KeyboardInterrupt") == 1
-    # The checkout's own folder may be named noria.
-    relative = complaint.replace(str(Path(__file__).resolve().parents[2]), "")
-    assert "noria" not in relative.replace("noria/client", "")[-200:]
+    assert str(Path(noria.__file__).parent) not in complaint
     for worker in workers:
         assert_gone(worker)
 
