@@ -2,36 +2,27 @@
 
 from __future__ import annotations
 
-import gc
 import warnings
-from collections import Counter
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Sequence
 from contextlib import suppress
-from itertools import chain
-from types import FunctionType, ModuleType
-from typing import Any, Final
+from types import ModuleType
+from typing import Final
 
+from noria.client.maps.item_search import CODE, code_in, definition_of, strings_in
 from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.origins import Origin, origin_of
 from noria.work.capture.state.computed_names import NamedGlobals, identities
-from noria.work.functions import SCIENCE, Call, CapturedFunction
+from noria.work.functions import Call, CapturedFunction
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.notices import SandboxWarning
 
-DEPTH_MAX: Final = 8
-PARTS_MAX: Final = 1 << 20
-"""The search for code goes no deeper than a level with so many objects."""
 CHECKED_MAX: Final = 256
 """So many hashes of units are remembered, to skip the check of another unit with the same state."""
 CODE_BATCH: Final = 256
 """So many functions and classes share a hash, so that the data that all of them read is encoded once."""
-NAME_LENGTH_MAX: Final = 127
 NAME_BATCH: Final = 1024
 """So many strings are looked up at once. They fit into `survey.SEARCHED_BYTES`."""
 COMMON_STRINGS: Final = 256
 """The most frequent strings join every batch, because a name may need two, such as a module and a global."""
-CODE: Final = (type, FunctionType)
-OPAQUE: Final = (*CODE, ModuleType)
 
 
 class ItemState:
@@ -43,7 +34,7 @@ class ItemState:
 
     def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
         self._name = captured.name
-        code = _code_in(items)
+        code = code_in(items)
         self._code = _CodeState(captured)
         self._code.watch([one for one in code if type(one) is not ModuleType])
         self._names = _NamedState(captured, self._code)
@@ -84,7 +75,7 @@ class _CodeState:
         """Hash the state now, in smaller batches if no single call can hold it."""
         if 0 < len(code) <= CODE_BATCH and (state := _state_of(self._captured, code)):
             for one in code:
-                self._batches_of.setdefault(_definition_of(one), set()).add(len(self._batches))
+                self._batches_of.setdefault(definition_of(one), set()).add(len(self._batches))
             self._batches.append((code, state))
         elif half := len(code) // 2:
             self.watch(code[:half])
@@ -97,7 +88,7 @@ class _CodeState:
             self.watch(sent)
             return ""
         # Code that was not known at the start often reads the same variables as the first batch.
-        numbers = {number for one in sent for number in self._batches_of.get(_definition_of(one), {0})}
+        numbers = {number for one in sent for number in self._batches_of.get(definition_of(one), {0})}
         for number in numbers:
             batch, state = self._batches[number]
             if _state_of(self._captured, batch) != state:
@@ -160,7 +151,7 @@ def _named_by_items(captured: CapturedFunction, items: Sequence[object], code: l
     probe = _probe(captured, code) if code else None
     named = dict(probe.named) if probe else {}
     if (probe or captured).computes_names:
-        counts = _strings_in(items)
+        counts = strings_in(items)
         common = [text for text, _ in counts.most_common(COMMON_STRINGS)]
         strings = list(counts)
         for first in range(0, len(strings), NAME_BATCH):
@@ -188,58 +179,3 @@ def _probe(captured: CapturedFunction, parts: list[object]) -> Call | None:
 def _is_all_in_steps(call: Call) -> bool:
     """Return whether `steps_hash` covers a unit's state. Large values are in buffers instead."""
     return len(call.pieces) == call.shared + 1
-
-
-def _levels(items: Sequence[object], *, only_tracked: bool = False) -> Iterator[list[Any]]:
-    """Yield the items' parts, level by level, but not the parts of code or modules."""
-    level: list[Any] = gc.get_referents(*items)
-    for _ in range(DEPTH_MAX):
-        if only_tracked:
-            level = list(filter(gc.is_tracked, level))
-        yield level
-        if opaque := _opaque_types(level):
-            level = [one for one in level if type(one) not in opaque]
-        if len(level) > PARTS_MAX:
-            break
-        level = gc.get_referents(*dict(zip(map(id, level), level, strict=True)).values())
-
-
-def _opaque_types(level: list[Any]) -> set[type]:
-    return {kind for kind in set(map(type, level)) if issubclass(kind, OPAQUE)}
-
-
-def _strings_in(items: Sequence[object]) -> Counter[str]:
-    """Count the strings among the items and their parts that may be names."""
-    counts: Counter[str] = Counter()
-    for level in _levels(items):
-        # The garbage collector does not list a dictionary's keys if all of them are strings.
-        dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
-        keys = map(list, map(dict.keys, dictionaries.values()))
-        strings = (one for one in chain(level, *keys) if type(one) is str)
-        counts.update(text for text in strings if len(text) <= NAME_LENGTH_MAX and text.isascii())
-    return counts
-
-
-def _code_in(items: Sequence[object]) -> list[object]:
-    """Return the user's modules and classes among the items' parts, and one function for each definition."""
-    found: dict[Hashable, object] = {}
-    # The garbage collector tracks every container that holds code, so the others need no search.
-    for level in _levels(items, only_tracked=True):
-        if opaque := _opaque_types(level):
-            for one in level:
-                if type(one) in opaque:
-                    found.setdefault(_definition_of(one), one)
-    return [one for one in found.values() if _is_users_code(one)]
-
-
-def _definition_of(code: object) -> Hashable:
-    """Identify a definition. All functions with one decorator have its code, but wrap different ones."""
-    if type(code) is not FunctionType:
-        return id(code)
-    enclosed = gc.get_referents(*code.__closure__ or ())
-    return code.__qualname__, *(id(one.__code__) for one in (code, *enclosed) if type(one) is FunctionType)
-
-
-def _is_users_code(value: object) -> bool:
-    module = value.__module__ if isinstance(value, CODE) else type(value) is ModuleType and value.__name__
-    return isinstance(module, str) and origin_of(module, SCIENCE) is Origin.PROJECT

@@ -1,0 +1,75 @@
+"""Find the code and the strings among a map's items, without encoding the items."""
+
+from __future__ import annotations
+
+import gc
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from itertools import chain
+from types import FunctionType, ModuleType
+from typing import Any, Final
+
+from noria.work.capture.origins import Origin, origin_of
+from noria.work.functions import SCIENCE
+
+DEPTH_MAX: Final = 8
+PARTS_MAX: Final = 1 << 20
+"""The search goes no deeper than a level with so many objects."""
+NAME_LENGTH_MAX: Final = 127
+CODE: Final = (type, FunctionType)
+OPAQUE: Final = (*CODE, ModuleType)
+
+
+def strings_in(items: Sequence[object]) -> Counter[str]:
+    """Count the strings among the items and their parts that may be names."""
+    counts: Counter[str] = Counter()
+    for level in _levels(items):
+        # The garbage collector does not list a dictionary's keys if all of them are strings.
+        dictionaries = {id(one): one for one in level if issubclass(type(one), dict)}
+        keys = map(list, map(dict.keys, dictionaries.values()))
+        strings = (one for one in chain(level, *keys) if type(one) is str)
+        counts.update(text for text in strings if len(text) <= NAME_LENGTH_MAX and text.isascii())
+    return counts
+
+
+def code_in(items: Sequence[object]) -> list[object]:
+    """Return the user's modules and classes among the items' parts, and one function for each definition."""
+    found: dict[Hashable, object] = {}
+    # The garbage collector tracks every container that holds code, so the others need no search.
+    for level in _levels(items, only_tracked=True):
+        if opaque := _opaque_types(level):
+            for one in level:
+                if type(one) in opaque:
+                    found.setdefault(definition_of(one), one)
+    return [one for one in found.values() if _is_users_code(one)]
+
+
+def definition_of(code: object) -> Hashable:
+    """Identify a definition. All functions with one decorator have its code, but wrap different ones."""
+    if type(code) is not FunctionType:
+        return id(code)
+    enclosed = gc.get_referents(*code.__closure__ or ())
+    return code.__qualname__, *(id(one.__code__) for one in (code, *enclosed) if type(one) is FunctionType)
+
+
+def _is_users_code(value: object) -> bool:
+    module = value.__module__ if isinstance(value, CODE) else type(value) is ModuleType and value.__name__
+    return isinstance(module, str) and origin_of(module, SCIENCE) is Origin.PROJECT
+
+
+def _levels(items: Sequence[object], *, only_tracked: bool = False) -> Iterator[list[Any]]:
+    """Yield the items' parts, level by level, but not the parts of code or modules."""
+    level: list[Any] = gc.get_referents(*items)
+    for _ in range(DEPTH_MAX):
+        if only_tracked:
+            level = list(filter(gc.is_tracked, level))
+        yield level
+        if opaque := _opaque_types(level):
+            level = [one for one in level if type(one) not in opaque]
+        if len(level) > PARTS_MAX:
+            break
+        level = gc.get_referents(*dict(zip(map(id, level), level, strict=True)).values())
+
+
+def _opaque_types(level: list[Any]) -> set[type]:
+    return {kind for kind in set(map(type, level)) if issubclass(kind, OPAQUE)}
