@@ -3,6 +3,7 @@
 import asyncio
 import io
 import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import redirect_stderr
 from itertools import pairwise
 from types import SimpleNamespace
@@ -140,23 +141,43 @@ def test_an_endless_line_is_broken_between_characters():
     assert lines.split(data[-1:]) + lines.end() == ["€"]
 
 
+class BlockedTerminal(io.StringIO):
+    def __init__(self):
+        super().__init__()
+        self.is_blocked = threading.Event()
+        self.may_write = threading.Event()
+
+    def write(self, text):
+        self.is_blocked.set()
+        assert self.may_write.wait(60)
+        return super().write(text)
+
+
+def test_a_flush_waits_up_to_its_limit_for_lines_that_the_thread_has_taken(monkeypatch):
+    publisher = LogPublisher(True)
+    with redirect_stderr(BlockedTerminal()) as terminal, ThreadPoolExecutor(1) as pool:
+        publisher.tell("last")
+        assert terminal.is_blocked.wait(60)
+        monkeypatch.setattr("noria.client.logs.publisher.FLUSH_SECONDS", 0)
+        publisher.flush()
+
+        monkeypatch.setattr("noria.client.logs.publisher.FLUSH_SECONDS", 60)
+        flushed = pool.submit(publisher.flush)
+        returned_early = wait([flushed], timeout=0.05).done
+        terminal.may_write.set()
+        flushed.result()
+    assert not returned_early
+    assert "[noria] last\n" in terminal.getvalue()
+
+
 def test_a_blocked_terminal_delays_no_source_and_costs_only_lines():
-    is_blocked = threading.Event()
-    may_write = threading.Event()
-
-    class Terminal(io.StringIO):
-        def write(self, text):
-            is_blocked.set()
-            assert may_write.wait(60)
-            return super().write(text)
-
     log = LogPublisher(True).open("item 0")
-    with redirect_stderr(Terminal()) as terminal:
+    with redirect_stderr(BlockedTerminal()) as terminal:
         log.feed(UNIT, "A", 0, b"first\n")
-        assert is_blocked.wait(60)
+        assert terminal.is_blocked.wait(60)
         for turn in range(50):
             log.feed(UNIT, "A", 6 + turn * len(LONG), LONG)
-        may_write.set()
+        terminal.may_write.set()
         log.close()
     lines = terminal.getvalue().replace("[item 0] ", "").splitlines()
     assert (lines[:2], lines[-1]) == (["first", line_of(MISSING)], "line 19999")

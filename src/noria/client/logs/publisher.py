@@ -25,6 +25,8 @@ PAUSE_SECONDS_MIN: Final = 0.25
 PAUSE_SECONDS_MAX: Final = 0.75
 CORE_SHARE: Final = 0.01
 """Between these bounds, the thread pauses long enough to use only this share of a core."""
+FLUSH_SECONDS: Final = 2.0
+"""A flush waits only this long for the thread, because a blocked terminal can hold that for ever."""
 LABEL_LENGTH_MAX: Final = 80
 _NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
 
@@ -86,6 +88,8 @@ class LogPublisher:
         self._due: dict[CallLog, None] = {}
         self._told: set[str] = set()
         self._has_thread = False
+        self._thread_idle = threading.Event()
+        self._thread_idle.set()
 
     def open(self, label: str) -> CallLog:
         """Return a new call's log. A label without a number gets one, so that equal calls differ."""
@@ -134,7 +138,11 @@ class LogPublisher:
                 log.context.run(_print, labelled(label, lines))
 
     def flush(self) -> None:
-        """Publish and store all that is due."""
+        """Publish and store all that is due, and wait for the lines that the thread has taken."""
+        self._publish_due()
+        self._thread_idle.wait(FLUSH_SECONDS)
+
+    def _publish_due(self) -> None:
         with self.lock:
             due = self._due
             self._due = {}
@@ -146,7 +154,9 @@ class LogPublisher:
     def _run(self) -> None:
         while True:
             begin = time.thread_time()
-            self.flush()
+            self._thread_idle.clear()
+            self._publish_due()
+            self._thread_idle.set()
             pause_seconds = (time.thread_time() - begin) / CORE_SHARE
             time.sleep(min(max(PAUSE_SECONDS_MIN, pause_seconds), PAUSE_SECONDS_MAX))
             with self.lock:
