@@ -80,6 +80,15 @@ def test_a_queue_counts_and_the_terminal_does_not(study):
         warn_of_handlers("task", [fit], b"fitted\n")
 
 
+def test_a_file_in_shared_memory_counts_and_a_device_does_not(study):
+    for device in "/dev/null", "/dev/stderr", "/dev/fd/1", "/dev/pts/0":
+        study.addHandler(logging.FileHandler(device, delay=True))
+    warn_of_handlers("task", [fit], b"fitted\n")
+    study.addHandler(logging.FileHandler("/dev/shm/run.log", delay=True))
+    with pytest.warns(SandboxWarning, match=r"/dev/shm/run\.log"):
+        warn_of_handlers("task", [fit], b"fitted\n")
+
+
 def test_a_file_of_loguru_counts(tmp_path):
     logger = pytest.importorskip("loguru").logger
     warn_of_handlers("task", [lambda: logger.info("fitted")], b"fitted\n")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from types import FunctionType
 from typing import Any, Final
 
@@ -29,6 +30,8 @@ LEVELS: Final = {
     "fatal": logging.CRITICAL,
 }
 """The methods of `logging` and loguru, with the levels of their messages."""
+DEVICE_FOLDERS: Final = (Path("/dev"), Path("/dev/fd"), Path("/dev/pts"))
+"""Where devices and streams have their names. Other folders in /dev, such as shm, hold ordinary files."""
 
 
 def warn_of_handlers(name: str, code: Iterable[object], log: bytes) -> None:
@@ -115,5 +118,5 @@ def _places_of_loguru(logger: Any, level: int) -> Iterator[str]:
 
 def _file(name: object) -> Iterator[str]:
     """Yield a file's description, unless the name is that of a standard stream or of a device."""
-    if isinstance(name, str) and not name.startswith(("<", "/dev/")):
+    if isinstance(name, str) and not name.startswith("<") and Path(name).parent not in DEVICE_FOLDERS:
         yield f"the file {name!r}"
