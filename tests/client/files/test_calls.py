@@ -71,7 +71,7 @@ def draw(number):
 
 
 def through_a_database(number):
-    with sqlite3.connect("/tmp/a.db") as database:
+    with sqlite3.connect("/tmp/only-in-a-call.db") as database:
         database.execute("create table t (n)")
         return database.execute("select ?", (number,)).fetchone()[0]
 

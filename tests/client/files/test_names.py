@@ -5,6 +5,7 @@ import warnings
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -73,8 +74,10 @@ def test_no_two_files_share_a_name_in_the_life_of_an_executor(project, monkeypat
 
 
 def test_a_missing_path_is_renamed_only_if_it_belongs_to_the_project(project):
-    given = [project / "new/x", project.parent / "x", Path("new/x"), Path("/tmp/new"), Path("/opt/new")]
-    names = ["/.noria/current-folder/new/x", "/.noria/outer-folder/x", "new/x", "/tmp/new", "/opt/new"]
+    # Other programs also write to these folders, so a plain name might exist.
+    foreign = [f"/tmp/{uuid4()}", f"/opt/{uuid4()}"]
+    given = [project / "new/x", project.parent / "x", Path("new/x"), *map(Path, foreign)]
+    names = ["/.noria/current-folder/new/x", "/.noria/outer-folder/x", "new/x", *foreign]
     assert list(map(str, ExecutorFiles().call("f", given)[0])) == names
 
 

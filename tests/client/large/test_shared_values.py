@@ -113,8 +113,8 @@ def test_an_edit_keeps_the_input_and_adds_no_part(pieces, position, added):
 
 
 def through_scratch(data):
-    Path("/tmp/copy").write_bytes(data)
-    return Path("/tmp/copy").stat().st_size
+    Path("/tmp/only-in-a-call").write_bytes(data)
+    return Path("/tmp/only-in-a-call").stat().st_size
 
 
 def increase(data, number):
