@@ -140,7 +140,7 @@ class PreparedFunction:
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
         if self._items is not None:
-            self._items.check(call)
+            self._items.check(call, index)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
@@ -165,7 +165,7 @@ class PreparedFunction:
             raise NeedsOwnUnit
         warn_of_set_order(self.name, self._function, calls, {})
         if self._items is not None:
-            self._items.check(call)
+            self._items.check(call, first)
         if not self._needs_keys(call):
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]

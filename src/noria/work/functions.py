@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain, islice
 from typing import Any, Final, TypeVar
 
 from noria.primitives.hashes import blake3
@@ -133,6 +134,8 @@ class Call:
     """The user's modules, if the call is able to change a global."""
     has_columns: bool = False
     """Whether the first arguments part holds several calls. See `noria.work.preludes.groups`."""
+    bound: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
+    """The globals that are sent with the arguments, and not with the function."""
     named: NamedGlobals = field(default_factory=dict, compare=False, repr=False)
     """The modules that are sent with the arguments, and the globals that are because a string names them."""
     computes_names: bool = False
@@ -227,11 +230,6 @@ class CapturedFunction:
         return self._graph.has_lookups
 
     @property
-    def searched_modules(self) -> Mapping[str, Mapping[str, int]]:
-        """The modules in which the function may look up names, with the `id` that each global had."""
-        return self._graph.present
-
-    @property
     def is_incomplete(self) -> bool:
         """Whether the scientific runtime needs another snapshot than this one."""
         graph = self._graph
@@ -284,6 +282,7 @@ class CapturedFunction:
             steps_hash=_steps_hash([graph]),
             files=graph.files.named,
             changeable=self._changeable_with([graph]),
+            bound=self._bound_by([graph]),
             named=self._named_by([graph]),
             computes_names=graph.has_lookups,
         )
@@ -361,10 +360,9 @@ class CapturedFunction:
         tail = archive.pack_tail(buffers, parts, True, fuel)
         return replace(self._science_unit(buffers, tail, walks), has_columns=True)
 
-    def state_digest(self, code: list[object]) -> bytes:
-        """Hash the state that these functions, classes and values add to this function's. See `call`."""
-        call = self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
-        return blake3(b"".join(call.pieces[call.shared :]))
+    def probe(self, code: list[object]) -> Call:
+        """Encode functions, classes and values like `call`, only to see what state they bring along."""
+        return self._encode(lambda captured, options: captured._probe(code, options), is_single=True)
 
     def _probe(self, code: list[object], options: CaptureOptions) -> Call:
         # Python adds this cache to a class when it first copies an instance.
@@ -426,9 +424,16 @@ class CapturedFunction:
             needs_own_unit=CHANGES_LIBRARY in self._graph.carried,
             files=walks[-1].files.named,
             changeable=self._changeable_with(walks),
+            bound=self._bound_by(walks),
             named=self._named_by(walks),
             computes_names=any(walk.has_lookups for walk in walks),
         )
+
+    def _bound_by(self, walks: list[FunctionCapture]) -> NamedGlobals:
+        # Each walk's globals begin with the function's.
+        copied = len(self._graph.bound)
+        added = (islice(walk.bound.items(), copied, None) for walk in walks if walk.steps)
+        return dict(chain.from_iterable(added))
 
     def _named_by(self, walks: list[FunctionCapture]) -> NamedGlobals:
         copied = self._graph.bound

@@ -1,6 +1,7 @@
 """The later calls of a map or of joblib, which other threads encode, see the caller's state."""
 
 import copy
+import sys
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 
@@ -184,10 +185,11 @@ def test_each_function_of_one_decorator_is_watched(load):
     assert_only_the_change_warns(study.call, items, study, "RATE = 5")
 
 
-def test_an_assignment_before_a_lazy_item_names_the_global_warns(load):
+@pytest.mark.parametrize("change", ["RATE = 5", "del RATE"])
+def test_a_change_before_a_lazy_item_names_the_global_warns(change, load):
     study = load(BY_NAME, {"models.py": MODELS})
     items = [({"model": "other"},), ({"model": "RATE"},)]
-    assert_only_the_change_warns(study.call, items, study.models, "RATE = 5", is_known=False)
+    assert_only_the_change_warns(study.call, items, study.models, change, is_known=False)
 
 
 @pytest.mark.parametrize(
@@ -211,3 +213,192 @@ def test_a_submodule_that_an_argument_imports_is_not_absent(sandbox, load):
     """
     study = load(text, {"plugins/__init__.py": "", "plugins/extra.py": "def run(): return 7"})
     assert sandbox.submit(study.call, study.prepare).result() == 7
+
+
+LATE = """
+import abc, argparse, collections, contextlib, dataclasses, enum, functools, logging, math, pathlib, re
+from math import sin
+import numpy as np
+RATE, STEP, NESTED, OPTIONS = 1, sin, {"a": [[1], [2]]}, argparse.Namespace(rate=1)
+ARRAY, LONG = np.zeros(3), list(range(5000))
+LOG, WORD, HERE = logging.getLogger("study"), re.compile("a"), pathlib.PurePosixPath("a")
+class Colour(enum.Enum): RED = [1]
+Pair = collections.namedtuple("Pair", "left right")
+PAIR = Pair([1], Colour.RED)
+class Base(abc.ABC): limit = 1
+@dataclasses.dataclass
+class Config(Base):
+    sizes: list = dataclasses.field(default_factory=list)
+    @property
+    def total(self): return sum(self.sizes)
+    def __call__(self): return self.limit
+CONFIG = Config()
+def counter():
+    count = 1
+    def read(): return count
+    def write(value):
+        nonlocal count
+        count = value
+    return read, write
+read, write = counter()
+@functools.cache
+def helper(extra=[1]): return extra[0]
+def much(): return RATE, STEP, NESTED, OPTIONS, LOG, WORD, HERE, PAIR, CONFIG, read(), helper(), math.pi
+class Mode(enum.IntEnum): FAST = 1
+class Bits(enum.Flag): ONE = 1
+ROOT, HALF, LOWER, SEEN = np.sqrt, np.float64(0.5), {"a": str.lower}, collections.Counter()
+def plain(): return Mode.FAST, Bits.ONE, ROOT, HALF, LOWER, SEEN
+def default(nested=NESTED): return nested
+class Model:
+    __version__ = 1
+    def __init__(self, nested=NESTED): self.nested = nested
+@contextlib.contextmanager
+def managed(rates=[1]): yield rates
+def manage(): return managed
+def optional():
+    try: return RATE
+    except NameError: return 0
+Made = dataclasses.make_dataclass("Made", [])
+def array(): return ARRAY
+def long(): return LONG
+def call(item): return item
+def wrap(function): return lambda: function()
+def deep(value, depth=20): return [deep(value, depth - 1)] if depth else value
+"""
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "RATE = 5",
+        "STEP = math.cos",
+        "NESTED['a'][1][0] = 5",
+        "NESTED['a'][0].append(NESTED['a'][1].pop())",
+        "NESTED['b'] = NESTED.pop('a')",
+        "OPTIONS.rate = 5",
+        "PAIR.left.append(5)",
+        "Colour.RED.value.append(5)",
+        "CONFIG.sizes.append(5)",
+        "Base.limit = 5",
+        "Config.limit = 5",
+        "Config.__call__ = call",
+        "write(5)",
+        "helper.__wrapped__.__defaults__[0][0] = 5",
+        "helper = read",
+        "helper.rate = 5",
+        "LOG.setLevel(LOG.level + 1)",
+    ],
+)
+def test_a_change_before_a_lazy_item_reaches_it_warns(change, load):
+    study = load(LATE)
+    assert_only_the_change_warns(study.call, [(0,), (study.much,)], study, change, is_known=False)
+
+
+@pytest.mark.parametrize(
+    ("item", "is_known", "name"),
+    [
+        ("array", False, "ARRAY"),
+        ("long", False, "LONG"),
+        ("deep(much)", True, "Base"),
+        ("deep(Base())", True, "Base"),
+        ("wrap(wrap(long))", True, "LONG"),
+        ("deep(default)", True, "default"),
+        ("deep(Made())", True, "Made"),
+    ],
+)
+def test_state_that_the_start_has_missed_is_never_silent(item, is_known, name, load):
+    study = load(LATE)
+    first = study.wrap(study.wrap(len)) if item.startswith("wrap") else 0
+    items = [(first,), (eval(item, vars(study)),)]
+    function = PreparedFunction(study.call, RuntimeChoice(None, []))
+    function.begin_map(items if is_known else [])
+    with warnings.catch_warnings(action="error"):
+        function.call(items[0])
+    with pytest.warns(SandboxWarning, match=f"lead to .*{name}.*cannot tell"):
+        function.call(items[1], index=1)
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_what_the_first_unit_brings_is_watched(is_known, load):
+    study = load(LATE)
+    items = [(study.deep(study.array),)] * 2
+    assert_only_the_change_warns(study.call, items, study, "ARRAY[1] = 5", is_known=is_known)
+
+
+def test_a_unit_after_resumed_results_is_late_and_hides_no_later_change(load):
+    study = load(LATE)
+    function = PreparedFunction(study.call, RuntimeChoice(None, []))
+    function.begin_map()
+    with pytest.warns(SandboxWarning, match="cannot tell"):
+        function.call([study.array], index=7)
+    study.RATE = 5
+    with pytest.warns(SandboxWarning, match="while the map ran.*RATE"):
+        function.call([study.optional], index=8)
+
+
+@pytest.mark.parametrize("change", ["RATE = 5", "del linear"])
+def test_a_name_from_two_rare_strings_is_watched(change, load):
+    study = load("import models\ndef call(a, b): return getattr(models, a + b)", {"models.py": MODELS})
+    others = [(f"label{number}", f"label{number}") for number in range(1100)]
+    items = [("lin", ""), *others, ("", "ear")]
+    function = PreparedFunction(study.call, RuntimeChoice(None, []))
+    function.begin_map(items)
+    function.call(items[0])
+    exec(change, vars(study.models))
+    with pytest.warns(SandboxWarning, match="while the map ran"):
+        function.call(("lin", "ear"), index=1)
+
+
+def test_a_lazy_map_warns_of_the_value_that_its_later_call_returns(sandbox, load):
+    study = load(STUDY)
+    results = sandbox.map(study.call, [[int], [study.rate]], buffersize=1)
+    study.RATE = 5
+    with pytest.warns(SandboxWarning, match="while the map ran.*RATE"):
+        assert list(results) == [0, 5]
+
+
+@pytest.mark.parametrize(
+    ("item", "change"),
+    [
+        ("plain", "SEEN['a'] += 1"),
+        ("default", "NESTED.clear()"),
+        ("Model", "NESTED.clear()"),
+        ("Model", "Model.__version__ = 5"),
+        ("manage", "managed.__wrapped__.__defaults__[0].append(5)"),
+        ("optional", "del RATE"),
+    ],
+)
+def test_a_lazy_items_defaults_and_special_attributes_are_watched(item, change, load):
+    study = load(LATE)
+    assert_only_the_change_warns(study.call, [(0,), (getattr(study, item),)], study, change, is_known=False)
+
+
+def test_closures_of_one_definition_warn_only_of_a_change(load):
+    study = load(LATE)
+    items = [(study.wrap(study.Model()),), (study.wrap(study.Config()),)]
+    assert_only_the_change_warns(study.call, items, study, "Base.limit = 5")
+
+
+@pytest.mark.parametrize(("is_known", "is_first"), [(True, True), (False, True), (False, False)])
+def test_a_deletion_in_a_module_that_is_an_item_warns(is_known, is_first, load):
+    study = load("import models\ndef call(item): return getattr(item, 'RATE', 0)", {"models.py": MODELS})
+    items = [(study.models if is_first else 0,), (study.models,)]
+    assert_only_the_change_warns(study.call, items, study.models, "del RATE", is_known=is_known)
+
+
+def test_globals_that_no_item_uses_neither_fail_nor_warn(load, monkeypatch):
+    odd = """
+class Unhashable(type):
+    def __eq__(self, other): return self is other
+class Odd(metaclass=Unhashable): pass
+class Slotted: __slots__ = ("a",)
+class Borrower: a = Slotted.a
+ODD, BORROWER, temporary = Odd(), Borrower(), [1]
+"""
+    study = load(BY_NAME + odd, {"models.py": MODELS})
+    monkeypatch.setitem(sys.modules, "second_name", study)
+    function = PreparedFunction(study.call, RuntimeChoice(None, []))
+    with warnings.catch_warnings(action="error"):
+        function.begin_map()
+        del study.temporary
+        assert ("models", "linear") in function.call([{"model": "linear"}], index=1).bound

@@ -82,7 +82,7 @@ def is_own(value: Any) -> bool:
         name = value.__globals__.get("__name__")
     else:
         name = vars(value).get("__name__" if issubclass(type(value), ModuleType) else "__module__")
-    return type(name) is str and _is_own_module(name)
+    return type(name) is str and is_own_module(name)
 
 
 def attributes(value: object) -> dict[str, Any]:
@@ -135,7 +135,8 @@ def uses(code: CodeType) -> tuple[tuple[str, ...], tuple[str, ...]]:
 
 
 @lru_cache(1024)
-def _is_own_module(name: str) -> bool:
+def is_own_module(name: str) -> bool:
+    """Return whether the module with this name belongs to the user's project."""
     return not name.startswith("noria_") and origin_of(name, GuestModules()) is Origin.PROJECT
 
 

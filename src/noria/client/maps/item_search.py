@@ -9,8 +9,7 @@ from itertools import chain
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.work.capture.origins import Origin, origin_of
-from noria.work.functions import SCIENCE
+from noria.client.files.survey import is_own_module
 
 DEPTH_MAX: Final = 8
 PARTS_MAX: Final = 1 << 20
@@ -41,7 +40,7 @@ def code_in(items: Sequence[object]) -> list[object]:
             for one in level:
                 if type(one) in opaque:
                     found.setdefault(definition_of(one), one)
-    return [one for one in found.values() if _is_users_code(one)]
+    return list(filter(is_users_code, found.values()))
 
 
 def definition_of(code: object) -> Hashable:
@@ -52,9 +51,11 @@ def definition_of(code: object) -> Hashable:
     return code.__qualname__, *(id(one.__code__) for one in (code, *enclosed) if type(one) is FunctionType)
 
 
-def _is_users_code(value: object) -> bool:
+def is_users_code(value: object) -> bool:
+    """Return whether a value is one of the user's functions, classes or modules."""
     module = value.__module__ if isinstance(value, CODE) else type(value) is ModuleType and value.__name__
-    return isinstance(module, str) and origin_of(module, SCIENCE) is Origin.PROJECT
+    # Before Python 3.12, `make_dataclass` puts its classes in the module `types`.
+    return isinstance(module, str) and (is_own_module(module) or (module == "types" and type(value) is type))
 
 
 def _levels(items: Sequence[object], *, only_tracked: bool = False) -> Iterator[list[Any]]:

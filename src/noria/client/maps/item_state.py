@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 import warnings
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
-from types import ModuleType
-from typing import Final
+from types import FunctionType, ModuleType
+from typing import Any, Final, NamedTuple
 
-from noria.client.maps.item_search import CODE, code_in, definition_of, strings_in
+from noria.client.files.survey import is_own_module, uses
+from noria.client.maps.item_search import CODE, code_in, definition_of, is_users_code, strings_in
+from noria.client.maps.starting_globals import StartingGlobals
+from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
-from noria.work.capture.state.computed_names import NamedGlobals, identities
+from noria.work.capture.state.computed_names import NamedGlobals
 from noria.work.functions import Call, CapturedFunction
+from noria.work.guest.encoder import encode
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.notices import SandboxWarning
 
@@ -24,139 +29,217 @@ NAME_BATCH: Final = 1024
 COMMON_STRINGS: Final = 256
 """The most frequent strings join every batch, because a name may need two, such as a module and a global."""
 
+CHANGED: Final = (
+    "a variable that the items of a map of {function} may use has changed while the map ran, and later "
+    "calls see the new value: change it afterwards, or use submit [used by {names}]"
+)
+UNKNOWN: Final = (
+    "only later items of a map of {function} lead to {names}, which Noria therefore copies late, and it "
+    "cannot tell whether that has changed since the map began: leave it unchanged until the map ends, or "
+    "use submit"
+)
+
+
+class _Source(NamedTuple):
+    """Where to read a value again. Code from an item has no variable, and gets a dictionary of its own."""
+
+    namespace: dict[str, Any]
+    name: str
+
+    def read(self) -> object:
+        return self.namespace.get(self.name)
+
+
+_Sources = dict[Hashable, _Source]
+"""The key of a global is (module, name), and that of a function or class is its `definition_of`."""
+
 
 class ItemState:
     """Warns if a variable changes during a map, and the code or a string among its items leads to it.
 
     Items are encoded only when their unit starts, so later calls would see the new value. `items` are those
-    that are known when the map begins.
+    that are known when the map begins, and what they lead to is hashed then. No search finds everything, so
+    each unit is also asked what it has brought along: whatever has no hash must be among the unchanged
+    `StartingGlobals`, or else it warns as unknown.
     """
 
     def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
         self._name = captured.name
+        self._hashes = _StateHashes(captured)
         code = code_in(items)
-        self._code = _CodeState(captured)
-        self._code.watch([one for one in code if type(one) is not ModuleType])
-        self._names = _NamedState(captured, self._code)
-        self._names.watch(_named_by_items(captured, items, code))
+        probe = _probe(captured, code) if code else None
+        computes_names = (probe or captured).computes_names
+        self._hashes.watch(_sources_of(code))
+        self._named = dict(probe.named) if probe else {}
+        if computes_names:
+            self._named |= _named_by_strings(captured, items, code if probe else [])
+        self._hashes.watch(_globals_of(self._named))
+        # This reads the user's whole project, so it is only for maps in which the search often misses state.
+        has_closures = any(type(one) is FunctionType and one.__closure__ for one in code)
+        self._start = StartingGlobals() if computes_names or has_closures or not items else None
         self._checked: set[int] = set()
-        self._has_warned = False
+        self._has_begun = False
+        self._warned: set[str] = set()
 
-    def check(self, call: Call) -> None:
-        """Warn, once, if a unit that has just been encoded may hold other state than the map began with."""
-        if not self._has_warned and (names := self._names.deleted() or self._changed(call)):
-            self._has_warned = True
-            warnings.warn(
-                f"a variable that the items of a map of {self._name} may use has changed while "
-                f"the map ran, and later calls see the new value: change it afterwards, or use submit "
-                f"[used by {names}]",
-                SandboxWarning,
-                stacklevel=1,
-            )
+    def check(self, call: Call, index: int) -> None:
+        """Warn if a unit may hold other state than the map began with. `index` is that of its first call."""
+        # The first items are encoded before `map` returns, unless their results are resumed.
+        is_start = index == 0 and not self._has_begun
+        self._has_begun = True
+        if CHANGED in self._warned:
+            return
+        self._warn_once(CHANGED, self._deleted(call))
+        if self._is_repeated(call):
+            return
+        brought = _brought_by(call)
+        changed = self._hashes.changed(brought)
+        unknown = []
+        unwatched = self._hashes.unwatched(brought)
+        for key, source in unwatched.items():
+            is_same = self._is_same(source, is_global=key in call.bound)
+            if is_same is None:
+                unknown.append(source.name)
+            elif not is_same:
+                changed.append(source.name)
+        self._warn_once(CHANGED, changed)
+        if is_start:
+            self._hashes.watch(unwatched)
+        else:
+            self._warn_once(UNKNOWN, unknown)
 
-    def _changed(self, call: Call) -> str:
+    def _deleted(self, call: Call) -> list[str]:
+        """No unit shows a deleted global, and a lookup such as `getattr` may then use its default."""
+        self._named = self._named | call.named
+        used = [name for (_, name), names in self._named.items() if name not in names]
+        if self._start is not None and (call.computes_names or call.named or any(call.code.arguments)):
+            for name, is_code in self._start.deleted().items():
+                # The name of a function or class may be joined from several strings.
+                if (is_code and call.computes_names) or _mentions(call, name):
+                    used.append(name)
+        return used
+
+    def _is_repeated(self, call: Call) -> bool:
+        """Return whether an earlier unit has had the same state, and remember this one's."""
         if _is_all_in_steps(call):
             if call.steps_hash in self._checked:
-                return ""
+                return True
             if len(self._checked) < CHECKED_MAX:
                 self._checked.add(call.steps_hash)
-        return self._names.changed(call) or self._code.changed(call)
+        return False
+
+    def _is_same(self, source: _Source, *, is_global: bool) -> bool | None:
+        """Return whether a value without a hash is as it was at the start, or None if that is unknown."""
+        value = source.read()
+        if not is_global and _has_only_globals(value):
+            return True  # Each of those has its own check.
+        if is_global and _is_submodule(source):
+            return True  # A later import adds a module to its package, which changes no result.
+        if self._start is None:
+            return None
+        return self._start.has_same_global(*source) if is_global else self._start.has_same_code(value)
+
+    def _warn_once(self, template: str, names: list[str]) -> None:
+        if names and template not in self._warned:
+            self._warned.add(template)
+            text = template.format(function=self._name, names=", ".join(sorted(set(names))[:4]))
+            warnings.warn(text, SandboxWarning, stacklevel=1)
 
 
-class _CodeState:
-    """Hashes of what the items' functions and classes read. Without any, it takes the first unit's."""
+class _StateHashes:
+    """Hashes of some functions, classes and globals, each together with all the state that it leads to."""
 
     def __init__(self, captured: CapturedFunction) -> None:
         self._captured = captured
-        self._batches: list[tuple[list[object], bytes]] = []
-        self._batches_of: dict[Hashable, set[int]] = {}
+        self._batches: list[tuple[_Sources, bytes]] = []
+        self._batch_of: dict[Hashable, int] = {}
 
-    def watch(self, code: list[object]) -> None:
-        """Hash the state now, in smaller batches if no single call can hold it."""
-        if 0 < len(code) <= CODE_BATCH and (state := _state_of(self._captured, code)):
-            for one in code:
-                self._batches_of.setdefault(definition_of(one), set()).add(len(self._batches))
-            self._batches.append((code, state))
-        elif half := len(code) // 2:
-            self.watch(code[:half])
-            self.watch(code[half:])
+    def unwatched(self, sources: _Sources) -> _Sources:
+        """Return the sources that no hash covers."""
+        return {key: source for key, source in sources.items() if key not in self._batch_of}
 
-    def changed(self, call: Call) -> str:
-        """Name some functions and classes if their state has changed."""
-        sent = [one for part in call.code.arguments for one in part.values()]
-        if not self._batches:
-            self.watch(sent)
-            return ""
-        # Code that was not known at the start often reads the same variables as the first batch.
-        numbers = {number for one in sent for number in self._batches_of.get(definition_of(one), {0})}
-        for number in numbers:
-            batch, state = self._batches[number]
-            if _state_of(self._captured, batch) != state:
-                return ", ".join(sorted({str(getattr(one, "__qualname__", "?")) for one in batch})[:4])
-        return ""
+    def watch(self, sources: _Sources) -> None:
+        """Hash the state now. Data is hashed value by value, so that a unit checks only what it uses."""
+        sources = self.unwatched(sources)
+        code = {key: source for key, source in sources.items() if issubclass(type(source.read()), CODE)}
+        self._add(list(code.items()))
+        for key, source in sources.items():
+            if key not in code and key not in self._batch_of:
+                self._add([(key, source)])
 
+    def _add(self, pairs: list[tuple[Hashable, _Source]]) -> None:
+        """Add a batch, or smaller ones if no single call can hold it."""
+        batch = dict(pairs)
+        if 0 < len(batch) <= CODE_BATCH and (probe := self._probe(batch)):
+            number = len(self._batches)
+            self._batches.append((batch, _digest(probe)))
+            for key in batch | _brought_by(probe):
+                self._batch_of.setdefault(key, number)
+        elif half := len(pairs) // 2:
+            self._add(pairs[:half])
+            self._add(pairs[half:])
 
-class _NamedState:
-    """Hashes of the items' modules, and of the globals that their strings name, as for `getattr`."""
+    def changed(self, sources: _Sources) -> list[str]:
+        """Return the names in a batch that covers one of the sources and has changed."""
+        for number in {self._batch_of[key] for key in sources.keys() & self._batch_of.keys()}:
+            batch, digest = self._batches[number]
+            probe = self._probe(batch)
+            if probe is None or _digest(probe) != digest:
+                return [source.name for source in batch.values()]
+        return []
 
-    def __init__(self, captured: CapturedFunction, code: _CodeState) -> None:
-        self._captured = captured
-        self._code = code
-        self._identities = dict(captured.searched_modules)
-        self._watched: NamedGlobals = {}
-        self._states: dict[tuple[str, str], bytes | int] = {}
-
-    def watch(self, named: NamedGlobals) -> None:
-        """Hash the values that are not watched yet."""
-        values = {key: names.get(key[1]) for key, names in named.items() if key not in self._watched}
-        self._watched |= named
-        self._code.watch([value for value in values.values() if issubclass(type(value), CODE)])
-        for key, value in values.items():
-            self._states[key] = self._state(value)
-            if type(value) is ModuleType:
-                self._identities.setdefault(value.__name__, identities(vars(value)))
-
-    def _state(self, value: object) -> bytes | int:
-        # `_CodeState` keeps code alive, and watches what it reads.
-        return id(value) if issubclass(type(value), CODE) else _state_of(self._captured, [value])
-
-    def deleted(self) -> str:
-        """Quote a watched name that no longer exists, which no unit would show."""
-        return next((repr(name) for (_, name), names in self._watched.items() if name not in names), "")
-
-    def changed(self, call: Call) -> str:
-        """Quote a name whose value has changed, and begin to watch the unit's new names."""
-        for (home, name), names in call.named.items():
-            if self._differs(home, name, names.get(name)):
-                return repr(name)
-        self.watch(call.named)
-        return ""
-
-    def _differs(self, home: str, name: str, value: object) -> bool:
-        if (home, name) in self._states:
-            return self._state(value) != self._states[home, name]
-        if type(value) is ModuleType and value.__name__ == f"{home}.{name}":
-            return False  # A later import adds a module to its package, which changes no result.
-        return home in self._identities and self._identities[home].get(name) != id(value)
+    def _probe(self, batch: _Sources) -> Call | None:
+        return _probe(self._captured, [source.read() for source in batch.values()])
 
 
-def _state_of(captured: CapturedFunction, parts: list[object]) -> bytes:
-    with suppress(UnencodableValue, ArchiveTooLarge):
-        return captured.state_digest(parts)
-    return b""
+def _brought_by(call: Call) -> _Sources:
+    """Return the user's globals, functions and classes that are sent with a unit's arguments."""
+    code = [one for part in call.code.arguments for one in part.values()]
+    return _sources_of(list(filter(is_users_code, code))) | _globals_of(call.bound | call.named)
 
 
-def _named_by_items(captured: CapturedFunction, items: Sequence[object], code: list[object]) -> NamedGlobals:
-    """Return what `Call.named` will hold in the items' units."""
-    probe = _probe(captured, code) if code else None
-    named = dict(probe.named) if probe else {}
-    if (probe or captured).computes_names:
-        counts = strings_in(items)
-        common = [text for text, _ in counts.most_common(COMMON_STRINGS)]
-        strings = list(counts)
-        for first in range(0, len(strings), NAME_BATCH):
-            batch = dict.fromkeys(common + strings[first : first + NAME_BATCH])
-            named |= _named_by(captured, list(batch), code if probe else [])
+def _sources_of(code: list[object]) -> _Sources:
+    named = ((str(getattr(one, "__qualname__", "?")), one) for one in code if type(one) is not ModuleType)
+    return {definition_of(one): _Source({name: one}, name) for name, one in named}
+
+
+def _globals_of(named: NamedGlobals) -> _Sources:
+    return {
+        (home, name): _Source(names, name) for (home, name), names in named.items() if is_own_module(home)
+    }
+
+
+def _has_only_globals(code: object) -> bool:
+    if type(code) is FunctionType:
+        return not (code.__closure__ or code.__defaults__ or code.__kwdefaults__ or vars(code))
+    return issubclass(type(code), ModuleType)
+
+
+def _mentions(call: Call, name: str) -> bool:
+    """Return whether a unit has a name as a string, or in the code that its arguments bring."""
+    code = (one for part in call.code.arguments for one in part.values() if type(one) is FunctionType)
+    if any(name in uses(one.__code__)[0] for one in code):
+        return True
+    # A whole encoding begins with the format's version, which a nested string lacks.
+    strings = encode(name, limit=sys.maxsize)[1:], f"'{name}'".encode(), f'"{name}"'.encode()
+    return any(string in piece for string in strings for piece in (call.pieces[0], call.pieces[-1]))
+
+
+def _is_submodule(source: _Source) -> bool:
+    value = source.read()
+    return type(value) is ModuleType and value.__name__ == f"{source.namespace.get('__name__')}.{source.name}"
+
+
+def _named_by_strings(
+    captured: CapturedFunction, items: Sequence[object], code: list[object]
+) -> NamedGlobals:
+    """Return the globals that the items' strings name, as for `getattr`."""
+    counts = strings_in(items)
+    common = [text for text, _ in counts.most_common(COMMON_STRINGS)]
+    strings = list(counts)
+    named: NamedGlobals = {}
+    for first in range(0, len(strings), NAME_BATCH):
+        batch = dict.fromkeys(common + strings[first : first + NAME_BATCH])
+        named |= _named_by(captured, list(batch), code)
     return named
 
 
@@ -172,8 +255,12 @@ def _named_by(captured: CapturedFunction, strings: list[str], code: list[object]
 def _probe(captured: CapturedFunction, parts: list[object]) -> Call | None:
     # The unit of such an item raises the error again.
     with suppress(UnencodableValue, ArchiveTooLarge):
-        return captured.call([parts])
+        return captured.probe(parts)
     return None
+
+
+def _digest(probe: Call) -> bytes:
+    return blake3(b"".join(probe.pieces[probe.shared :]))
 
 
 def _is_all_in_steps(call: Call) -> bool:

@@ -167,13 +167,13 @@ def bind(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, ne
             INITIALIZED_BYTES_MAX,
             drains=False,
         )
-        graph.bound[(home, name)] = None
+        graph.bound[(home, name)] = names
     else:
         _bind_value(graph, names, home, name, needed_by)
 
 
 def _bind_value(graph: FunctionCapture, names: dict[str, Any], home: str, name: str, needed_by: str) -> None:
-    graph.bound[(home, name)] = None
+    graph.bound[(home, name)] = names
     value = mounted(names[name], graph.guest) if graph.guest.own else names[name]
     if isinstance(value, ModuleType) and is_sent_as_source(value.__name__, graph.guest):
         graph.user_module(value.__name__, needed_by)

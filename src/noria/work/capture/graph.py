@@ -67,7 +67,7 @@ from noria.work.capture.schedulers import starts_calls
 from noria.work.capture.science_writer import ScienceWriter
 from noria.work.capture.source import base_name
 from noria.work.capture.state.callers import callers_attributes
-from noria.work.capture.state.computed_names import NamedGlobals, identities
+from noria.work.capture.state.computed_names import NamedGlobals
 from noria.work.capture.state.own_packages import mounted
 from noria.work.capture.state.sending import send_state
 from noria.work.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunction
@@ -145,8 +145,8 @@ class FunctionCapture:
     """Keeps visited objects alive, so that their ids in `numbers` are not reused."""
     module_steps: dict[str, int] = state(dict, inherit=dict, truncate=True)
     """The step number of each module that is sent as source, by name."""
-    bound: dict[tuple[str, str], None] = state(dict, inherit=dict, truncate=True)
-    """The globals that have been sent, as (module, name)."""
+    bound: NamedGlobals = state(dict, inherit=dict, truncate=True)
+    """The globals that have been sent."""
     classes: dict[str, type] = state(dict, inherit=dict, truncate=True)
     """The classes whose instances may appear in results, by name."""
     names: dict[int, str] = state(dict, inherit=dict, truncate=True)
@@ -227,8 +227,8 @@ class FunctionCapture:
     """The function's strings, from which it may compute the names of modules and globals."""
     sought: frozenset[str] = state(frozenset, inherit=same, truncate=False)
     """The names that the function's walk has searched modules for."""
-    present: Mapping[str, Mapping[str, int]] = state(dict, inherit=dict, truncate=False)
-    """The `identities` of each searched module's globals at the end of the function's walk."""
+    present: Mapping[str, frozenset[str]] = state(dict, inherit=dict, truncate=False)
+    """The names of each searched module's globals at the end of the function's walk."""
     named: NamedGlobals = state(dict, inherit=None, truncate=True)
     """The sent globals that this walk's strings name, and the modules that it uses as values."""
 
@@ -581,7 +581,7 @@ class FunctionCapture:
             searched |= {source.home: source.names for source in self.sources}
         if searched:
             self.sought = self.texts | self.used_names
-            self.present = {home: identities(names) for home, names in searched.items()}
+            self.present = {home: frozenset(names) for home, names in searched.items()}
 
     def was_absent(self, home: str, name: str) -> bool:
         """Whether the function's walk did not find a global, which a map's late calls must then lack too."""
@@ -601,7 +601,7 @@ class FunctionCapture:
             unique_name = f"{name} {count}"
         number = self.user_module(unique_name, needed_by)
         if count > 1 and (unique_name, "__name__") not in self.bound:
-            self.bound[(unique_name, "__name__")] = None
+            self.bound[(unique_name, "__name__")] = names
             self.add((container.GLOBAL, number, "__name__", self.encode(name, name, needed_by)))
         return unique_name
 

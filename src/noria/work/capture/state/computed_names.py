@@ -26,11 +26,6 @@ NamedGlobals: TypeAlias = dict[tuple[str, str], dict[str, Any]]
 """The dictionary that holds each (module, name). A module itself is ("", name)."""
 
 
-def identities(names: dict[str, Any]) -> dict[str, int]:
-    """Return the `id` of each global, which shows most assignments and keeps no value alive."""
-    return {name: id(value) for name, value in names.copy().items()}
-
-
 def computed_lookups(summary: CaptureSummary) -> set[CodeBehaviour]:
     """Return the kinds of lookups in the code that may reach the user's modules."""
     on_modules = {CodeBehaviour.ATTRIBUTE, CodeBehaviour.LISTING} if summary.graph.module_values else set()
