@@ -22,6 +22,8 @@ from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
 from noria.client.dispatch import unread_errors
+from noria.client.files.survey import is_own
+from noria.client.maps import starting_globals
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.inference.models.builtin import BUILT_IN, resolve_model
@@ -145,12 +147,15 @@ def other_tests_are_no_part_of_the_script(request: pytest.FixtureRequest) -> Ite
         is_helper = name.startswith(f"{package}.") and ".test_" not in name
         return name == own or is_helper or not name.startswith("tests.")
 
+    def is_in_script(value: object) -> bool:
+        return is_own(value) and (type(value) is not ModuleType or belongs(value))
+
     own_modules = changes._own_modules
-    is_own = differences.is_own
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(changes, "_own_modules", lambda: list(filter(belongs, own_modules())))
         patch.setattr(changes, "_INDEX", changes._ChangeIndex())
-        patch.setattr(differences, "is_own", lambda module: is_own(module) and belongs(module))
+        patch.setattr(differences, "is_own", is_in_script)
+        patch.setattr(starting_globals, "is_own", is_in_script)
         yield
 
 
