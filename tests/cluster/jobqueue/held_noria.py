@@ -1,11 +1,15 @@
 """``noria``, but an agent holds its units until the file in the first argument exists."""
 
 import asyncio
+import os
 import sys
 from pathlib import Path
 
 from noria.cli.main import main
 from noria.cluster.agent.sandbox import SandboxRunner
+
+# A batch job does not inherit this setting, without which its workers would starve beside the other tests.
+os.environ["NORIA_NICENESS"] = "0"
 
 gate = Path(sys.argv.pop(1))
 run = SandboxRunner.run
