@@ -95,7 +95,7 @@ FIGURES: Final = {
         "per second",
         "llama.cpp",
         "No second miner checks the answer. llama.cpp does not sample, and uses the fastest of Q8_0 and "
-        "the less precise Q4_0 and Q4_1.",
+        "the less precise Q4_0 and Q4_1. On a newer processor, it can be twice as fast as Noria.",
     ),
     "page": Figure(
         "Requests for a hosted Flask page",
