@@ -222,6 +222,7 @@ import numpy as np
 RATE, STEP, NESTED, OPTIONS = 1, sin, {"a": [[1], [2]]}, argparse.Namespace(rate=1)
 ARRAY, LONG = np.zeros(3), list(range(5000))
 LOG, WORD, HERE = logging.getLogger("study"), re.compile("a"), pathlib.PurePosixPath("a")
+def undo(): LOG.setLevel(logging.NOTSET)
 class Colour(enum.Enum): RED = [1]
 Pair = collections.namedtuple("Pair", "left right")
 PAIR = Pair([1], Colour.RED)
