@@ -98,16 +98,24 @@ def test_modules_stay_warm_and_the_scripts_variables_do_not(script):
     script(text, lab=MODEL)
 
 
-@pytest.mark.soak
+@pytest.mark.long
 def test_the_later_items_of_a_map_see_the_state_at_its_start(script):
     text = """
-        RATE = 1
-        def early(): return 0
-        def late(): return RATE
+        import noria.native.client.backend
+        # Only the first item is then encoded before `map` returns.
+        noria.native.client.backend.WINDOW = 1
+        A = B = C = D = E = 1
+        def plain(): return A
+        def wrapped(_): return B
+        @functools.cache
+        def cached(): return C
+        class Model:
+            def __call__(self): return D
+        models = [int, plain, functools.partial(wrapped, 0), cached, Model(), lambda: E]
         with NativeExecutor.local(1) as executor:
-            results = executor.map(lambda function: function(), [early] * 600 + [late], chunksize=1)
-            RATE = 2
-            assert list(results)[-1] == 1
+            results = executor.map(lambda item: item["f"](), [{"f": one} for one in models], chunksize=1)
+            A = B = C = D = E = 2
+            assert list(results) == [0, 1, 1, 1, 1, 1]
     """
     script(text)
 

@@ -4,16 +4,19 @@ import copy
 import sys
 import warnings
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 
 import joblib
 import pytest
 
 import noria.joblib  # noqa: F401
-from noria import SandboxWarning
+from noria import NativeExecutor, SandboxWarning
 from noria.client.calls import PreparedFunction
 from noria.client.runtime_choice import RuntimeChoice
+from noria.native.client.functions import NativeFunction
 from noria.work.capture.state.callers import in_this_context
 from noria.work.functions import capture
+from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
 
@@ -28,17 +31,30 @@ def call(item): return item[0]()
 """
 
 
+@pytest.fixture(scope="module", params=["sandbox", "native"])
+def executor(request):
+    if request.param == "sandbox":
+        yield request.getfixturevalue("sandbox")
+        return
+    require_jail()
+    with NativeExecutor.local(1) as native:
+        yield native
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("chunksize", [1, 2])
-def test_only_the_last_items_read_the_callers_thread(chunksize, sandbox, load):
+def test_only_the_last_items_read_the_callers_thread(chunksize, executor, load):
     study = load(STUDY)
     items = [[int]] * 20 + [[study.settings]] * 2
-    assert list(sandbox.map(study.call, items, chunksize=chunksize))[20:] == [(5, 5)] * 2
+    assert list(executor.map(study.call, items, chunksize=chunksize))[20:] == [(5, 5)] * 2
 
 
-def test_joblibs_tasks_read_the_callers_thread(sandbox, load):
+def test_joblibs_tasks_read_the_callers_thread(executor, load):
     study = load(STUDY)
-    with joblib.parallel_config(backend="noria", executor=sandbox):
+    # A jail imports the module again instead, and says so.
+    is_native = isinstance(executor, NativeExecutor)
+    warns = pytest.warns(SandboxWarning, match="another thread submits") if is_native else nullcontext()
+    with warns, joblib.parallel_config(backend="noria", executor=executor):
         results = joblib.Parallel(pre_dispatch=1)(joblib.delayed(study.settings)() for _ in range(5))
     assert results == [(5, 5)] * 5
 
@@ -123,6 +139,29 @@ def assert_only_the_change_warns(call, items, module, change, *, is_known=True):
         function.call(items[-1], index=len(items) - 1)
 
 
+def assert_only_the_change_warns_natively(call, items, module, change, *, is_known=True):
+    function = NativeFunction(call)
+    with warnings.catch_warnings(action="error"):
+        function.expect(items if is_known else [])
+        function.call(items[0])
+        function.call(items[-1])
+    exec(change, vars(module))
+    with pytest.warns(SandboxWarning, match="while the map ran"):
+        function.call(items[-1])
+
+
+on_both_tiers = pytest.mark.parametrize(
+    "check", [assert_only_the_change_warns, assert_only_the_change_warns_natively], ids=["sandbox", "native"]
+)
+
+
+@on_both_tiers
+def test_a_module_that_a_later_item_names_is_watched(check, load):
+    text = "import importlib, models\ndef call(name): return importlib.import_module(name).linear()"
+    study = load(text, {"models.py": MODELS})
+    check(study.call, [("",), ("models",)], study.models, "RATE = 5")
+
+
 def test_a_name_is_watched_behind_any_number_of_strings(load):
     names = [f"W{number}" for number in range(300)]
     study = load(BY_NAME, {"models.py": "".join(f"{name} = [1]\n" for name in names)})
@@ -165,7 +204,7 @@ def test_an_items_module_or_own_lookup_is_watched(item, load):
     assert_only_the_change_warns(study.call, study.ITEMS, study.models, "WEIGHTS.append(5)")
 
 
-def test_a_named_global_that_can_no_longer_be_sent_warns(sandbox, load):
+def test_a_named_global_that_can_no_longer_be_sent_is_kept_or_warns(executor, load):
     text = """
     import models
     def call(name):
@@ -173,16 +212,20 @@ def test_a_named_global_that_can_no_longer_be_sent_warns(sandbox, load):
         except AttributeError: return 0
     """
     study = load(text, {"models.py": MODELS})
-    results = sandbox.map(study.call, ["RATE"] * 3, buffersize=1)
+    results = executor.map(study.call, ["RATE"] * 3, buffersize=1)
     study.models.RATE = (each for each in ())
+    if isinstance(executor, NativeExecutor):
+        assert list(results) == [1, 1, 1]
+        return
     with pytest.warns(SandboxWarning, match="models.RATE cannot be sent"):
         list(results)
 
 
-def test_each_function_of_one_decorator_is_watched(load):
+@on_both_tiers
+def test_each_function_of_one_decorator_is_watched(check, load):
     study = load(STUDY + "def wrap(function): return lambda: function()")
     items = [([study.wrap(study.settings)],), ([study.wrap(study.rate)],)]
-    assert_only_the_change_warns(study.call, items, study, "RATE = 5")
+    check(study.call, items, study, "RATE = 5")
 
 
 @pytest.mark.parametrize("change", ["RATE = 5", "del RATE"])
@@ -197,14 +240,14 @@ def test_a_change_before_a_lazy_item_names_the_global_warns(change, load):
     ["getattr(models, 'OPTIONAL'.lower())()", "lookup()"],
 )
 @pytest.mark.filterwarnings("ignore:models.LATER cannot be sent")
-def test_a_global_that_appears_during_a_map_stays_absent(lookup, sandbox, load):
+def test_a_global_that_appears_during_a_map_stays_absent(lookup, executor, load):
     study = load(f"{OR_DEFAULT}def call(_): return {lookup}", {"models.py": MODELS})
-    results = sandbox.map(study.call, range(3), buffersize=1)
+    results = executor.map(study.call, range(3), buffersize=1)
     study.models.LATER = 5
     assert list(results) == [1, 1, 1]
 
 
-def test_a_submodule_that_an_argument_imports_is_not_absent(sandbox, load):
+def test_a_submodule_that_an_argument_imports_is_not_absent(executor, load):
     text = """
     import plugins
     NAME = "extra"
@@ -212,7 +255,7 @@ def test_a_submodule_that_an_argument_imports_is_not_absent(sandbox, load):
     def call(first): return first() or getattr(plugins, NAME).run()
     """
     study = load(text, {"plugins/__init__.py": "", "plugins/extra.py": "def run(): return 7"})
-    assert sandbox.submit(study.call, study.prepare).result() == 7
+    assert executor.submit(study.call, study.prepare).result() == 7
 
 
 LATE = """
@@ -290,9 +333,10 @@ def deep(value, depth=20): return [deep(value, depth - 1)] if depth else value
         "LOG.setLevel(LOG.level + 1)",
     ],
 )
-def test_a_change_before_a_lazy_item_reaches_it_warns(change, load):
+@on_both_tiers
+def test_a_change_before_a_lazy_item_reaches_it_warns(change, check, load):
     study = load(LATE)
-    assert_only_the_change_warns(study.call, [(0,), (study.much,)], study, change, is_known=False)
+    check(study.call, [(0,), (study.much,)], study, change, is_known=False)
 
 
 @pytest.mark.parametrize(
@@ -317,6 +361,17 @@ def test_state_that_the_start_has_missed_is_never_silent(item, is_known, name, l
         function.call(items[0])
     with pytest.warns(SandboxWarning, match=f"lead to .*{name}.*cannot tell"):
         function.call(items[1], index=1)
+
+
+@pytest.mark.parametrize(("depth", "is_known"), [(0, False), (20, True)])
+def test_state_that_a_native_map_copies_late_is_never_silent(depth, is_known, load):
+    study = load(LATE)
+    items = [(0,), (study.deep(study.long, depth),)]
+    function = NativeFunction(study.call)
+    function.expect(items if is_known else [])
+    function.call(items[0])
+    with pytest.warns(SandboxWarning, match="lead to LONG.*cannot tell"):
+        function.call(items[1])
 
 
 @pytest.mark.parametrize("is_known", [True, False])
@@ -350,9 +405,9 @@ def test_a_name_from_two_rare_strings_is_watched(change, load):
         function.call(("lin", "ear"), index=1)
 
 
-def test_a_lazy_map_warns_of_the_value_that_its_later_call_returns(sandbox, load):
+def test_a_lazy_map_warns_of_the_value_that_its_later_call_returns(executor, load):
     study = load(STUDY)
-    results = sandbox.map(study.call, [[int], [study.rate]], buffersize=1)
+    results = executor.map(study.call, [[int], [study.rate]], buffersize=1)
     study.RATE = 5
     with pytest.warns(SandboxWarning, match="while the map ran.*RATE"):
         assert list(results) == [0, 5]
@@ -369,15 +424,17 @@ def test_a_lazy_map_warns_of_the_value_that_its_later_call_returns(sandbox, load
         ("optional", "del RATE"),
     ],
 )
-def test_a_lazy_items_defaults_and_special_attributes_are_watched(item, change, load):
+@on_both_tiers
+def test_a_lazy_items_defaults_and_special_attributes_are_watched(item, change, check, load):
     study = load(LATE)
-    assert_only_the_change_warns(study.call, [(0,), (getattr(study, item),)], study, change, is_known=False)
+    check(study.call, [(0,), (getattr(study, item),)], study, change, is_known=False)
 
 
-def test_closures_of_one_definition_warn_only_of_a_change(load):
+@on_both_tiers
+def test_closures_of_one_definition_warn_only_of_a_change(check, load):
     study = load(LATE)
     items = [(study.wrap(study.Model()),), (study.wrap(study.Config()),)]
-    assert_only_the_change_warns(study.call, items, study, "Base.limit = 5")
+    check(study.call, items, study, "Base.limit = 5")
 
 
 @pytest.mark.parametrize(("is_known", "is_first"), [(True, True), (False, True), (False, False)])

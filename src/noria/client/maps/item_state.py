@@ -54,6 +54,47 @@ _Sources = dict[Hashable, _Source]
 """The key of a global is (module, name), and that of a function or class is its `definition_of`."""
 
 
+class LateState:
+    """Warns of the state that a unit of a map copies late, unless it is known to be as it was at the `start`.
+
+    Reading that start takes the user's whole project, so it is only for maps whose search often misses state.
+    """
+
+    def __init__(self, function: str, *, reads_start: bool) -> None:
+        self._function = function
+        self.start = StartingGlobals() if reads_start else None
+        self.warned: set[str] = set()
+
+    def check(self, code: list[object], bound: NamedGlobals, names: set[str]) -> None:
+        """Check the code and the globals that a native unit adds, and the `names` in that code."""
+        if self.start is not None:
+            self.warn_once(CHANGED, list(names.intersection(self.start.deleted())))
+        self.warn_once(UNKNOWN, self.compare(_sources_of(code) | _globals_of(bound), bound))
+
+    def compare(self, sources: _Sources, bound: NamedGlobals) -> list[str]:
+        """Warn of the sources that have changed, and return the names of those for which that is unknown."""
+        answers = [(one.name, self._is_same(one, is_global=key in bound)) for key, one in sources.items()]
+        self.warn_once(CHANGED, [name for name, is_same in answers if is_same is False])
+        return [name for name, is_same in answers if is_same is None]
+
+    def _is_same(self, source: _Source, *, is_global: bool) -> bool | None:
+        value = source.read()
+        if not is_global and (has_only_globals(value) or issubclass(type(value), ModuleType)):
+            return True  # Each of its globals has its own check.
+        if is_global and _is_submodule(source):
+            return True  # A later import adds a module to its package, which changes no result.
+        if self.start is None:
+            return None
+        return self.start.has_same_global(*source) if is_global else self.start.has_same_code(value)
+
+    def warn_once(self, template: str, names: list[str]) -> None:
+        """Warn of these names, if there are any and the map has not had this warning."""
+        if names and template not in self.warned:
+            self.warned.add(template)
+            text = template.format(function=self._function, names=", ".join(sorted(set(names))[:4]))
+            warnings.warn(text, SandboxWarning, stacklevel=1)
+
+
 class ItemState:
     """Warns if a variable changes during a map, and the code or a string among its items leads to it.
 
@@ -64,7 +105,6 @@ class ItemState:
     """
 
     def __init__(self, captured: CapturedFunction, items: Sequence[object]) -> None:
-        self._name = captured.name
         self._hashes = _StateHashes(captured)
         code = code_in(items)
         probe = _probe(captured, code) if code else None
@@ -74,45 +114,36 @@ class ItemState:
         if computes_names:
             self._named |= _named_by_strings(captured, items, code if probe else [])
         self._hashes.watch(_globals_of(self._named))
-        # This reads the user's whole project, so it is only for maps in which the search often misses state.
         has_closures = any(type(one) is FunctionType and one.__closure__ for one in code)
-        self._start = StartingGlobals() if computes_names or has_closures or not items else None
+        self._late = LateState(captured.name, reads_start=computes_names or has_closures or not items)
         self._checked: set[int] = set()
         self._has_begun = False
-        self._warned: set[str] = set()
 
     def check(self, call: Call, index: int) -> None:
         """Warn if a unit may hold other state than the map began with. `index` is that of its first call."""
         # The first items are encoded before `map` returns, unless their results are resumed.
         is_start = index == 0 and not self._has_begun
         self._has_begun = True
-        if CHANGED in self._warned:
+        if CHANGED in self._late.warned:
             return
-        self._warn_once(CHANGED, self._deleted(call))
+        self._late.warn_once(CHANGED, self._deleted(call))
         if self._is_repeated(call):
             return
         brought = _brought_by(call)
-        changed = self._hashes.changed(brought)
-        unknown = []
+        self._late.warn_once(CHANGED, self._hashes.changed(brought))
         unwatched = self._hashes.unwatched(brought)
-        for key, source in unwatched.items():
-            is_same = self._is_same(source, is_global=key in call.bound)
-            if is_same is None:
-                unknown.append(source.name)
-            elif not is_same:
-                changed.append(source.name)
-        self._warn_once(CHANGED, changed)
+        unknown = self._late.compare(unwatched, call.bound)
         if is_start:
             self._hashes.watch(unwatched)
         else:
-            self._warn_once(UNKNOWN, unknown)
+            self._late.warn_once(UNKNOWN, unknown)
 
     def _deleted(self, call: Call) -> list[str]:
         """No unit shows a deleted global, and a lookup such as `getattr` may then use its default."""
         self._named = self._named | call.named
         used = [name for (_, name), names in self._named.items() if name not in names]
-        if self._start is not None and (call.computes_names or call.named or any(call.code.arguments)):
-            for name, is_code in self._start.deleted().items():
+        if self._late.start is not None and (call.computes_names or call.named or any(call.code.arguments)):
+            for name, is_code in self._late.start.deleted().items():
                 # The name of a function or class may be joined from several strings.
                 if (is_code and call.computes_names) or _mentions(call, name):
                     used.append(name)
@@ -126,23 +157,6 @@ class ItemState:
             if len(self._checked) < CHECKED_MAX:
                 self._checked.add(call.steps_hash)
         return False
-
-    def _is_same(self, source: _Source, *, is_global: bool) -> bool | None:
-        """Return whether a value without a hash is as it was at the start, or None if that is unknown."""
-        value = source.read()
-        if not is_global and _has_only_globals(value):
-            return True  # Each of those has its own check.
-        if is_global and _is_submodule(source):
-            return True  # A later import adds a module to its package, which changes no result.
-        if self._start is None:
-            return None
-        return self._start.has_same_global(*source) if is_global else self._start.has_same_code(value)
-
-    def _warn_once(self, template: str, names: list[str]) -> None:
-        if names and template not in self._warned:
-            self._warned.add(template)
-            text = template.format(function=self._name, names=", ".join(sorted(set(names))[:4]))
-            warnings.warn(text, SandboxWarning, stacklevel=1)
 
 
 class _StateHashes:
@@ -194,11 +208,12 @@ class _StateHashes:
 def _brought_by(call: Call) -> _Sources:
     """Return the user's globals, functions and classes that are sent with a unit's arguments."""
     code = [one for part in call.code.arguments for one in part.values()]
-    return _sources_of(list(filter(is_users_code, code))) | _globals_of(call.bound | call.named)
+    return _sources_of(code) | _globals_of(call.bound | call.named)
 
 
 def _sources_of(code: list[object]) -> _Sources:
-    named = ((str(getattr(one, "__qualname__", "?")), one) for one in code if type(one) is not ModuleType)
+    own = filter(is_users_code, code)
+    named = ((str(getattr(one, "__qualname__", "?")), one) for one in own if type(one) is not ModuleType)
     return {definition_of(one): _Source({name: one}, name) for name, one in named}
 
 
@@ -208,10 +223,11 @@ def _globals_of(named: NamedGlobals) -> _Sources:
     }
 
 
-def _has_only_globals(code: object) -> bool:
-    if type(code) is FunctionType:
-        return not (code.__closure__ or code.__defaults__ or code.__kwdefaults__ or vars(code))
-    return issubclass(type(code), ModuleType)
+def has_only_globals(code: object) -> bool:
+    """Return whether a value is a function that holds no data of its own."""
+    if type(code) is not FunctionType:
+        return False
+    return not (code.__closure__ or code.__defaults__ or code.__kwdefaults__ or vars(code))
 
 
 def _mentions(call: Call, name: str) -> bool:

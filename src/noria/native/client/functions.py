@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
+from noria.client.maps.item_search import code_in
+from noria.client.maps.item_state import LateState, has_only_globals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.set_order import warn_of_set_order
 from noria.client.warning_filters import CallersFilters
@@ -32,10 +34,11 @@ from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.image.build import ImageBuilder, ModuleImage
 from noria.native.client.image.misses import check_lookups, check_misses
-from noria.native.client.image.origins import ModuleTransferPolicy, is_global
+from noria.native.client.image.origins import ModuleTransferPolicy, is_global, namespace
 from noria.native.client.image.shared_memory import SharedCopy
 from noria.native.client.image.sink import section
 from noria.native.client.image.sole_worker import SoleWorker, passing_values
+from noria.native.client.image.stages import LOCATORS
 from noria.native.client.image.zone import zone_section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
@@ -173,6 +176,7 @@ class NativeFunction:
         self._parcels: list[Parcel] = []
         """The values whose code is in the image."""
         self._shared: _ImagePayload | None = None
+        self._late: LateState | None = None
 
     @property
     def objects(self) -> list[object]:
@@ -181,17 +185,16 @@ class NativeFunction:
         return [value for memo in memos for _, value in memo.values() if type(value) not in SCALARS]
 
     def expect(self, calls: Sequence[tuple[Any, ...]]) -> None:
-        """Let the first call copy the functions and classes among the arguments of these later ones too."""
-        values = list(chain.from_iterable(calls))
-        kinds = set(map(type, values))
-        if not kinds.isdisjoint((list, tuple)):
-            values += [one for value in values if type(value) in (list, tuple) for one in value[:16]]
-            kinds = set(map(type, values))
-        code = {id(kind): kind for kind in kinds}
-        if any(issubclass(kind, CODE) for kind in kinds):
-            code |= {id(one): one for one in values if issubclass(type(one), CODE)}
-        named = sorted(filter(is_global, code.values()), key=lambda one: (one.__module__, one.__qualname__))
-        self._parcels = [Parcel(named, f"an argument of {self.name}", self._builder.origins)]
+        """Begin a map: let its first call copy the code among the arguments of these later ones too."""
+        code: list[Any] = code_in(calls)
+        # A library's function or class counts only as an argument itself, which is sure to be sent.
+        given = (one if issubclass(type(one), CODE) else type(one) for one in chain.from_iterable(calls))
+        found = {id(one): one for one in chain(code, given)}
+        # A closure's data belongs to its item, and must not travel with every call.
+        early = [one for one in found.values() if is_global(one) or has_only_globals(one)]
+        early.sort(key=lambda one: (str(one.__module__), one.__qualname__))
+        self._late = LateState(self.name, reads_start=not calls or not all(map(is_global, code)))
+        self._parcels = [Parcel(early, f"an argument of {self.name}", self._builder.origins)]
 
     def freeze(self) -> None:
         """Copy the user's modules now, for calls that start later."""
@@ -217,7 +220,23 @@ class NativeFunction:
         if self._shared is None:
             self._parcels = [self._function, *arguments, *self._parcels]
             self._shared = self._share(self._builder.build(self._parcels))
+            # A later item's string may name a module.
+            if (
+                self._late
+                and not self._late.start
+                and not LOCATORS.isdisjoint(self._shared.image.reach.names)
+            ):
+                self._late = LateState(self.name, reads_start=True)
         return self._shared
+
+    def _extended(self, first: ModuleImage, arguments: Parcel) -> _ImagePayload:
+        image = self._builder.extend(first, self._parcels, arguments)
+        if self._late is not None:
+            code = [one for one in image.reach.code if id(one) not in first.reach.numbers]
+            added = set(image.reach.variables).difference(first.reach.variables)
+            bound = {(one.module, one.name): namespace(sys.modules.get(one.module)) for one in added}
+            self._late.check(code, bound, image.reach.names - first.reach.names)
+        return self._share(image)
 
     def _share(self, image: ModuleImage) -> _ImagePayload:
         values = {SETTINGS: image.carried, INITIALIZER: self._builder.initializer, FUNCTION: self._function}
@@ -286,7 +305,7 @@ class NativeFunction:
         is_first = self._shared is None
         shared = self._frozen(arguments)
         if not is_first and not shared.image.holds(arguments):
-            shared = self._share(self._builder.extend(shared.image, self._parcels, arguments))
+            shared = self._extended(shared.image, arguments)
         image = shared.image
         if self._streams is not None:
             for call in calls[:2]:
