@@ -1,4 +1,4 @@
-"""The script `sweep.py` of releases 0.4.0 and 0.5.0 runs again, and reuses its two resume folders."""
+"""The scripts of releases 0.4.0 to 0.6.0 run again, and reuse their resume folders."""
 
 import asyncio
 import os
@@ -13,26 +13,42 @@ from tests.compatibility.networks import served_alone, unpack
 WRITTEN_BY = (3, 11)
 """A native call's fingerprint covers the version of Python."""
 
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(sys.version_info[:2] != WRITTEN_BY, reason="the folders need their own Python"),
+]
 
-@pytest.mark.long
-@pytest.mark.skipif(sys.version_info[:2] != WRITTEN_BY, reason="the folders need the Python that wrote them")
-@pytest.mark.parametrize("archive", ["state-4", "state-5"])
-async def test_the_script_prints_the_stored_results_of_both_tiers(tmp_path, archive):
+
+async def assert_reuses(stored, scratch, script, counts):
     """The native results hold random bytes, and the node has no peers, so no new run can give this output."""
-    stored = unpack(archive, tmp_path / "stored")
     home = stored / "home" / ".local"
     environment = {"XDG_DATA_HOME": str(home / "share"), "XDG_STATE_HOME": str(home / "state")}
-    async with served_alone(stored, tmp_path) as url:
+    async with served_alone(stored, scratch) as url:
         done = await asyncio.to_thread(
             subprocess.run,
-            [sys.executable, "sweep.py"],
+            [sys.executable, f"{script}.py"],
             cwd=stored,
             env=os.environ | environment | {"NORIA_NODE": url},
             capture_output=True,
             text=True,
             timeout=LIMIT_SECONDS,
         )
-    assert done.stdout == (stored / "sweep.out").read_text(), done.stderr
-    assert "reused 5 results from 'cubes'" in done.stderr
-    assert "reused 2 results from 'draws'" in done.stderr
+    assert done.stdout == (stored / f"{script}.out").read_text(), done.stderr
+    for folder, count in counts.items():
+        assert f"reused {count} results from '{folder}'" in done.stderr
     assert "Warning" not in done.stderr
+
+
+@pytest.mark.parametrize("archive", ["state-4", "state-5", "state-6"])
+async def test_the_script_prints_the_stored_results_of_both_tiers(tmp_path, archive):
+    stored = unpack(archive, tmp_path / "stored")
+    await assert_reuses(stored, tmp_path, "sweep", {"cubes": 5, "draws": 2})
+
+
+async def test_stored_calls_restore_their_missing_files_and_keep_the_replaced_one(tmp_path):
+    stored = unpack("state-6", tmp_path / "stored")
+    notes = {path: path.read_text() for path in (stored / "notes").iterdir()}
+    (stored / "notes" / "b.txt").unlink()  # Only a verified result holds the content of its files.
+    await assert_reuses(stored, tmp_path, "notes", {"noted": 2, "noted-natively": 2})
+    assert {path: path.read_text() for path in (stored / "notes").iterdir()} == notes
+    assert (stored / ".noria-replaced" / "notes" / "a.txt").read_text() == "the first version\n"
