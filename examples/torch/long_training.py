@@ -59,7 +59,6 @@ def main():
     with executor:
         future = executor.options(time_limit="30s", checkpoint=CHECKPOINT, retries=50).submit(train, STEPS)
         accuracy = future.result()
-    print(future.log, end="")
     print(f"{accuracy:6.1%}  weights/long.pt, after {future.attempts} attempts")
 
 

@@ -72,7 +72,7 @@ class LocalExecutor(Executor):
     progress
         Whether to show a progress bar; by default only in terminals and notebooks.
     logs
-        Print what the calls print on standard error, while they run.
+        The calls' prints and warnings appear on standard error while they run, unless this is False.
     runtime
         ``"python"``, ``"python-science"`` or an installed runtime. By default each call gets what it needs.
     packages
@@ -121,7 +121,7 @@ class LocalExecutor(Executor):
         *,
         fuel_limit: int = FUEL_LIMIT,
         progress: bool | None = None,
-        logs: bool = False,
+        logs: bool | None = None,
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         cache: Path | None = None,
@@ -299,6 +299,7 @@ class LocalExecutor(Executor):
         self, fn: Callable[..., Any], sample: Iterable[Any], files: ExecutorFiles, *, compare: bool
     ) -> Estimate:
         self._dispatcher.check_open()
+        quiet = self._backend.without_logs()
         choice = self._backend.sandbox.choice
         function = PreparedFunction(fn, choice, streams=RandomStreams(0))
         units: list[UnitFiles] = []
@@ -314,7 +315,7 @@ class LocalExecutor(Executor):
                 units.append(unit)
                 call = function.call((sent,))
                 sizes.append(sum(map(len, call.pieces)))
-                futures.append(self._calls.start(self._backend.start_call, function, call, unit))
+                futures.append(self._calls.start(quiet.start_call, function, call, unit))
                 arguments += [argument] if compare else []
             if compare:
                 calls = [sample_call(*each) for each in zip(arguments, futures, strict=True)]
@@ -344,7 +345,7 @@ class LocalExecutor(Executor):
         function = PreparedFunction(fn, self._backend.sandbox.choice, RandomStreams(0))
         call = function.group([(argument,) for argument in arguments])
         unit = files.call(function.kind, calls=len(arguments))[2]
-        future = self._calls.start(self._backend.start_call, function, call, unit)
+        future = self._calls.start(self._backend.without_logs().start_call, function, call, unit)
         try:
             return list(future.result())
         finally:

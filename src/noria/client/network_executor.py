@@ -128,8 +128,8 @@ class Executor(BudgetFirst, futures.Executor):
     progress
         Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     logs
-        Print what the calls print on standard error: while they run on a local network or a group's, and
-        otherwise with their results. Nothing verifies the lines. See `docs/guide/long-jobs.md`.
+        The calls' prints and warnings appear on standard error, unless this is False or the job is
+        confidential. Nothing verifies the lines. See `docs/guide/long-jobs.md`.
     wallet
         The paying account; defaults to the user's wallet.
     public
@@ -200,7 +200,7 @@ class Executor(BudgetFirst, futures.Executor):
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool = False,
+        logs: bool | None = None,
         wallet: Wallet | None = None,
         public: bool | None = None,
         title: str = "",

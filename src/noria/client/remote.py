@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from noria.client.files.unit_files import UnitFiles
+from noria.client.logs.repeats import SANDBOX_WARNING
 from noria.client.remote_parts import LentParts
 from noria.primitives.errors import Error
 from noria.work import restore_guest
@@ -223,11 +224,17 @@ class Remote(Pickled):
         future = CallDispatcher(backend).submit_with_files(USE_WATCHED, (arguments, {}), UnitFiles())
         try:
             if future.exception() is None or future.record is not None:
-                print(future.log, end="")
+                print_as_own(future.log, SANDBOX_WARNING)
         except BaseException:
             future.stop()
             raise
         return future.result()
+
+
+def print_as_own(log: str, warning_form: re.Pattern[str]) -> None:
+    """Print a method's log as the object itself would: warnings on standard error, the rest as output."""
+    print("".join(warning_form.findall(log)), end="", file=sys.stderr)
+    print(warning_form.sub("", log), end="")
 
 
 def _in_form(form: str, answer: Any) -> Any:
@@ -284,7 +291,7 @@ class _Sandboxes:
 
         with self._lock:
             if packages not in self._executors:
-                self._executors[packages] = LocalExecutor(progress=False, packages=packages)
+                self._executors[packages] = LocalExecutor(progress=False, logs=False, packages=packages)
                 # A method that draws from the object's own generator raises an error here.
                 self._executors[packages]._backend.sandbox.streams.checks_objects = False
             return self._executors[packages]

@@ -33,8 +33,6 @@ def pool_executor(
     if executor is not None:
         given = {"initializer": initializer, "native": native, "local": local}
         return _view_on(executor, [*(name for name, value in given.items() if value), *options])
-    # A pool has no futures, so the calls' prints would otherwise be out of reach.
-    options.setdefault("logs", True)
     if initializer is not None:
         options |= {"initializer": initializer, "initargs": initargs}
     if local:

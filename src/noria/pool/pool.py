@@ -76,8 +76,8 @@ class Pool(multiprocessing.pool.Pool):
     executor
         Use this open executor, which stays open after the pool's end.
     options
-        The executor's options, such as ``budget``. Unlike there, ``logs`` is on by default, and so is
-        ``trust_results`` with `local`.
+        The executor's options, such as ``budget``. Unlike there, ``trust_results`` is on by default
+        with `local`.
 
     Attributes
     ----------

@@ -102,7 +102,7 @@ def test_errors_and_printed_text_arrive(local: LocalExecutor, capsys: pytest.Cap
             parallel([delayed(tasks.fail)(7)])
         assert parallel(doubles(2)) == [0, 2]
     assert isinstance(raised.value.__cause__, RemoteTraceback)
-    assert capsys.readouterr().err == "about to fail\n"
+    assert capsys.readouterr().err.count(": fail(…)] about to fail\n") == 1
 
 
 @pytest.mark.parametrize("before", [0, 20])

@@ -4,6 +4,7 @@ import logging
 import os
 import tempfile
 import time
+import warnings
 from concurrent.futures import wait
 
 import joblib
@@ -11,7 +12,11 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import EnclaveRule, Executor, LocalExecutor, NativeExecutor
+from noria.client.logs.publisher import REDIRECTED, REPEATED
+from noria.client.wallet import Wallet
+from tests.client.network_world import world
 from tests.client.runtime import python_runtime
+from tests.market.requester.fakes import key_of
 from tests.native.jails import require_jail
 from tests.node.networks import wait_for
 
@@ -129,11 +134,40 @@ def test_each_native_attempt_is_shown_without_the_jails_reports(capsys):
     assert lines == ["found False", "[noria: another run of the call follows]", "found False"]
 
 
-def test_joblib_prints_a_line_once(capsys):
+def fit(_):
+    # A jail's process would otherwise leave out the second warning by itself.
+    warnings.simplefilter("always")
+    warnings.warn("no convergence\n\nSee https://a.example/fit.html", RuntimeWarning, stacklevel=1)
+    print("skipped a record")
+
+
+def check_default_output(executor, capsys):
+    list(executor.map(fit, range(2), chunksize=1))
+    output, errors = capsys.readouterr()
+    once = ["RuntimeWarning: no convergence", "] See https:", REPEATED, REDIRECTED]
+    assert [errors.count(text) for text in once] == [1] * len(once)
+    assert (output, errors.count("skipped a record")) == ("", 2)
+    return errors
+
+
+def test_by_default_each_print_is_shown_and_equal_warnings_once(make, capsys):
+    with make(1) as executor:
+        errors = check_default_output(executor, capsys)
+    assert make is LocalExecutor or errors.count(f"] {__file__}:") == errors.count("warnings.warn(") == 1
+
+
+def test_a_job_shows_the_lines_of_one_replica_and_none_of_an_estimate(monkeypatch, tmp_path, capsys):
+    with world(monkeypatch, tmp_path), Executor(wallet=Wallet(key_of(4_711))) as executor:
+        executor.estimate(fit, [0])
+        check_default_output(executor, capsys)
+
+
+@pytest.mark.parametrize(("logs", "times"), [(None, 1), (False, 0)])
+def test_joblib_prints_a_line_once_unless_it_is_silenced(capsys, logs, times):
     python_runtime()
-    with joblib.parallel_config(backend="noria", local=True, logs=True):
+    with joblib.parallel_config(backend="noria", local=True, logs=logs):
         joblib.Parallel()(joblib.delayed(count)(1) for _ in range(1))
-    assert capsys.readouterr().err.count("line 0") == 1
+    assert capsys.readouterr().err.count("line 0") == times
 
 
 def test_an_unusable_option_is_refused():

@@ -110,7 +110,6 @@ class ExecutorBackend(Protocol[F_co]):
     calls: Submissions
     audit: float
     """The share of the results that are checked only after their delivery."""
-    prints_logs: bool
     keeps_files: bool
     """Whether a future holds the files that its call wrote."""
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import islice
+from types import FunctionType
 from typing import Any, Final
 
 ITEMS_MAX: Final = 5
 DEPTH_MAX: Final = 2
 TEXT_MAX: Final = 40
+TASKS_MODULE: Final = "noria_tasks"
+"""The module of the function that runs joblib's tasks. A batch's arguments would tell the user nothing."""
 _BRACKETS: Final[dict[type, str]] = {list: "[]", tuple: "()", set: "{}", dict: "{}"}
 
 
@@ -26,6 +29,8 @@ def call_label(name: str, positional: Sequence[object], named: Mapping[str, obje
     >>> call_label("fit", [0.5, list(range(99)), object()], {"mode": "fast"})
     "fit(0.5, [0, 1, 2, 3, 4, …], <object>, mode='fast')"
     """
+    if positional and type(positional[0]) is FunctionType and positional[0].__module__ == TASKS_MODULE:
+        return f"{name}(…)"
     named = named or {}
     shown = [_brief(value) for value in positional[:ITEMS_MAX]]
     shown += [f"{key[:TEXT_MAX]}={_brief(value)}" for key, value in islice(named.items(), ITEMS_MAX)]

@@ -55,10 +55,9 @@ class LocalBackend:
         cache: Path,
         engine: str,
         wall_seconds: float,
-        logs: bool = False,
+        logs: bool | None,
     ) -> None:
         self._logs = LogPublisher(logs)
-        self.prints_logs = logs
         self.sandbox = sandbox
         self._workers = workers
         self._fuel_limit = fuel_limit
@@ -72,6 +71,12 @@ class LocalBackend:
         """Return a backend on the same pool, with another environment and initializer."""
         other = copy.copy(self)
         other.sandbox = replace(self.sandbox, choice=self.sandbox.choice.with_setup(setup))
+        return other
+
+    def without_logs(self) -> Self:
+        """Return a backend on the same pool whose calls print nothing."""
+        other = copy.copy(self)
+        other._logs = LogPublisher(False)
         return other
 
     def with_options(self, fuel_limit: int | None, refused: Mapping[str, object]) -> Self:

@@ -54,7 +54,6 @@ class NetworkBackend:
         self.calls = job.calls
         self.inputs = JobInputs(job.thread, sandbox.choice, sandbox.objects)
         self.audit = job.thread.settings.choice.audit
-        self.prints_logs = job.thread.settings.logs
         self._job = job
         self._tier: ResumeTier | None = None
         self.fuel_limit = job.thread.settings.fuel_limit

@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import Any, Final
 
 from noria.client.calls import PreparedFunction
+from noria.client.dispatch.labels import TASKS_MODULE
 from noria.client.files.errors import NeedsOwnUnit
 from noria.client.integrations.sklearn_tasks import Task, for_sandbox
 from noria.client.local_executor import LocalExecutor
@@ -54,7 +55,7 @@ def _run_task(key: bytes, task: Task) -> Any:
 
 
 RUN_TASK: Final = FunctionType(
-    _run_task.__code__, {"__name__": "noria_tasks", "__builtins__": builtins}, "run_task"
+    _run_task.__code__, {"__name__": TASKS_MODULE, "__builtins__": builtins}, "run_task"
 )
 """Runs one task with its own random stream, which does not depend on its batch."""
 
@@ -109,12 +110,10 @@ class BatchRunner:
                     del sent[len(sent) // 2 :]
 
         def note(calls: int, unit: AnyNetworkFuture) -> None:
-            # A unit that never ran has no fuel. An unwritable stream must not lose a result.
-            with suppress(InvalidStateError, OSError, ValueError):
+            # A unit that never ran has no fuel.
+            with suppress(InvalidStateError):
                 result_bytes = unit._result_bytes if isinstance(unit, NetworkFuture) else 0
                 sizer.note(calls, unit.fuel, 0, result_bytes)
-                if not self._dispatcher.backend.prints_logs:
-                    print(unit.log, end="", file=sys.stderr)
 
         future = ChunkFuture(list(zip(keys, tasks, strict=True)), start_unit, note)
         self._pending.add(future)

@@ -56,7 +56,7 @@ class JobOptions(TypedDict, total=False):
     title: str
     confidential: EnclaveRule | None
     seed: int | None
-    logs: bool
+    logs: bool | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +83,7 @@ class JobThreadSettings:
     rule: EnclaveRule | None = None
     dispute: bool | None = None
     developer: Address | None = None
-    logs: bool = False
+    logs: bool | None = False
     may_grow: bool = False
     """Whether the user has left the number of miners open."""
     choose: Choice | None = None
@@ -171,7 +171,7 @@ def settings_of(
         choose=_choose_of(options, has_named=bool(named)),
         has_confidence=options.get("confidence") is not None,
         rule=rule,
-        logs=check_logs(options.get("logs", False), is_confidential=rule is not None),
+        logs=check_logs(options.get("logs"), is_confidential=rule is not None),
         title=options.get("title") or program_name(),
         fuel_limit=fuel_limit,
         program=program,

@@ -4,7 +4,8 @@ A call may run on several miners and in several attempts, and each sends its log
 user should see every line once. `call_log.py` joins these sources into one log for each future, and
 `lines.py` cuts it into printable lines. `publisher.py` prints them and passes them to `store.py`, which keeps
 the latest in the journal, the user's local database of jobs. `following.py` reads them there for other
-processes. `handlers.py` warns if a call's messages miss one of the script's log files.
+processes. `repeats.py` keeps equal warnings off the terminal. `handlers.py` warns if a call's messages miss
+one of the script's log files.
 
 Nothing verifies a log, so all text is escaped before it is shown. Each stage keeps only the newest bytes and
 marks the gap, so a slow reader loses lines and never delays a call. The threads of the job or of the local

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.lines import MISSING, LineSplitter, after_gap, decode_start
 from noria.work.results.decode import printable
-from noria.work.units.logs import LOG_BYTES_MAX, LogBuffer, marked
+from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, marked
 
 if TYPE_CHECKING:
     from noria.client.logs.publisher import LogPublisher
@@ -40,7 +40,7 @@ class CallLog:
         self.label = label
         self.unit = b""
         self.is_printed = publisher.prints
-        self.context = copy_context() if publisher.prints else None
+        self.context = copy_context()
         self._publisher = publisher
         self._source: object = None
         self._is_complete = False
@@ -72,7 +72,7 @@ class CallLog:
             if is_new or source is self._source:
                 self._source = source
                 self._take(offset, data)
-            if is_new and offset + len(data) < self._position and not self._is_within_line:
+            if is_new and offset + len(data) < self._position and self._last_byte == b"\n":
                 self._note(BEHIND)
 
     def complete(self, source: object) -> None:
@@ -99,6 +99,9 @@ class CallLog:
                 # about what was shown already, so only the gap is marked.
                 if len(log) == LOG_BYTES_MAX and self._position > HEAD_BYTES:
                     self._note(MISSING, b"...")
+                elif len(log) == LOG_BYTES_MAX and log.startswith(GAP, HEAD_BYTES):
+                    self._take(0, log[:HEAD_BYTES])
+                    self._take(HEAD_BYTES + len(GAP), log[HEAD_BYTES + len(GAP) :])
                 else:
                     self._take(0, marked(log))
             self._source = None
@@ -141,17 +144,22 @@ class CallLog:
         self._position = max(self._position, offset + len(data))
 
     def _start_again(self, position: int) -> None:
-        self._note(AGAIN)
+        # A quiet call stays quiet, even if its log holds reports. These need the line break before them.
+        if self._last_byte:
+            self._note(AGAIN)
+        else:
+            position = 0
         self._position = position
         self._head = self._head[:position]
 
     @property
-    def _is_within_line(self) -> bool:
-        return self._publisher.clean(self._joined.read(0, LOG_BYTES_MAX)[1])[-1:] not in (b"", b"\n")
+    def _last_byte(self) -> bytes:
+        """The last byte that is meant for the user, if there is one."""
+        return self._publisher.clean(self._joined.read(0, LOG_BYTES_MAX)[1])[-1:]
 
     def _note(self, note: bytes, mark: bytes = b"") -> None:
         """Add text at the start of a line. An unfinished line gets the mark."""
-        self._append(mark + b"\n" + note if self._is_within_line else note)
+        self._append(note if self._last_byte in (b"", b"\n") else mark + b"\n" + note)
 
     def _append(self, data: bytes) -> None:
         self._joined.write(self._joined.end, data)

@@ -43,7 +43,7 @@ def warn_of_handlers(name: str, code: Iterable[object], log: bytes) -> None:
             for place in _missed_places(function):
                 warn_of_job(
                     f"what {name} logs does not reach {place}, because handlers stay in this process: read "
-                    "future.log, pass logs=True, or let the call write a file of its own",
+                    "standard error or future.log, or let the call write a file of its own",
                     SandboxWarning,
                 )
 

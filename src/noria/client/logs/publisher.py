@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import itertools
+import os
 import re
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.call_log import CallLog
-from noria.client.logs.lines import Clean
+from noria.client.logs.lines import Clean, without_lookups
+from noria.client.logs.repeats import SANDBOX_WARNING, ShownWarnings
 from noria.primitives.errors import InvalidOption
 from noria.primitives.text import mask_unprintable
 
@@ -29,10 +31,19 @@ FLUSH_SECONDS: Final = 2.0
 """A flush waits only this long for the thread, because a blocked terminal can hold that for ever."""
 LABEL_LENGTH_MAX: Final = 80
 _NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
+REPEATED: Final = "a warning came again; equal warnings are shown only once"
+REDIRECTED: Final = (
+    "what calls print goes to standard error, so your redirected standard output lacks it: return the text "
+    "and print it in the script, or pass logs=True to hide this note"
+)
+_explained_outputs: Final[list[object]] = []
+"""The last standard output of which the user was told. A script may open many executors."""
 
 
-def check_logs(logs: object, *, is_confidential: bool = False) -> bool:
-    """Return the option ``logs``, or raise `InvalidOption`."""
+def check_logs(logs: object, *, is_confidential: bool = False) -> bool | None:
+    """Return the option ``logs``, which is off in a confidential job, or raise `InvalidOption`."""
+    if logs is None:
+        return False if is_confidential else None
     if not isinstance(logs, bool):
         raise InvalidOption("logs", f"must be True or False, not {logs!r:.40}")
     if logs and is_confidential:
@@ -56,12 +67,16 @@ class LogPublisher:
 
     Parameters
     ----------
-    prints
-        Whether the lines go to standard error.
+    logs
+        Whether the lines go to standard error. With None they do, although the user has not asked for them.
     writer
         Stores them in the journal, if the calls belong to a job.
     attempts_repeat
         Whether a call's next attempt repeats the same computation, as in the sandbox.
+    restore
+        Gives the files in a text the names that they have on this machine.
+    warning_form
+        Matches a whole warning.
 
     Attributes
     ----------
@@ -71,13 +86,18 @@ class LogPublisher:
 
     def __init__(
         self,
-        prints: bool,
+        logs: bool | None,
         writer: LogWriter | None = None,
-        clean: Clean = bytes,
+        clean: Clean = without_lookups,
         *,
         attempts_repeat: bool = True,
+        restore: Callable[[str], str] = str,
+        warning_form: re.Pattern[str] = SANDBOX_WARNING,
     ) -> None:
-        self.prints = check_logs(prints)
+        self.prints = check_logs(logs) is not False
+        self._is_requested = logs is True
+        self._restore = restore
+        self._warnings = ShownWarnings(warning_form)
         self.clean = clean
         self.attempts_repeat = attempts_repeat
         # Reentrant, because a finaliser may stop a call while its thread holds a lock.
@@ -103,10 +123,12 @@ class LogPublisher:
         unit.log = owner.live_log
 
     def tell(self, message: str) -> None:
-        """Publish a line of Noria's own, once."""
+        """Publish a line of Noria's own, once. It is printed only on request, since calls may be quiet."""
         if message not in self._told:
             self._told.add(message)
-            CallLog(self, "noria").end_attempt(b"", f"{message}\n".encode())
+            note = CallLog(self, "noria")
+            note.is_printed = self._is_requested
+            note.end_attempt(b"", f"{message}\n".encode())
 
     def schedule(self, log: CallLog) -> None:
         """Publish a log's new lines soon."""
@@ -127,15 +149,27 @@ class LogPublisher:
         with self._publishing:
             if not (lines := log.take_lines()):
                 return
+            text = self._restore("\n".join(lines))
             label = mask_unprintable(log.label[:LABEL_LENGTH_MAX])
             if len(log.label) > LABEL_LENGTH_MAX:
                 label += "…"
             if self._writer is not None:
-                self._writer.add(log.unit, label, "\n".join(lines))
+                self._writer.add(log.unit, label, text)
                 # The writer only buffers. Keep the thread running, so that it flushes these lines.
                 self.schedule(log)
-            if log.context is not None:
-                log.context.run(_print, labelled(label, lines))
+            if log.is_printed:
+                log.context.run(self._show, label, f"{text}\n")
+
+    def _show(self, label: str, text: str) -> None:
+        new = self._warnings.without_repeats(text)
+        if new:
+            _print(labelled(label, new.split("\n")[:-1]))
+        if new != text and REPEATED not in self._told:
+            self._told.add(REPEATED)
+            _print(labelled("noria", [REPEATED]))
+        # Nobody expects a warning in standard output.
+        if not self._is_requested and self._warnings.form.sub("", new).strip():
+            _explain_redirection()
 
     def flush(self) -> None:
         """Publish and store all that is due, and wait for the lines that the thread has taken."""
@@ -163,6 +197,25 @@ class LogPublisher:
                 if not self._due:
                     self._has_thread = False
                     return
+
+
+def _explain_redirection() -> None:
+    """Say once that standard output lacks the calls' lines."""
+    if sys.stdout not in _explained_outputs and _is_output_redirected():
+        _explained_outputs[:] = [sys.stdout]
+        _print(labelled("noria", [REDIRECTED]))
+
+
+def _is_output_redirected() -> bool:
+    """Return whether standard output leads neither to a screen nor to the same place as standard error."""
+    # A notebook shows both streams below the cell, whatever their descriptors are.
+    notebook_stream = getattr(sys.modules.get("ipykernel.iostream"), "OutStream", ())
+    if sys.stdout is sys.stderr or isinstance(sys.stdout, notebook_stream):
+        return False
+    try:
+        return not (sys.stdout.isatty() or os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno()))
+    except (AttributeError, OSError, ValueError):
+        return True
 
 
 def _print(text: str) -> None:

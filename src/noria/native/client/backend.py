@@ -223,7 +223,6 @@ class NativeBackend:
         self.workers = workers
         if isinstance(job, LocalJob) and job.workers == 1:
             native.sole_worker = SoleWorker()
-        self.prints_logs = False
         self.zone: tuple[str, ...] | None = None
         """The time zone of commands, if it is not that of this process. See `command_zone`."""
         self.detached: DetachedThread | None = None

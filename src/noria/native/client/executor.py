@@ -171,7 +171,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         patience: float | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool = False,
+        logs: bool | None = None,
         wallet: Wallet | None = None,
         title: str = "",
         seed: int | None = None,
@@ -240,7 +240,6 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             self._detached.graph = self._backend.calls.graph
             self._backend.detached = self._detached
         self._hired_for = per_call.connect
-        self._backend.prints_logs = logs
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
     @classmethod
@@ -258,7 +257,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         signal: str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool = False,
+        logs: bool | None = None,
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
@@ -317,7 +316,6 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         self._open(
             native, job, JobLifetime(job, native.files, console_for(progress), local_summary), workers, run
         )
-        self._backend.prints_logs = logs
         return self
 
     def _open(

@@ -16,14 +16,13 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from noria.client.logs.publisher import LogPublisher
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.errors import JobError
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import PROGRAM, Call, split_input
+from noria.native.client.logs import native_publisher
 from noria.native.client.private_folder import PrivateFolder
-from noria.native.client.reports import without_reports
 from noria.native.client.result import NativeResult
 from noria.native.connections.destinations import AllowList
 from noria.native.connections.policy import ConnectionPolicy
@@ -101,10 +100,10 @@ class LocalJob:
     """
 
     def __init__(
-        self, max_workers: int | None, *, logs: bool = False, allowed: AllowList | None = None
+        self, max_workers: int | None, *, logs: bool | None = False, allowed: AllowList | None = None
     ) -> None:
         self.allowed = allowed or AllowList()
-        self._logs = LogPublisher(logs, clean=without_reports, attempts_repeat=False)
+        self._logs = native_publisher(logs)
         cores = total_cores()
         self.workers = min(cores, max_workers or cores)
         self._folder = PrivateFolder()

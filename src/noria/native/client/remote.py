@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from noria.client.errors import ProgramFailed
-from noria.client.remote import Remote
+from noria.client.logs.repeats import NATIVE_WARNING
+from noria.client.remote import Remote, print_as_own
 from noria.native.calls import Call
 from noria.native.client.connections.refusals import add_notes, has_failed_lookup
 from noria.native.client.reports import without_reports
@@ -78,7 +79,8 @@ class NativeRemote(Remote):
             spool.unlink(missing_ok=True)
 
     def _outcome(self, use: NativeCall, ended: Ended, spool: Path) -> Any:
-        print(log := printable(without_reports(ended.log).decode(errors="replace")), end="")
+        log = printable(without_reports(ended.log).decode(errors="replace"))
+        print_as_own(log, NATIVE_WARNING)
         if ended.status != Status.OK:
             reason = printable(ended.output.decode(errors="replace"))
             raise ProgramFailed(f"{self!r} ended its jail: {reason}", repr(self), ended.status, 0, log)

@@ -35,7 +35,7 @@ from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
 from noria.native.client.ahead import AHEAD_CALLS, may_go_ahead
 from noria.native.client.job import QUEUE_SECONDS, WARN_SECONDS, NativeJob
-from noria.native.client.reports import without_reports
+from noria.native.client.logs import native_publisher
 from noria.native.client.search import (
     SWITCHED_OFF,
     MinerOffer,
@@ -203,7 +203,7 @@ class NativeJobThread(JobThread):
                 self._machines = [each.machine for each in offers.values()]
 
     def _new_logs(self, writer: LogWriter) -> LogPublisher:
-        return LogPublisher(self.settings.logs, writer, without_reports, attempts_repeat=False)
+        return native_publisher(self.settings.logs, writer)
 
     def _find_program(self) -> JobProgram:
         return JobProgram(PROGRAM, False, None)

@@ -72,6 +72,7 @@ def collect(
             replicas=1,
             max_price=plan.max_price,
             public=False,
+            logs=False,
             wallet=open_wallet(create=False),
             title=f"collect {folder.path.name}",
         )

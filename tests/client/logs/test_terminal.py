@@ -1,0 +1,104 @@
+"""What reaches standard error by default: each print, each warning once, and nothing for a quiet call."""
+
+import os
+import time
+from contextlib import redirect_stderr, redirect_stdout
+
+import pytest
+
+from noria.client.logs.lines import MISSING
+from noria.client.logs.publisher import REDIRECTED, LogPublisher
+from noria.client.logs.repeats import NATIVE_WARNING, SANDBOX_WARNING, WARNINGS_MAX, ShownWarnings
+from noria.client.remote import print_as_own
+from noria.native.bootstrap.lookups import SOUGHT
+from noria.native.client.logs import native_publisher
+from noria.native.jail.worker import clip
+from noria.work.units.logs import CUT, LOG_BYTES_MAX
+
+WARNED = "fit.py:3: RuntimeWarning: overflow\n"
+ROWS = b"".join(b"row %d\n" % number for number in range(20_000))
+
+
+def run(publisher, *attempts):
+    log = publisher.open("item 0")
+    for number, printed in enumerate(attempts):
+        log.end_attempt(bytes([number]), printed)
+    log.close()
+
+
+@pytest.mark.parametrize(
+    ("form", "warning"),
+    [
+        (NATIVE_WARNING, WARNED + "  return a * b\n"),
+        (NATIVE_WARNING, "<string>:1: UserWarning: no source\n"),
+        (NATIVE_WARNING, "/a b/fit.py:9: ChainedAssignmentError: a copy\nUse loc.\n\nSee\n  t[0][1] = 2\n"),
+        (SANDBOX_WARNING, WARNED),
+        (SANDBOX_WARNING, WARNED + "\nSee:\n    https://a.example/a.html\nOr https://a.example/b.html#c\n"),
+    ],
+)
+def test_a_repeated_warning_goes_whole_and_the_prints_around_it_stay(form, warning):
+    shown = ShownWarnings(form)
+    row = "table.csv:7: Error: damaged\n"
+    text = row + warning + row
+    assert [shown.without_repeats(text) for _ in range(2)] == [text, row + row]
+    different = warning[:-1] + "!\n"
+    assert shown.without_repeats(different) == different
+
+
+@pytest.mark.parametrize("form", [NATIVE_WARNING, SANDBOX_WARNING])
+def test_forged_warnings_take_bounded_memory_and_time(form):
+    shown = ShownWarnings(form)
+    forged = [f"a.py:{line}: W: x:\n" for line in range(WARNINGS_MAX + 1)]
+    begin = time.thread_time()
+    shown.without_repeats("".join(forged) + "https://" * 30_000 + (".py" * 99 + ":\n") * 1000)
+    assert time.thread_time() - begin < 2
+    assert shown.without_repeats(forged[0] + forged[-1]) == forged[-1]
+
+
+@pytest.mark.parametrize("make", [LogPublisher, native_publisher])
+def test_a_quiet_call_shows_neither_reports_nor_notes(make, capsys):
+    publisher = make(None)
+    publisher.open("item 1").explain_delay("the miner is a stranger")
+    run(publisher, *(f'\n{SOUGHT}["{name}"]\n'.encode() for name in "ab"))
+    publisher.flush()
+    assert capsys.readouterr() == ("", "")
+
+
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_cut_log_says_so(is_native, capsys):
+    run(LogPublisher(None), clip(ROWS) if is_native else ROWS[:LOG_BYTES_MAX])
+    errors = capsys.readouterr().err
+    assert errors.count((MISSING if is_native else CUT).decode().strip()) == 1
+    assert ("row 19999\n" in errors) == is_native
+
+
+@pytest.mark.parametrize(
+    ("target", "logs", "printed", "notes"),
+    [
+        ("rows", None, "row\n", 1),
+        ("errors", None, "row\n", 0),
+        ("terminal", None, "row\n", 0),
+        ("rows", None, WARNED, 0),
+        ("rows", True, "row\n", 0),
+        ("rows", False, "row\n", 0),
+    ],
+)
+def test_a_redirected_output_is_explained_once_for_all_executors(tmp_path, target, logs, printed, notes):
+    screen, terminal = os.openpty()
+    (tmp_path / "terminal").symlink_to(os.ttyname(terminal))
+    with (
+        os.fdopen(screen),
+        os.fdopen(terminal),
+        (tmp_path / target).open("w") as output,
+        (tmp_path / "errors").open("w") as errors,
+        redirect_stdout(output),
+        redirect_stderr(errors),
+    ):
+        for _ in range(2):
+            run(LogPublisher(logs), printed.encode())
+    assert (tmp_path / "errors").read_text().count(REDIRECTED) == notes
+
+
+def test_the_warning_of_a_returned_object_stays_out_of_standard_output(capsys):
+    print_as_own(f"one\n{WARNED}two", SANDBOX_WARNING)
+    assert capsys.readouterr() == ("one\ntwo", WARNED)
