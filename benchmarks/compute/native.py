@@ -18,6 +18,11 @@ job.
   time of all processes, so it includes the client, the jail's worker and the checks of memory and disk.
 - `torch`: The same for a network of two layers, which trains on one thread. Both workers have imported
   PyTorch.
+- `edits`: Each call changes one file of a folder that is in both `files=` and `writes=`, on one worker of
+  `NativeExecutor.local()` or of a process pool. The clock starts after the first call.
+  The others come from a map, from a map with a
+  further `Path` for each, or from a loop that waits for each delivery. The kernel counts the bytes that the
+  jail's worker copies, which only root may read. They exclude the node's one read-only file for each version.
 - `fits`: A trial chooses the number of trees that takes a second. Dask has two worker processes with one
   thread each. All workers have imported XGBoost. The clock runs from `map` to the last result.
 - `frames`: A trial chooses the samples per pixel for the example's scene. Each frame starts Blender with one
@@ -68,6 +73,7 @@ LIMIT_SECONDS: Final = 900.0
 BUDGET: Final = "500 NOR"
 CLIENT_MEGABYTES_MAX: Final = 300
 SCP_TARGET: Final = 2
+COPIES_MAX: Final = 3
 DASK: Final = """
 import json, time
 from distributed import Client, LocalCluster
@@ -214,6 +220,64 @@ def measure_torch(run: Run) -> list[Row]:
     need_modules("torch", package="torch")
     [(ours, theirs)] = jailed_and_plain(run.size(5), [(train, run.size(1500, 500))])
     return [row("a PyTorch training, CPU time", ours, "no jail", theirs, "s", 1.05)]
+
+
+# ---------------------------------------------------------------- edits in place
+
+
+def edit(number: int, text: Path | None = None) -> None:
+    with Path(f"samples/{number}").open("r+b") as file:
+        file.write(text.read_bytes() if text else b"edited")
+
+
+def copied_megabytes() -> float:
+    """Return what the first process of this program's only jail has written to files."""
+    for pid in family(os.getpid()):
+        if re.search(r"^NSpid:\t.*\t1$", Path(f"/proc/{pid}/status").read_text(), re.MULTILINE):
+            return int(Path(f"/proc/{pid}/task/{pid}/io").read_text().split()[3]) / 10**6
+    raise AssertionError("no jail runs")
+
+
+def timed_edits(count: int, way: str, create: Callable[[], Executor], at_end: Callable[[], None]) -> Timed:
+    with tempfile.TemporaryDirectory() as folder, chdir(folder):
+        samples = [Path(f"samples/{number}") for number in range(count)]
+        texts = [Path(f"{number}.txt") for number in range(count)]
+        Path("samples").mkdir()
+        for sample, text in zip(samples, texts, strict=True):
+            sample.write_bytes(hashlib.shake_128(bytes(sample)).digest(10**6))
+            text.write_text(text.name)
+        with create() as executor:
+            executor.submit(edit, 0).result(LIMIT_SECONDS)
+            begin = time.perf_counter()
+            if way == "a loop":
+                for number in range(1, count):
+                    executor.submit(edit, number).result(LIMIT_SECONDS)
+            else:
+                further = [] if way == "a map" else [texts]
+                list(executor.map(edit, range(1, count), *further, timeout=LIMIT_SECONDS))
+            seconds = time.perf_counter() - begin
+            at_end()
+        return seconds, [hashlib.sha256(sample.read_bytes()).hexdigest() for sample in samples]
+
+
+def measure_edits(run: Run) -> list[Row]:
+    if os.geteuid():
+        raise PeerMissing("it needs root to read a jail's counters")
+    count = run.size(100, 10)
+    most = COPIES_MAX * count
+    jailed = partial(NativeExecutor.local, 1, files=["samples"], writes=["samples"], progress=False)
+    copied: list[float] = []
+    rows = []
+    for way in "a map", "a map with paths", "a loop":
+        in_jail = partial(timed_edits, count, way, jailed, lambda: copied.append(copied_megabytes()))
+        ours, theirs = compare(1, in_jail, partial(timed_edits, count, way, new_process, lambda: None))
+        rows.append(
+            row(f"{count} edits in {count} MB, from {way}", ours, "a process pool", theirs, "s", None)
+        )
+        rows.append(
+            Row("their copies", f"{copied[-1]:.0f} MB", "", "", "", f"< {most} MB", copied[-1] < most)
+        )
+    return rows
 
 
 # ---------------------------------------------------------------- XGBoost
@@ -394,6 +458,7 @@ def measure_upload(run: Run) -> list[Row]:
 ROWS: Final = {
     "python": measure_python,
     "torch": measure_torch,
+    "edits": measure_edits,
     "fits": measure_fits,
     "frames": measure_frames,
     "first": measure_first,

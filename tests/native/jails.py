@@ -15,6 +15,9 @@ from noria.native.calls import Call
 from noria.native.jail.exchange import Exchange
 from noria.native.machine import Ended, JailUnavailable, Machine, MachineSettings, Run
 from noria.native.outputs import split_output, spooled
+from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
+from noria.work.files.source import FolderSource
+from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
 
 
@@ -32,6 +35,14 @@ def require_jail() -> None:
     """Skip the test if no jail starts. Only CI insists on one."""
     if problem := _problem():
         (pytest.fail if os.environ.get("CI") else pytest.skip)(problem)
+
+
+def source_of(files: dict[str, bytes], spool: Path) -> FolderSource:
+    pieces = {p: [d[at : at + CHUNK_BYTES] for at in range(0, len(d), CHUNK_BYTES)] for p, d in files.items()}
+    folder = Folder(Entry(path, len(files[path]), tuple(map(blob_id, pieces[path]))) for path in files)
+    chunks = {blob_id(piece): piece for row in pieces.values() for piece in row}
+    spool.write_bytes(b"".join(chunks[chunk] for chunk in folder.chunks))
+    return spooled(folder, spool)
 
 
 UNTIL_BILLED = "until [ -e ~/billed ]; do sleep 0.05; done"

@@ -29,6 +29,7 @@ from noria.native.jail import worker
 from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
+from noria.native.jail.inputs import entries_only_in
 from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folder
 from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.native.jail.view import View
@@ -426,7 +427,7 @@ class Machine:
             for _ in range(IDLE_SECONDS):
                 with suppress(queue.Empty):
                     return lane.orders.get(timeout=1)
-                watch.check()
+                watch.check_idle()
         with self._lock:
             # `start` may have given this jail a call since the last look. Either way, the queue then has an
             # item.
@@ -470,8 +471,10 @@ class Machine:
         if call.command and not self.has_command(call.command[0]):
             name = call.command[0][:100]
             raise MachineFailure(f"this machine has no command {name!r}: install it, or use --native-path")
+        earlier = lane.files
         self._lay_out(lane, jail, order)
-        exchange = Exchange(jail, call, order.on_log)
+        outdated = [entry.path for entry in entries_only_in(earlier, lane.files)]
+        exchange = Exchange(jail, call, order.on_log, outdated)
         if not call.checkpoint:
             return self._exchange(lane, jail, watch, order, exchange)
         with CheckpointKeeper(jail, call, self.settings.storage_bytes) as keeper:

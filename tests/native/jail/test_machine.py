@@ -15,23 +15,14 @@ from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange
 from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import JailBroken
-from noria.native.outputs import pack_output, split_output, spooled
-from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, FILES_MAX, Entry, Folder
+from noria.native.outputs import pack_output, split_output
+from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, FILES_MAX
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.results.decode import MalformedResult
-from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
-from tests.native.jails import require_jail
+from tests.native.jails import require_jail, source_of
 
 pytestmark = pytest.mark.slow
-
-
-def source_of(files: dict[str, bytes], spool: Path) -> FolderSource:
-    pieces = {p: [d[at : at + CHUNK_BYTES] for at in range(0, len(d), CHUNK_BYTES)] for p, d in files.items()}
-    folder = Folder(Entry(path, len(files[path]), tuple(map(blob_id, pieces[path]))) for path in files)
-    chunks = {blob_id(piece): piece for row in pieces.values() for piece in row}
-    spool.write_bytes(b"".join(chunks[chunk] for chunk in folder.chunks))
-    return spooled(folder, spool)
 
 
 def open_pulse(folder: Path):

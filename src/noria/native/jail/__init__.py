@@ -15,6 +15,7 @@ The flow:
   `seccomp.py`. `network.py` adds the sockets for a relay.
 - `inputs.py` lays out a call's files, and `cores.py` chooses its cores.
 - `exchange.Exchange` sends the call to `worker.py`, and receives its output, log and files.
+- In the worker, `copies.py` copies the files that a call may change, and keeps the intact ones for the next.
 - Meanwhile `watch.Watch` enforces the limits, with the measurements of `usage.py`.
 - `checkpoints.CheckpointKeeper` saves a failed call's checkpoint, with `versions.py` and `leftovers.py`.
 
@@ -27,5 +28,5 @@ Invariants:
 
 Bubblewrap dies with the thread that has started it, so one thread runs a jail from its start to its end. It
 checks the limits between its waits for the socket. Checkpoints and `segments.py` have threads of their own.
-The source of `worker.py` is copied into each jail, and may use only the standard library.
+The sources of `worker.py` and `copies.py` are copied into each jail, and may use only the standard library.
 """

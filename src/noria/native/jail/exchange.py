@@ -6,7 +6,7 @@ import json
 import re
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -52,13 +52,17 @@ class LimitReached(Error):
 class Exchange:
     """The node's conversation with a jail's worker about one call: its order, time, log, output and files.
 
-    Its attributes also hold if a limit ends the call early.
+    Its attributes also hold if a limit ends the call early. `outdated` are the files of the jail's last call
+    that this call lacks, or has with other content.
     """
 
-    def __init__(self, jail: Jail, call: Call, on_log: OnLog | None = None) -> None:
+    def __init__(
+        self, jail: Jail, call: Call, on_log: OnLog | None = None, outdated: Sequence[str] = ()
+    ) -> None:
         self._jail = jail
         self._call = call
         self._on_log = on_log
+        self._outdated = outdated
         self._logged_bytes = 0
         self._since = self._checked = time.monotonic()
         self._processor_seconds = time.process_time()
@@ -130,6 +134,7 @@ class Exchange:
             "command": self._call.command,
             "env": env,
             "checkpoint": checkpoint or None,
+            "outdated": self._outdated,
             "signal": self._call.signal,
             "signal_after": self._call.seconds - self._call.signal_seconds,
             "cores": cores,

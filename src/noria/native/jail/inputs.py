@@ -8,7 +8,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from noria.native.jail.worker import empty
 from noria.primitives.disk.files import write_all
 from noria.primitives.hashes import blake3
 from noria.work.blobs.store import BLOCK_BYTES
@@ -38,7 +37,7 @@ class Inputs:
     ) -> int:
         """Replace the files `old` in the folder `target`, and return the bytes that it does not share.
 
-        `check` is called before each `CHECKED_BYTES`, and may raise.
+        Files that are the same stay. `check` is called before each `CHECKED_BYTES`, and may raise.
         """
         unchecked = CHECKED_BYTES
 
@@ -49,8 +48,8 @@ class Inputs:
                 unchecked = 0
                 check()
 
-        _prepare_subfolders(target, old, source.folder)
-        for entry in source.folder.entries:
+        _make_way(target, old, source.folder)
+        for entry in entries_only_in(source.folder, old):
             # For small files, `Path` objects cost more than the system calls.
             path = f"{target}/{entry.path}"
             if entry.size >= SHARED_BYTES_MIN:
@@ -92,26 +91,37 @@ class Inputs:
                 self._changed.notify_all()
 
 
-def _prepare_subfolders(target: Path, old: Folder, new: Folder) -> None:
-    """Leave only the empty subfolders of `new`. Calls cannot write here, so `old` lists all files."""
-    parents = _parents(new)
-    # The files of a map mostly share a subfolder, and to create that anew costs more than a small file.
-    if parents == _parents(old):
-        for entry in old.entries:
-            if not entry.path.endswith("/"):
-                os.unlink(f"{target}/{entry.path}")  # noqa: PTH108
-        return
-    empty(str(target))
-    for parent in parents:
-        folder = target
-        for name in parent.split("/"):
-            if not (folder := folder / name).exists():
-                folder.mkdir()
-                folder.chmod(0o755)
+def entries_only_in(folder: Folder, other: Folder) -> list[Entry]:
+    """Return the entries of `folder` that `other` lacks, or has with other content."""
+    if folder is other:
+        return []
+    shared = set(other.entries)
+    return [entry for entry in folder.entries if entry not in shared]
 
 
-def _parents(folder: Folder) -> set[str]:
-    return {entry.path.rpartition("/")[0] for entry in folder.entries}
+def _make_way(target: Path, old: Folder, new: Folder) -> None:
+    """Remove what only `old` has, and add the subfolders of `new`. No call can write here."""
+    for entry in entries_only_in(old, new):
+        if not entry.path.endswith("/"):
+            os.unlink(f"{target}/{entry.path}")  # noqa: PTH108
+    present = _subfolders(old)
+    needed = _subfolders(new)
+    # A folder sorts before those in it.
+    for name in sorted(present - needed, reverse=True):
+        (target / name).rmdir()
+    for name in sorted(needed - present):
+        (target / name).mkdir()
+        (target / name).chmod(0o755)
+
+
+def _subfolders(folder: Folder) -> set[str]:
+    found = set()
+    for entry in folder.entries:
+        parent = entry.path.rpartition("/")[0]
+        while parent and parent not in found:
+            found.add(parent)
+            parent = parent.rpartition("/")[0]
+    return found
 
 
 def _assemble(source: FolderSource, entry: Entry, target: str, on_chunk: Callable[[int], None]) -> None:

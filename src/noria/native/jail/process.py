@@ -18,7 +18,7 @@ from typing import Final
 from noria.native.calls import Call
 from noria.native.gpus.devices import Gpu
 from noria.native.hints import LINK_VARIABLE
-from noria.native.jail import launcher, process_ids, worker
+from noria.native.jail import copies, launcher, process_ids, worker
 from noria.native.jail.libraries import linker_environment
 from noria.native.jail.network import ForeignSocket, JailNetwork, JailSockets, receive_sockets
 from noria.native.jail.seccomp import ARCHITECTURES, build_filter, listening_filter
@@ -299,6 +299,7 @@ class Jail:
             texts |= self._resident.files
         else:
             texts |= {"worker.py": Path(worker.__file__).read_bytes(), "kit.zip": bootstrap}
+            texts[f"{worker.COPIES_MODULE}.py"] = Path(copies.__file__).read_bytes()
             texts[worker.LISTENING_FILTER] = listening_filter(platform.machine())
             texts[worker.DENYING_FILTER] = build_filter(platform.machine())
         for name, data in texts.items():

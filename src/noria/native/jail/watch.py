@@ -51,6 +51,8 @@ class Storage:
         self.bytes_max = bytes_max
         self.inputs = Inputs(folder / "files", bytes_max // 2)
         self.used: dict[Jail, int] = {}
+        self.idle: set[Jail] = set()
+        """These jails end when room gets short, so the copies that they keep count against no call."""
         self.small_files: dict[Jail, int] = {}
 
     @property
@@ -62,15 +64,21 @@ class Storage:
         """Return how much may be written before the disk is too full."""
         return shutil.disk_usage(self.folder).free - self.reserve_bytes
 
-    def room(self) -> int:
+    def usage(self, *, counts_idle: bool) -> list[int]:
+        """Return the bytes that each jail has written."""
+        return [size for jail, size in self.used.copy().items() if counts_idle or jail not in self.idle]
+
+    def room(self, *, counts_idle: bool = False) -> int:
         """Return the bytes that remain, having dropped unused files if necessary."""
-        left = self.bytes_max - sum(self.used.copy().values()) - sum(self.small_files.copy().values())
+        used = sum(self.usage(counts_idle=counts_idle))
+        left = self.bytes_max - used - sum(self.small_files.copy().values())
         kept = self.inputs.trim(left if self.free_bytes() >= 0 else 0)
         return min(left - kept, self.free_bytes())
 
     def forget(self, jail: Jail) -> None:
         """Note that a jail's folder is gone."""
         self.used.pop(jail, None)
+        self.idle.discard(jail)
         self.small_files.pop(jail, None)
 
 
@@ -94,6 +102,17 @@ class Watch:
 
         If the disk has no room for a call within its `allowed_bytes`, raise `MachineFailure` instead.
         """
+        self._storage.idle.discard(self._jail)
+        self._check(spooled_bytes, allowed_bytes)
+
+    def check_idle(self) -> None:
+        """Like `check`, between two calls. The jail must also end if others need its room."""
+        self._storage.idle.add(self._jail)
+        self._check(0, 0)
+        if self._storage.room(counts_idle=True) < 0:
+            raise LimitReached(Status.OUTPUT_LIMIT, DISK_REASON)
+
+    def _check(self, spooled_bytes: int, allowed_bytes: int) -> None:
         if (now := time.monotonic()) >= self._due:
             self._due = now + 0.9 * TICK_SECONDS
             deleted_bytes, unnamed_bytes = self._jail.meter.unnamed_files(self._device)
@@ -136,7 +155,7 @@ class Watch:
         if is_counting:
             self._safe_free_bytes = free - max(0, room)
         # Only the call that uses most of the disk is ended.
-        if room < 0 and used >= max(storage.used.copy().values()):
+        if room < 0 and used >= max(storage.usage(counts_idle=False), default=0):
             if used < min(BLAMED_BYTES_MIN, storage.bytes_max // 2):
                 raise NodeFault("the miner's disk is full: free some space, or raise --native-storage")
             if used <= allowed_bytes:

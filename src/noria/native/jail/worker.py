@@ -33,6 +33,15 @@ from contextlib import ExitStack, suppress
 from itertools import islice
 from typing import Any, NoReturn
 
+COPIES_MODULE = "noria_copies"
+"""The name of `copies` beside this script. The runner inherits it, so it must hide no module of a call."""
+if __package__:
+    from noria.native.jail import copies
+else:
+    sys.path.append(os.path.dirname(__file__))
+    copies = importlib.import_module(COPIES_MODULE)
+    sys.path.pop()
+
 FRAME = struct.Struct("<BI")
 SUSPENSION_SECONDS = 1.0
 """A wait for a fraction of a second that lasts longer than this shows that the process was suspended."""
@@ -45,8 +54,6 @@ SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
 CREATED = f"{FILES}/.noria/created"
-WRITABLE = f"{FILES}/.noria/writable"
-"""Has an empty folder for each file or folder of which the call gets a copy that it may change."""
 ESCAPE = "noria-escaped-"
 """Goes before a top-level ``tmp`` or ``dev``, because no folder's manifest may have these names."""
 DETAILS = ".noria-details"
@@ -119,7 +126,7 @@ def receive(channel: socket.socket, length: int) -> bytes:
 
 
 def link_files(checkpoint: str, folder: str = "") -> None:
-    """Give the working folder a link to each of the call's files. The node has copied a checkpoint file."""
+    """Give the working folder a link to each of the call's files of which it has no copy."""
     for entry in os.scandir(f"{FILES}/{folder}"):
         path = folder + entry.name
         if not entry.is_dir():
@@ -138,41 +145,6 @@ def create_folders() -> None:
         # The requester may also have sent a file of that name.
         with suppress(OSError):
             os.mkdir(WORK + mark.removeprefix(CREATED))
-
-
-def copy_writable() -> None:
-    """Replace the links in the places of `WRITABLE` with copies that keep the times of their files."""
-    for mark, below, _ in os.walk(WRITABLE):
-        if not below:
-            place = WORK + mark.removeprefix(WRITABLE)
-            copy_link(place)
-            for folder, _, names in os.walk(place):
-                for name in names:
-                    copy_link(f"{folder}/{name}")
-
-
-def copy_link(path: str) -> None:
-    """Replace a link to one of the call's files with a copy."""
-    import shutil
-
-    source = FILES + path.removeprefix(WORK)
-    if os.path.islink(path) and os.readlink(path) == source:
-        os.unlink(path)
-        shutil.copy2(source, path)
-        os.chmod(path, 0o755)
-
-
-def is_untouched_copy(path: str) -> bool:
-    """Return whether a file is as `copy_writable` has left it."""
-    source = f"{FILES}/{path}"
-    if not os.path.isdir(WRITABLE) or not os.path.isfile(source):
-        return False
-    import filecmp
-
-    # Times are coarse, so equal ones prove nothing.
-    filecmp.clear_cache()
-    is_as_old = os.stat(path).st_mtime_ns == os.stat(source).st_mtime_ns
-    return is_as_old and filecmp.cmp(path, source, shallow=False)
 
 
 def restore_folder(name: str) -> None:
@@ -203,7 +175,7 @@ def restore_folder(name: str) -> None:
                     os.chmod(path, mode & 0o777)
 
 
-def new_files(lost: list[str]) -> Iterator[str]:
+def new_files(writable: copies.WritableCopies, lost: list[str]) -> Iterator[str]:
     """Yield the new files and the new empty folders. A link counts if it leads to a regular file."""
     pending = [""]
     while pending:
@@ -217,11 +189,13 @@ def new_files(lost: list[str]) -> Iterator[str]:
             yield folder
         for entry in entries:
             path = folder + entry.name
+            if writable.is_intact(path):
+                continue
             if entry.is_dir(follow_symlinks=False):
                 pending.append(path + "/")
             elif entry.is_file(follow_symlinks=False):
                 os.chmod(path, 0o644)
-                if not is_untouched_copy(path):
+                if not writable.is_unedited(path):
                     yield path
             elif os.path.isfile(path) and os.readlink(path) != f"{FILES}/{path}" and os.access(path, os.R_OK):
                 yield path
@@ -409,6 +383,7 @@ class Worker:
         self.child = 0
         self.pipes = ExitStack()
         self.cores: list[int] = []
+        self.copies = copies.WritableCopies(WORK, FILES)
         self.lost: list[str] = []
         self.scratch: set[tuple[str, int, int]] = set()
         # The handler does nothing, but each signal leaves a byte in the pipe.
@@ -423,9 +398,7 @@ class Worker:
         """Run calls until the node closes its socket."""
         while True:
             order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
-            link_files(order["checkpoint"])
-            create_folders()
-            copy_writable()
+            self.fill_work(order["checkpoint"], order["outdated"])
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
                 self.halt(may_keep_runner=False, has_succeeded=False)
@@ -443,7 +416,8 @@ class Worker:
                 # The call has probably got it too, and may have answered with an early success.
                 sys.exit("it got SIGTERM from outside")
             code = SUCCEEDED if order["command"] and code == 0 else code
-            results = (path for path in new_files(self.lost) if path != order["checkpoint"])
+            self.copies.check()
+            results = (path for path in new_files(self.copies, self.lost) if path != order["checkpoint"])
             paths = sorted(islice(results, FILES_MAX + 1 if code == SUCCEEDED else 0), key=escaped)
             self.check_scratch(paths)
             if self.lost and code == SUCCEEDED:
@@ -452,11 +426,29 @@ class Worker:
             send(self.node, ENDED, str(code).encode())
             for path in paths:
                 self.send_file(path)
+            if order["checkpoint"]:
+                # The node puts the next checkpoint into the working folder, and expects that to be empty.
+                self.copies.keep_only(())
             # The node takes a failed call's checkpoint itself, and ends the jail.
             if code == SUCCEEDED or not order["checkpoint"]:
-                for folder in WORK, "/tmp", "/dev/shm":
-                    empty(folder, self.mounts if folder == "/tmp" else ())
+                self.clear_work()
+                empty("/tmp", self.mounts)
+                empty("/dev/shm")
             send(self.node, DONE)
+
+    def fill_work(self, checkpoint: str, outdated: list[str]) -> None:
+        """Give the working folder a call's files. The `outdated` ones of the last call have changed since."""
+        wanted = self.copies.wanted(checkpoint)
+        if self.copies.keep_only(set(wanted).difference(outdated)):
+            self.clear_work()
+        self.copies.make(wanted)
+        link_files(checkpoint)
+        create_folders()
+
+    def clear_work(self) -> None:
+        """Leave only the intact copies in the working folder."""
+        for folder, names in self.copies.kept_names().items():
+            empty(folder, names)
 
     def check_scratch(self, paths: list[str]) -> None:
         """Note a new file outside the working folder, unless one of `paths` is a link to it or its copy."""
@@ -498,6 +490,7 @@ class Worker:
         code = 0
         try:
             self.node.close()
+            self.copies.events.close()
             self.pipes.close()
             self.prctl(_SET_DUMPABLE, 1, 0, 0, 0)
             os.setpgid(0, 0)

@@ -10,6 +10,7 @@ from typing import Final
 
 from noria.hosting.services.jail import processes, worker
 from noria.hosting.services.settings import SENT_PACKAGES
+from noria.native.jail import copies
 from noria.native.jail import worker as native_worker
 from noria.native.jail.process import ServiceJailOptions
 from noria.native.jail.view import VENV, Python, site_folder
@@ -44,7 +45,7 @@ def resident(data: Path, python: Python, packages: Sequence[Path]) -> ServiceJai
         f"{venv}/lib/python{python.version}/site-packages/noria.pth": sites.encode(),
         "jupyter/jupyter_server_config.json": json.dumps(JUPYTER).encode(),
     }
-    for module in (native_worker, processes, worker):
+    for module in (copies, native_worker, processes, worker):
         files[f"code/{module.__name__.replace('.', '/')}.py"] = Path(str(module.__file__)).read_bytes()
     names = "python", "python3", f"python{python.version}", python.program.name
     links = {f"{venv}/bin/{name}": str(python.program) for name in names}
