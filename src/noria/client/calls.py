@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
+from noria.client.files.survey import CodeWatch
 from noria.client.idle_generators import idle_generators
 from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
@@ -53,8 +54,8 @@ class PreparedFunction:
         The executor's runtime and packages.
     streams
         The executor's random streams; None leaves each call with the random numbers of its unit.
-    is_pool
-        Whether the calls are a `Pool`'s.
+    pool_watch
+        Checks the code of a `Pool`'s calls; None for any other calls.
     dropped
         Warns if a call changes a global.
 
@@ -72,9 +73,11 @@ class PreparedFunction:
         choice: RuntimeChoice,
         streams: RandomStreams | None = None,
         *,
-        is_pool: bool = False,
+        pool_watch: CodeWatch | None = None,
         dropped: DroppedGlobals | None = None,
     ) -> None:
+        is_pool = pool_watch is not None
+        self._check_code = pool_watch(function) if pool_watch else lambda _: None
         self._captured = _briefly(partial(choice.capture, is_pool=is_pool), function)
         self.name = self._captured.name
         self.runtime = self._captured.runtime
@@ -117,6 +120,7 @@ class PreparedFunction:
     def begin_map(self, items: Sequence[tuple[Any, ...]] = ()) -> None:
         """Choose a map's streams and note the state of its known `items`: calls are encoded much later."""
         self._items = ItemState(self._captured, items)
+        self._check_code(self._items.code)
         self._choose_streams()
 
     def _choose_streams(self) -> None:
@@ -139,6 +143,7 @@ class PreparedFunction:
         call = _briefly(encode_call, positional, named)
         refuse_disk_shuffle(self._function, call.pieces[-1])
         warn_of_set_order(self.name, self._function, [positional], named or {})
+        self._check_code(call.code)
         if self._items is not None:
             self._items.check(call, index)
         if not self._needs_keys(call):
@@ -164,6 +169,7 @@ class PreparedFunction:
         if len(calls) > 1 and call.needs_own_unit:
             raise NeedsOwnUnit
         warn_of_set_order(self.name, self._function, calls, {})
+        self._check_code(call.code)
         if self._items is not None:
             self._items.check(call, first)
         if not self._needs_keys(call):
@@ -257,8 +263,7 @@ def conclusion(name: str, call: Call) -> Callable[..., Any]:
         if outcome.status != Status.OK:
             raise failure(name, outcome.status, outcome.fuel, outcome.seconds, outcome.log)
         filters.check(name, outcome.log)
-        sent = (one for numbered in (code.function, *code.arguments) for one in numbered.values())
-        warn_of_handlers(name, sent, outcome.log)
+        warn_of_handlers(name, code, outcome.log)
         value = decode_result(outcome.output, classes, receive=receive, tables=tables, unsent=unsent)
         return finish(value, outcome.output)
 

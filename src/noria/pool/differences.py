@@ -3,27 +3,28 @@
 A process pool's workers keep the variables that they had at their start, but a call gets the present ones.
 And a process pool unpickles each result, but unpickling what a miner has sent could run that miner's code.
 Such an object therefore arrives as a `Remote`, a subclass of `Pickled` that holds the unopened pickle.
-
-`survey` finds what a call can reach: the user's ``functions``, the ``names`` in their code, and all
-``values``. `is_own` tells whether a function, a class or a module belongs to the user's project.
 """
 
 from __future__ import annotations
 
-import dis
 import sys
 import warnings
 from argparse import Namespace
-from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
-from types import CodeType, FunctionType, ModuleType, SimpleNamespace
-from typing import Any
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from functools import lru_cache, partial
+from types import FunctionType, ModuleType, SimpleNamespace
+from typing import Any, Final
 
-from noria.client.files.survey import attributes, is_own, slots, survey
+from noria.client.files.survey import FUNCTIONS_MAX, CodeCheck, attributes, is_own, slots, survey
+from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.contents import digest_of_value
+from noria.client.maps.item_search import definition_of
+from noria.work.capture.analysis.bytecode import scan
 from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS
 from noria.work.results.notices import SandboxWarning
+
+_scan: Final = lru_cache(FUNCTIONS_MAX)(partial(scan, package=""))
 
 
 class ForkedVariables:
@@ -44,21 +45,27 @@ class ForkedVariables:
         }
         self._initializer = initializer
 
-    def check(self, function: Callable[..., Any], arguments: Iterable[object]) -> None:
-        """Warn, once for each, of the globals that a call reads and that have changed."""
-        found = survey(function, [*arguments, self._initializer])
-        accesses = [(one, *_global_accesses(one.__code__)) for one in found.functions]
-        # A worker would have its own value of these, such as a counter or a lazily loaded model.
-        assigned = {name for _, _, written in accesses for name in written}
-        for owner, read, _ in accesses:
+    def watch(self, function: object) -> CodeCheck:
+        """Return a check that warns, once for each, of the changed globals that a function's calls read."""
+        return partial(self._check, function, set())
+
+    def _check(self, function: object, checked: set[Hashable], sent: Iterable[object]) -> None:
+        code = {definition_of(one): one for one in (function, *sent)}
+        if checked.issuperset(code):
+            return
+        checked.update(code)
+        found = survey(function, [self._initializer], code.values())
+        # A worker would have its own value of what it assigns, such as a counter or a lazily loaded model.
+        # A class brings all its methods, though, also a setter that only the script calls.
+        entries = kind_of(function), self._initializer and kind_of(self._initializer)
+        running = (one for one in found.functions if one.__code__ in entries or _may_run(one, found.names))
+        assigned = {name for one in running for name in _scan(one.__code__).stored}
+        for owner in found.functions:
+            read = {one.root for one in _scan(owner.__code__).globals}
             for module, name in _variables(owner, read - assigned, found.names):
                 before = self._checksums.get(module.get("__name__", ""), {})
-                if (
-                    name in before
-                    and name in module
-                    and _has_changed(before[name], module[name], found.names)
-                ):
-                    del before[name]
+                if name in module and _has_changed(before.get(name, {}), module[name], found.names):
+                    before[name] = {}
                     warnings.warn(
                         f"the variable {name} that {owner.__qualname__} reads has changed since the pool was "
                         "created. The calls see its new value, and a process pool's workers would not: "
@@ -89,20 +96,14 @@ class RemoteResultCheck:
             )
 
 
-@lru_cache(1024)
-def _global_accesses(code: CodeType) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the globals that a function and its inner functions read, and those that they assign."""
-    steps = list(dis.get_instructions(code))
-    read = {step.argval for step in steps if step.opname == "LOAD_GLOBAL"}
-    written = {step.argval for step in steps if step.opname == "STORE_GLOBAL"}
-    for inner in (one for one in code.co_consts if isinstance(one, CodeType)):
-        read |= _global_accesses(inner)[0]
-        written |= _global_accesses(inner)[1]
-    return frozenset(read), frozenset(written)
+def _may_run(function: FunctionType, names: set[str]) -> bool:
+    """Return False for an ordinary method whose name is not among the `names` in a call's code."""
+    owner, _, name = function.__qualname__.rpartition("<locals>.")[2].rpartition(".")
+    return not owner or name in names or name.startswith("__")
 
 
 def _variables(
-    function: FunctionType, read: frozenset[str], names: set[str]
+    function: FunctionType, read: set[str], names: set[str]
 ) -> Iterator[tuple[dict[str, Any], str]]:
     """Yield each variable that a function reads with its module's namespace, also as ``module.name``."""
     for name in sorted(read):
@@ -130,5 +131,5 @@ def _checksums(value: object) -> dict[str, int]:
 
 def _has_changed(before: dict[str, int], value: object, names: set[str]) -> bool:
     """Return whether a value has changed since `_checksums`, in the attributes with these names."""
-    now = _checksums(value)
+    now = _checksums(value) if before else {}
     return any(before[name] != now.get(name) for name in before.keys() & {"", *names})

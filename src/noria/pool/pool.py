@@ -123,8 +123,7 @@ class Pool(multiprocessing.pool.Pool):
         self._pool = range(self._processes)
         self._dispatcher = executors.dispatcher_of(self.executor)
         self._backend = self._dispatcher.backend
-        self._backend.serve_pool(maxtasksperchild)
-        self._variables = ForkedVariables(initializer)
+        self._backend.serve_pool(maxtasksperchild, ForkedVariables(initializer).watch)
         self._owner = os.getpid()
         self._task_thread = SerialThread("noria-pool-tasks")
         self._delivery = ResultDelivery()
@@ -156,7 +155,6 @@ class Pool(multiprocessing.pool.Pool):
     ) -> PoolTask:
         self._check_running()
         positional = tuple(args)
-        self._variables.check(func, positional)
         sent: Callable[..., Any] = func
         if executors.separates_parts(self.executor, func, (*positional, *kwds.values())):
             # As an argument, the function is copied together with the others.
@@ -260,7 +258,6 @@ class Pool(multiprocessing.pool.Pool):
         self._check_running()
         if chunksize is not None:
             check_arguments(timeout=None, chunksize=chunksize)
-        self._variables.check(func, items[0] if isinstance(items, list) and items else ())
         sent: Callable[..., Any] = func
         if isinstance(items, list) and executors.separates_parts(
             self.executor, func, tuple(chain.from_iterable(items))

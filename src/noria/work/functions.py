@@ -156,8 +156,8 @@ class CapturedFunction:
         The function's qualified name, for messages.
     part
         The function part of the archive. It is identical for every call and in every process.
-    classes
-        The classes sent with the function, by name.
+    classes, code
+        The classes sent with the function, by name; and all its functions and classes, by step number.
     runtime
         The name of the runtime that the function needs. Its arguments may need more.
     """
@@ -167,12 +167,12 @@ class CapturedFunction:
         "_afresh",
         "_capture",
         "_changeable",
-        "_code",
         "_graph",
         "_guest",
         "_head",
         "_science",
         "classes",
+        "code",
         "name",
         "part",
         "runtime",
@@ -191,7 +191,7 @@ class CapturedFunction:
         self.classes: Mapping[str, type] = _returnable(graph.classes) if guest.is_science else graph.classes
         self.runtime = guest.runtime
         self._graph = graph
-        self._code = code_of(graph)
+        self.code = code_of(graph)
         self._changeable = changeable_modules(graph)
         self._guest = guest
         self._head = layout.pack_head(part) if guest.is_science else archive.join(part, b"")
@@ -443,7 +443,7 @@ class CapturedFunction:
         return self._changeable.union(*(changeable_modules(walk) for walk in walks if walk.steps))
 
     def _sent(self, arguments: list[dict[int, object]]) -> SentCode:
-        return SentCode(len(self._graph.steps), self._code, tuple(arguments))
+        return SentCode(len(self._graph.steps), self.code, tuple(arguments))
 
     def _arguments(
         self,

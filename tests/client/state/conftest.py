@@ -1,4 +1,4 @@
-"""A sandbox, and small modules of a user that are imported for one test."""
+"""Both tiers, and small modules of a user that are imported for one test."""
 
 import importlib
 import sys
@@ -6,8 +6,9 @@ from textwrap import dedent
 
 import pytest
 
-from noria import LocalExecutor
+from noria import LocalExecutor, NativeExecutor
 from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
 
 
 @pytest.fixture(scope="package")
@@ -15,6 +16,16 @@ def sandbox():
     python_runtime()
     with LocalExecutor(1) as executor:
         yield executor
+
+
+@pytest.fixture(scope="module", params=["sandbox", "native"])
+def executor(request):
+    if request.param == "sandbox":
+        yield request.getfixturevalue("sandbox")
+        return
+    require_jail()
+    with NativeExecutor.local(1) as native:
+        yield native
 
 
 @pytest.fixture

@@ -16,7 +16,6 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.native.client.functions import NativeFunction
 from noria.work.capture.state.callers import in_this_context
 from noria.work.functions import capture
-from tests.native.jails import require_jail
 
 pytestmark = pytest.mark.slow
 
@@ -29,16 +28,6 @@ def settings(): return VARIABLE.get(), getattr(LOCAL, "rate", 1)
 def rate(): return RATE
 def call(item): return item[0]()
 """
-
-
-@pytest.fixture(scope="module", params=["sandbox", "native"])
-def executor(request):
-    if request.param == "sandbox":
-        yield request.getfixturevalue("sandbox")
-        return
-    require_jail()
-    with NativeExecutor.local(1) as native:
-        yield native
 
 
 @pytest.mark.long

@@ -110,7 +110,9 @@ def test_a_large_object_returns_closed_and_too_large_a_result_is_refused(executo
 
 @pytest.mark.long
 def test_a_pools_result_repeats_an_object_in_its_output_and_in_its_appendix(send):  # noqa: F811
-    first, second, third = send(NativeFunction(lambda: [bytearray(800_000)] * 3, is_pool=True).call(()))
+    first, second, third = send(
+        NativeFunction(lambda: [bytearray(800_000)] * 3, pool_watch=lambda _: list).call(())
+    )
     assert first is second is third == bytes(800_000)
 
 

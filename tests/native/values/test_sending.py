@@ -209,7 +209,7 @@ PLACES = {
     "chunk": lambda *given: NativeFunction(print).chunk([(Task(*given),) for _ in range(40)], 40),
     "method": lambda *given: NativeFunction(Task(*given).run).call(()),
     "partial": lambda *given: NativeFunction(partial(print, *given)).call(()),
-    "pool": lambda *given: NativeFunction(partial(print, *given), is_pool=True).call(()),
+    "pool": lambda *given: NativeFunction(partial(print, *given), pool_watch=lambda _: list).call(()),
     "partial argument": lambda *given: NativeFunction(print).call((partial(print, *given),)),
     "closure": lambda before, data: NativeFunction(lambda: (before, data)).call(()),
     "global": call_with_globals,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from noria.client.dispatch.options import ExecutorKind
 from noria.client.dispatch.submissions import Submissions
+from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
 from noria.market.requester.scheduling.lot import SeatLot
@@ -126,8 +127,8 @@ class ExecutorBackend(Protocol[F_co]):
     def lend_to(self, library: str) -> None:
         """Prepare for a library that groups calls and keeps their results, or raise `InvalidOption`."""
 
-    def serve_pool(self, units_per_process: int | None) -> None:
-        """Let calls copy values as `pickle` does, and replace a process after so many units."""
+    def serve_pool(self, units_per_process: int | None, watch: CodeWatch) -> None:
+        """Copy values as `pickle` does, `watch` the calls' code, and renew a process after so many units."""
 
     def default_chunksize(self, calls: int) -> int | None:
         """Return the calls for each unit of a pool's map that names no size; None if the size adapts."""

@@ -19,6 +19,7 @@ from noria.client.dispatch.options import (
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
 from noria.client.dispatch.views import check_sandbox_options
+from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
@@ -99,9 +100,9 @@ class LocalBackend:
     def lend_to(self, library: str) -> None:
         """Do nothing, because any library can use these calls."""
 
-    def serve_pool(self, units_per_process: int | None) -> None:
+    def serve_pool(self, units_per_process: int | None, watch: CodeWatch) -> None:
         """Let calls copy values as `pickle` does. Each unit starts afresh anyway."""
-        self.sandbox = replace(self.sandbox, is_pool=True)
+        self.sandbox = replace(self.sandbox, pool_watch=watch)
 
     def submitting(self) -> AbstractContextManager[None]:
         """Return an empty context, because the sandbox's calls cannot be detached."""

@@ -17,6 +17,7 @@ from noria.client.dispatch.options import (
 )
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.views import check_sandbox_options
+from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.attempts import UnitOptions
@@ -81,9 +82,9 @@ class NetworkBackend:
         """Warn if audits may correct results that a library has used."""
         self._job.lend_to(library)
 
-    def serve_pool(self, units_per_process: int | None) -> None:
+    def serve_pool(self, units_per_process: int | None, watch: CodeWatch) -> None:
         """Let calls copy values as `pickle` does. Each unit starts afresh anyway."""
-        self.sandbox = replace(self.sandbox, is_pool=True)
+        self.sandbox = replace(self.sandbox, pool_watch=watch)
 
     def submitting(self) -> AbstractContextManager[None]:
         """Return an empty context, because the sandbox's calls cannot be detached."""

@@ -9,6 +9,7 @@ from typing import Any, Self
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.files.survey import CodeWatch
 from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
@@ -26,7 +27,7 @@ class SandboxCalls:
     streams: RandomStreams
     files: ExecutorFiles
     objects: ReturnedObjects
-    is_pool: bool = False
+    pool_watch: CodeWatch | None = None
     dropped: DroppedGlobals = field(default_factory=DroppedGlobals)
 
     @classmethod
@@ -58,5 +59,5 @@ class SandboxCalls:
     def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
         """Copy a function for single calls or for a map."""
         return PreparedFunction(
-            fn, self.choice, streams=self.streams, is_pool=self.is_pool, dropped=self.dropped
+            fn, self.choice, streams=self.streams, pool_watch=self.pool_watch, dropped=self.dropped
         )

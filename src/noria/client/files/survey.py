@@ -1,4 +1,4 @@
-"""Find the user's functions that a call may run, and the names, strings and values that they use."""
+"""List the names, strings and values that the code of a call uses, for the warnings about it."""
 
 from __future__ import annotations
 
@@ -6,23 +6,31 @@ import dis
 import glob
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from gc import get_referents
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from pathlib import PurePath
 from types import CodeType, FunctionType, MemberDescriptorType, MethodType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from noria.work.capture.origins import GuestModules, Origin, origin_of
 
+CodeCheck: TypeAlias = Callable[[Iterable[object]], None]
+"""Gets the functions and classes that a sender has just copied for a call, and may warn of them."""
+CodeWatch: TypeAlias = Callable[[object], CodeCheck]
+"""Returns the check for the calls of one function."""
+
+FUNCTIONS_MAX: Final = 1 << 12
+"""The size of the caches of bytecode. A native image holds up to about 3,000 functions."""
 VALUES_MAX: Final = 512
 ITEMS_MAX: Final = 16
 """Number of a container's items that are examined."""
 CONTAINERS: Final = (list, tuple, set, frozenset)
+WRAPPERS: Final = (partial, MethodType, staticmethod, classmethod, property)
 STANDARD_LOOKUPS: Final = {
     id(function): function.__name__
     for function in (
@@ -49,14 +57,21 @@ class ReachableCode:
     values: list[object] = field(default_factory=list)
 
 
-def survey(function: object, arguments: Iterable[object]) -> ReachableCode:
-    """Survey a call. A function among its arguments counts too, such as that of a task of Dask."""
+def survey(function: object, arguments: Iterable[object], sent: Iterable[object] = ()) -> ReachableCode:
+    """Survey a call with the code that its sender has `sent`. Without a function, only data counts.
+
+    The functions among the values count too, because a sender lists none of a module that a call imports.
+    """
     values = [function, *arguments]
     found = ReachableCode(values=values)
     seen: dict[int, object] = {}
-    for value in islice(values, VALUES_MAX):
+    code = (one for one in sent if issubclass(type(one), (FunctionType, type)))
+    for value in chain([function], code, values):
         kind = type(value)
-        if kind is int or kind is float or id(value) in seen:
+        is_code = issubclass(kind, (FunctionType, type))
+        if kind is int or kind is float or id(value) in seen or (is_code and function is None):
+            continue
+        if not is_code and len(seen) > VALUES_MAX + len(found.functions):
             continue
         seen[id(value)] = value
         if issubclass(kind, str | PurePath):
@@ -118,7 +133,7 @@ def result_of(future: Future[Any]) -> object:
     return future.result() if has_value else None
 
 
-@lru_cache(1024)
+@lru_cache(FUNCTIONS_MAX)
 def uses(code: CodeType) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names and the string constants in a function and in those that it defines."""
     names = code.co_names
@@ -156,7 +171,7 @@ def variables_of(function: FunctionType, names: tuple[str, ...]) -> Iterator[obj
 
 
 def _parts(value: Any, names: set[str]) -> Iterable[object]:
-    """Return what a value holds. Of a class, only the special members and those with these names count."""
+    """Return what a value holds. Of a class, only the methods and the data with these names count."""
     kind = type(value)
     if issubclass(kind, dict):
         return list(islice(dict.values(value), ITEMS_MAX))
@@ -166,11 +181,12 @@ def _parts(value: Any, names: set[str]) -> Iterable[object]:
         return [result_of(value)]
     if issubclass(kind, type):
         members = (pair for one in value.__mro__ if is_own(one) for pair in vars(one).items())
-        return [one for name, one in members if name in names or name in ("__init__", "__call__", "fit")]
+        return [one for name, one in members if name in names or hasattr(type(one), "__get__")]
+    if kind is cached_property:
+        return [value.func]
     if issubclass(kind, ModuleType):
         return ()
-    is_wrapper = issubclass(kind, (partial, MethodType, staticmethod, classmethod, property))
-    if is_wrapper or str(kind.__module__).startswith("dask."):
+    if issubclass(kind, WRAPPERS) or str(kind.__module__).startswith("dask."):
         return get_referents(value)[:ITEMS_MAX]
     is_settings = hasattr(kind, "__dataclass_fields__") or kind.__name__.endswith("Namespace")
     if is_settings or callable(value) or is_own(kind):

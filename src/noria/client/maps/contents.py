@@ -7,10 +7,11 @@ import random
 import sys
 import zlib
 from contextlib import suppress
+from itertools import filterfalse
 from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from noria.client.files.survey import ReachableCode, attributes, is_own, slots, uses, variables_of
+from noria.client.files.survey import CONTAINERS, attributes, is_own, slots, uses, variables_of
 from noria.primitives.errors import Error
 from noria.work.guest.container import MAX_ARCHIVE_BYTES
 from noria.work.science_forms import shared_form
@@ -24,7 +25,8 @@ DATA_PACKAGES: Final = frozenset(
     | {"functools", "numpy", "pandas"}
 )
 """Their pickles hold an object's data and no caches, so reading an object leaves its pickle as it is."""
-CONTAINERS: Final = (list, tuple, set, frozenset)
+GENERATED: Final = frozenset(f"__{name}__" for name in ("init", "repr", "eq", "hash", "lt", "le", "gt", "ge"))
+"""These methods name all attributes of a dataclass, also those that a call never reads."""
 
 
 class _HashLimitReached(Error):
@@ -49,12 +51,13 @@ class _Checksum:
 class _DataPickler(pickle.Pickler):
     """A pickler that only serves to hash data; nobody loads its output.
 
-    Of the user's objects, it writes only the attributes with the given `names`.
+    Of the user's objects, it writes only the attributes with the given `names`. It lists their `functions`.
     """
 
     def __init__(self, checksum: _Checksum, names: set[str]) -> None:
         super().__init__(checksum, 5)
         self._names = names
+        self.functions: list[FunctionType] = []
 
     def reducer_override(self, value: Any) -> Any:
         if value is str:
@@ -69,6 +72,8 @@ class _DataPickler(pickle.Pickler):
             return [self._named(vars(owner)) for owner in owners]
         if kind is MethodType or kind is BuiltinMethodType:
             return value.__self__
+        if kind is FunctionType and is_own(value):
+            self.functions.append(value)
         if issubclass(kind, FunctionType | ModuleType) or _is_generator(kind) or _is_closed(value):
             return None
         if is_own(kind):
@@ -112,14 +117,19 @@ def digest_of_value(value: object) -> int:
     return checksum.value
 
 
-def digest_of_data(function: object, found: ReachableCode) -> int:
-    """Return a checksum of the data of a function, and of the functions that its survey has `found`."""
-    variables = [list(variables_of(one, uses(one.__code__)[0])) for one in found.functions]
-    # A constructor names all attributes, also those that the function never reads.
-    names = {name for one in found.functions if one.__name__ != "__init__" for name in uses(one.__code__)[0]}
+def digest_of_data(function: object, helpers: list[FunctionType]) -> int:
+    """Return a checksum of the data of a function, of its helpers, and of the functions in that data."""
+    names = {name for one in helpers if one.__name__ not in GENERATED for name in uses(one.__code__)[0]}
     checksum = _Checksum()
+    pickler = _DataPickler(checksum, names)
     with suppress(_HashLimitReached, RecursionError):
-        _DataPickler(checksum, names).dump((function, variables))
+        # A library's decorator holds the user's data too.
+        pickler.functions += filterfalse(is_own, helpers)
+        pickler.dump((function, helpers))
+        for one in pickler.functions:
+            used = uses(one.__code__)[0]
+            names.update(() if one.__name__ in GENERATED else used)
+            pickler.dump(list(variables_of(one, used)))
     return checksum.value
 
 

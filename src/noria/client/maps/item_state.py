@@ -108,6 +108,8 @@ class ItemState:
         self._hashes = _StateHashes(captured)
         code = code_in(items)
         probe = _probe(captured, code) if code else None
+        self.code = probe.code if probe else captured.code.values()
+        """The functions and classes that the function and the known items bring."""
         computes_names = (probe or captured).computes_names
         self._hashes.watch(_sources_of(code))
         self._named = dict(probe.named) if probe else {}

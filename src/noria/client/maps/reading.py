@@ -22,6 +22,7 @@ def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -
     All calls share one copy of the function's state, so none can see it as it was for its own item. The check
     covers the identity of the values that `survey` reaches, and the contents of the function's data. It reads
     them only before the first item and after the last, so its cost does not grow with the number of items.
+    It cannot ask a sender for the code, because most copy the function only after the last item.
     """
     items = zip(*iterables, strict=False)
     array = getattr(sys.modules.get("numpy"), "ndarray", None)
@@ -29,9 +30,9 @@ def read_all(function: Callable[..., Any], iterables: Sequence[Iterable[Any]]) -
         return list(items)
     # These references keep the ids from being reused.
     found = survey(function, ())
-    before = _marks(found.values), digest_of_data(function, found)
+    before = _marks(found.values), digest_of_data(function, found.functions)
     arguments = list(items)
-    if (_marks(survey(function, ()).values), digest_of_data(function, found)) != before:
+    if (_marks(survey(function, ()).values), digest_of_data(function, found.functions)) != before:
         name = getattr(function, "__qualname__", type(function).__name__)
         warnings.warn(
             f"producing the items of a map of {name} has changed a variable that it can read, but all "

@@ -22,6 +22,7 @@ from noria.client.dispatch.options import (
     ExecutorKind,
 )
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.lifetime import JobLifetime
@@ -98,13 +99,13 @@ class NativeCalls:
         self.files = ExecutorFiles(files, output, writes, bytes_max=FOLDER_BYTES_MAX, keeps_tmp=True)
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
-        self.is_pool = False
+        self._pool_watch: CodeWatch | None = None
         self.sole_worker: SoleWorker | None = None
         self._pool_numbers = itertools.count(1)
 
-    def serve_pool(self) -> None:
+    def serve_pool(self, watch: CodeWatch) -> None:
         """Make these the calls of a new `Pool`, whose workers keep the script's globals."""
-        self.is_pool = True
+        self._pool_watch = watch
         # Replicas must agree, whichever calls their workers have run before.
         if self.options.replicas in (None, 1):
             self._builder = copy(self._builder)
@@ -174,7 +175,7 @@ class NativeCalls:
             trusts=self.trusts,
             streams=self.streams,
             units_per_process=self.units_per_process,
-            is_pool=self.is_pool,
+            pool_watch=self._pool_watch,
             is_replicated=self.options.replicas not in (None, 1),
             sole_worker=self.sole_worker,
         )
@@ -258,9 +259,9 @@ class NativeBackend:
         """Raise `InvalidOption` if a library must not group these calls."""
         self.native.refuse_groups(library)
 
-    def serve_pool(self, units_per_process: int | None) -> None:
+    def serve_pool(self, units_per_process: int | None, watch: CodeWatch) -> None:
         """Let calls copy values as `pickle` does, and let a jail replace its process after so many units."""
-        self.native.serve_pool()
+        self.native.serve_pool(watch)
         if units_per_process is not None:
             self.native.units_per_process = units_per_process
 

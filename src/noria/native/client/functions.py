@@ -12,6 +12,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from noria.client.files.survey import CodeWatch
 from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
@@ -128,8 +129,8 @@ class NativeFunction:
         Warns if calls get copies of one random generator.
     units_per_process
         The most units that one process of a jail runs; 0 for no limit.
-    is_pool
-        Whether the calls are a `Pool`'s, whose results return as `pickle` would copy them.
+    pool_watch
+        Checks the code of a `Pool`'s calls, whose results return as `pickle` would copy them.
     is_replicated
         Whether several miners run each call, and their results must agree.
     sole_worker
@@ -151,7 +152,7 @@ class NativeFunction:
         trusts: bool = False,
         streams: RandomStreams | None = None,
         units_per_process: int = 0,
-        is_pool: bool = False,
+        pool_watch: CodeWatch | None = None,
         is_replicated: bool = False,
         sole_worker: SoleWorker | None = None,
     ) -> None:
@@ -161,7 +162,8 @@ class NativeFunction:
         self.kind = kind_of(fn)
         self._fn = fn
         self._trusts = trusts
-        self._is_pool = is_pool
+        self._is_pool = pool_watch is not None
+        self._check_code = pool_watch(_unwrapped(fn)) if pool_watch else lambda _: None
         self._streams = streams
         self._units_per_process = units_per_process
         self._is_replicated = is_replicated
@@ -169,7 +171,7 @@ class NativeFunction:
         self._builder = (
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
         )
-        sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if is_pool else fn
+        sent = PoolFunction(fn, type(fn) is partial and fn.func is call_isolated) if self._is_pool else fn
         self._function = pickle_long_first(sent, self.name, self._builder.origins)
         self._filters = CallersFilters(NATIVE_RUNTIME)
         _warn_of_initargs(self._builder)
@@ -198,7 +200,7 @@ class NativeFunction:
 
     def freeze(self) -> None:
         """Copy the user's modules now, for calls that start later."""
-        self._frozen()
+        self._check_code(self._frozen().image.code_for(self._function))
 
     def call(self, positional: Sequence[object], named: Mapping[str, object] | None = None) -> NativeCall:
         """Encode one call."""
@@ -307,6 +309,8 @@ class NativeFunction:
         if not is_first and not shared.image.holds(arguments):
             shared = self._extended(shared.image, arguments)
         image = shared.image
+        needed = image.code_for(self._function, arguments)
+        self._check_code(needed)
         if self._streams is not None:
             for call in calls[:2]:
                 states = self._restarted_generators(shared) | generator_states((*call, *named.values()))
@@ -455,6 +459,11 @@ def _decode_beside_shared_memory(
 
 def name_of(fn: Callable[..., Any]) -> str:
     """Return the name of the user's function, also behind the executor's wrappers."""
+    fn = _unwrapped(fn)
+    return str(getattr(fn, "__qualname__", type(fn).__qualname__))
+
+
+def _unwrapped(fn: Callable[..., Any]) -> Callable[..., Any]:
     while isinstance(fn, partial):
         fn = fn.args[0] if fn.func is call_seeded else fn.args[1] if fn.func is call_isolated else fn.func
-    return str(getattr(fn, "__qualname__", type(fn).__qualname__))
+    return fn

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -49,6 +49,9 @@ class SentCode:
     function: Mapping[int, object]
     arguments: tuple[Mapping[int, object], ...]
     """For each call of the unit."""
+
+    def __iter__(self) -> Iterator[object]:
+        return (one for numbered in (self.function, *self.arguments) for one in numbered.values())
 
     def find(self, position: Any, numbers: Any) -> tuple[object, ...]:
         """Return what the untrusted `numbers` mean in the call at `position`, or raise `MalformedValue`."""

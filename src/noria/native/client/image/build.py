@@ -92,6 +92,11 @@ class ModuleImage:
         """The bytes of all its sections."""
         return sum(map(len, (*self.head, *self.kept, *self.passing)))
 
+    def code_for(self, *parcels: Parcel) -> list[object]:
+        """Return the functions and classes that a call with these values may run."""
+        own = [one for one in self.reach.code if id(one) not in self.reach.inherited]
+        return own + [root for parcel in parcels for root in parcel.roots]
+
     def holds(self, parcel: Parcel) -> bool:
         """Return whether the image has all that a value refers to."""
         reach = self.reach
@@ -323,6 +328,7 @@ class ImageBuilder:
             passing = stack.add(
                 PASSING, [partial(stages.roots, last), *folders, ReferenceWalker.mark_the_rest], long[-1]
             )
+            stack.reach.inherited = stack.reach.numbers.keys() - found.numbers.keys()
             if stack.reach.imports != found.imports or stack.reach.held != found.held:
                 needs = needs_of(plan, stack.reach)
         image = self._image(plan, stack, needs, data, statements, kept, passing, settings, carried)

@@ -130,6 +130,8 @@ class ImageContents:
     code, numbers
         The functions, classes and markers that keep their identity in arguments and results, and the position
         of each by its id.
+    inherited
+        The ids of the code that only the kept layers of earlier calls have brought.
     homes
         The step that creates each namespace in the jail, by the namespace's id.
     copies
@@ -168,6 +170,7 @@ class ImageContents:
 
     code: list[Any] = field(default_factory=list)
     numbers: dict[int, int] = field(default_factory=dict)
+    inherited: set[int] = field(default_factory=set)
     homes: dict[int, RebuildStep] = field(default_factory=dict)
     copies: set[str] = field(default_factory=set)
     sent: set[tuple[int, str]] = field(default_factory=set)
