@@ -102,3 +102,10 @@ def test_a_redirected_output_is_explained_once_for_all_executors(tmp_path, targe
 def test_the_warning_of_a_returned_object_stays_out_of_standard_output(capsys):
     print_as_own(f"one\n{WARNED}two", SANDBOX_WARNING)
     assert capsys.readouterr() == ("one\ntwo", WARNED)
+
+
+def test_a_new_jail_does_not_announce_its_font_cache(capsys):
+    building = b"Matplotlib is building the font cache; this may take a moment.\n"
+    built = b"INFO:matplotlib.font_manager:generated new fontManager\n"
+    run(native_publisher(True), building + built + b"no such font\n")
+    assert capsys.readouterr().err == "[item 0] no such font\n"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+from typing import TYPE_CHECKING, Final
 
 from noria.client.files.code_folders import CodeFolders, current_folders
 from noria.client.logs.publisher import LogPublisher
@@ -13,6 +14,12 @@ from noria.native.client.reports import without_reports
 if TYPE_CHECKING:
     from noria.client.logs.store import LogWriter
 
+_FONT_CACHE: Final = re.compile(
+    rb"^.*(?:Matplotlib is building the font cache; this may take a moment\.|generated new fontManager)\n",
+    re.MULTILINE,
+)
+"""Each jail has an empty home, so Matplotlib would repeat in every run what it otherwise says only once."""
+
 
 def native_publisher(logs: bool | None, writer: LogWriter | None = None) -> LogPublisher:
     """Return a publisher that hides the jail's reports, and gives the user's code its real file names."""
@@ -20,8 +27,12 @@ def native_publisher(logs: bool | None, writer: LogWriter | None = None) -> LogP
     return LogPublisher(
         logs,
         writer,
-        without_reports,
+        _without_jails_lines,
         attempts_repeat=False,
         restore=folders.original,
         warning_form=NATIVE_WARNING,
     )
+
+
+def _without_jails_lines(log: bytes) -> bytes:
+    return without_reports(_FONT_CACHE.sub(b"", log) if b" font" in log else log)
