@@ -102,6 +102,8 @@ class LocalExecutor(Executor):
     initializer, initargs
         A function that each unit calls with these arguments before its first call, which sees the globals
         that it sets.
+    mp_context, max_tasks_per_child
+        Accepted as in a process pool. They have no effect, because each unit starts afresh.
     env
         The environment variables of the calls. They get none of this process's.
 
@@ -136,6 +138,8 @@ class LocalExecutor(Executor):
         trust_results: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        mp_context: object = None,
+        max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
         **refused: Never,
     ) -> None:

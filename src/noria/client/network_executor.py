@@ -160,6 +160,8 @@ class Executor(BudgetFirst, futures.Executor):
     initializer, initargs
         A function that each unit calls with these arguments before its first call, which sees the globals
         that it sets.
+    mp_context, max_tasks_per_child
+        Accepted as in a process pool. They have no effect, because each unit starts afresh.
     env
         The environment variables of the calls. They get none of this process's. The miners can read them, so
         the job must not be `public`.
@@ -214,6 +216,8 @@ class Executor(BudgetFirst, futures.Executor):
         trust_results: bool = False,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        mp_context: object = None,
+        max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
         **refused: Never,
     ) -> None:

@@ -1,8 +1,10 @@
 """Each executor takes the options that the table gives it, and explains all others."""
 
 import inspect
+import os
 import re
 from functools import partial
+from multiprocessing import get_context
 
 import pytest
 from joblib import parallel_config
@@ -100,3 +102,16 @@ def test_a_local_jail_does_not_drop_detach_silently():
         Pool(**options)
     with pytest.warns(UserWarning, match="ignores detach"), parallel_config("noria", **options):
         pass
+
+
+@pytest.mark.slow
+def test_a_jail_takes_the_options_of_a_process_pool():
+    def count(_):
+        os.environ["CALLS"] = os.environ.get("CALLS", "") + "x"
+        return len(os.environ["CALLS"])
+
+    require_jail()
+    with NativeExecutor.local(1, mp_context=get_context("spawn"), max_tasks_per_child=2) as executor:
+        assert list(executor.map(count, range(8))) == [1, 2] * 4
+    with pytest.raises(ValueError, match=r"^max_tasks_per_child must"):
+        NativeExecutor.local(max_tasks_per_child=0)

@@ -79,7 +79,7 @@ OPTIONS: Final = {
     **_rows("progress logs seed files output writes", ALL),
     **_rows("budget node replicas max_price miners deadline patience wallet title", PAID, NEEDS_MINERS),
     **_rows("packages resume changed trust_results initializer initargs env", PYTHON, NEEDS_FUNCTIONS),
-    **_rows("max_workers", PYTHON, NEEDS_FUNCTIONS),
+    **_rows("max_workers mp_context max_tasks_per_child", PYTHON, NEEDS_FUNCTIONS),
     **_checked(
         "audit sample confidence liars dispute", "nobody can check a native call: use replicas=2, or Executor"
     ),

@@ -19,10 +19,21 @@ def worker_count(max_workers: int | None) -> int:
     """Return the worker count that libraries see, or raise `InvalidOption`."""
     if max_workers is None:
         return CALLS_AT_ONCE
+    return _positive("max_workers", max_workers)
+
+
+def units_per_process(max_tasks_per_child: int | None) -> int:
+    """Return the most units that one process runs, or 0 for any number. Raise `InvalidOption`."""
+    if max_tasks_per_child is None:
+        return 0
+    return _positive("max_tasks_per_child", max_tasks_per_child)
+
+
+def _positive(option: str, value: int) -> int:
     with suppress(TypeError):
-        if (count := operator.index(max_workers)) > 0:
+        if (count := operator.index(value)) > 0:
             return count
-    raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
+    raise InvalidOption(option, f"must be an integer above 0, not {value!r:.40}")
 
 
 class BudgetFirst:

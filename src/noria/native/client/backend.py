@@ -152,7 +152,9 @@ class NativeCalls:
 
         Such a chunk repeats calls after an exception, which servers would see if the calls have destinations.
         """
-        return not (self.single_option or self.limits.connect)
+        # `max_tasks_per_child` counts single calls, whereas a standard `Pool` counts chunks too.
+        counts_calls = self.units_per_process and not self.is_pool
+        return not (self.single_option or self.limits.connect or counts_calls)
 
     def refuse_groups(self, cause: str) -> None:
         """Raise `InvalidOption` if calls must not share a unit, as they would through `cause`."""

@@ -27,7 +27,7 @@ from noria.client.dispatch.options import (
     check_options,
     refuse_in_view,
 )
-from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, worker_count
+from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, units_per_process, worker_count
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.places import WrittenPlaces
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
@@ -128,6 +128,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         `resume`. A miner could take its share without working. See `docs/guide/long-jobs.md`.
     initializer, initargs
         A function and its arguments, which each of a miner's processes calls before its first call.
+    max_tasks_per_child
+        The most calls, or chunks of a given ``chunksize``, that one process of a jail runs.
     env
         Environment variables for calls and commands. They get none of this process's.
     connect
@@ -184,6 +186,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         fresh: Iterable[str] = (),
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        mp_context: object = None,
+        max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
@@ -208,6 +212,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         native = NativeCalls(
             per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results, writes
         )
+        native.units_per_process = units_per_process(max_tasks_per_child)
         options = JobOptions(
             node=node,
             replicas=1 if replicas is None else replicas,
@@ -268,6 +273,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         fresh: Iterable[str] = (),
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[object] = (),
+        mp_context: object = None,
+        max_tasks_per_child: int | None = None,
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
@@ -309,6 +316,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         native = NativeCalls(
             per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results, writes
         )
+        native.units_per_process = units_per_process(max_tasks_per_child)
         run = run_of(resume, changed, native.files, native.streams)
         refuse_prepaid(run)
         job = LocalJob(max_workers, logs=logs, allowed=allowed)
