@@ -153,7 +153,7 @@ class NativeCalls:
         Such a chunk repeats calls after an exception, which servers would see if the calls have destinations.
         """
         # `max_tasks_per_child` counts single calls, whereas a standard `Pool` counts chunks too.
-        counts_calls = self.units_per_process and not self.is_pool
+        counts_calls = self.units_per_process and self._pool_watch is None
         return not (self.single_option or self.limits.connect or counts_calls)
 
     def refuse_groups(self, cause: str) -> None:
