@@ -26,10 +26,10 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-from noria.cli.mining.folder import MineFolder, SavedNetwork
-from noria.cli.shared.endpoint import Endpoint
-from noria.market.miner.journal import open_journal
-from noria.market.miner.journal_records import (
+from noria.client.providers.endpoint import Endpoint
+from noria.market.miner.interval_set import IntervalSet
+from noria.market.miner.storage.journal import open_journal
+from noria.market.miner.storage.journal_records import (
     AssignmentRecord,
     BatchRecord,
     ReceiptRecord,
@@ -41,10 +41,9 @@ from noria.market.miner.journal_records import (
     update_sums,
     update_voucher,
 )
-
-from noria.cli.shared.errors import CommandError
-from noria.market.miner.interval_set import IntervalSet
 from noria.market.requester.journal import JobJournal
+from noria.operate.miner.folder import MineFolder, SavedNetwork
+from noria.primitives.errors import OperationError
 from noria.primitives.types import Hash32
 from noria.work.functions import capture
 from tests.cli.market_network import User
@@ -271,7 +270,7 @@ def wait(what: str, check: Callable[[], Any]) -> None:
         try:
             if check():
                 return
-        except CommandError:
+        except OperationError:
             pass  # The node is not there yet.
         if time.monotonic() > end:
             raise TimeoutError(f"{what} did not come within {WAIT_SECONDS:g} s")

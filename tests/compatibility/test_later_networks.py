@@ -1,4 +1,4 @@
-"""The networks of releases 0.4.0 and 0.5.0, each with three jobs, a data set and a service."""
+"""The networks of releases 0.4.0 to 0.6.0, each with jobs, a data set and a service."""
 
 import asyncio
 import json
@@ -7,6 +7,8 @@ from contextlib import closing
 
 import pytest
 
+from noria.childchain.replica.chain import Replica
+from noria.client.providers.light.folder import Memory, read_folder
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import open_wallet
 from noria.datasets.client.buyer import Buyer
@@ -23,7 +25,9 @@ from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.views import read_app
 from noria.hosting.messages import decode
 from noria.hosting.services.settings import ServiceSettings
+from noria.node.group.issued import OWN, IssuedInvitations
 from noria.operate.miner.folder import MineFolder
+from noria.operate.network.group.folder import load_member
 from tests.compatibility import stored as reading
 from tests.compatibility.data_sets import asked_again
 from tests.compatibility.networks import served_alone, unpack
@@ -31,10 +35,16 @@ from tests.compatibility.networks import served_alone, unpack
 pytestmark = pytest.mark.slow
 
 ANSWER = {"patients": 1453, "percent": 20.7}
-NOISY_INTEGERS = [819931, -173478, 526374, -28238, 651256, 15597, -3703, -3227]
-HEIGHTS = {"state-4": 113, "state-5": 224}
+NOISY_INTEGERS = {
+    "state-5": [819931, -173478, 526374, -28238, 651256, 15597, -3703, -3227],
+    "state-6": [821112, -168205, 526258, -29810, 648126, 20014, 14629, -14210],
+}
+COUNTS = {"state-5": [820, 526, 651, -4], "state-6": [821, 526, 648, 15]}
+HEIGHTS = {"state-4": 113, "state-5": 224, "state-6": 266}
+JOBS = {"state-4": 3, "state-5": 3, "state-6": 5}
 only_fourth = pytest.mark.parametrize("stored", ["state-4"], indirect=True)
-only_fifth = pytest.mark.parametrize("stored", ["state-5"], indirect=True)
+from_fifth = pytest.mark.parametrize("stored", ["state-5", "state-6"], indirect=True)
+only_sixth = pytest.mark.parametrize("stored", ["state-6"], indirect=True)
 
 
 @pytest.fixture(scope="module", params=HEIGHTS)
@@ -58,7 +68,7 @@ def test_the_whole_chain_is_executed_again(stored):
 
 def test_the_jobs_fit_the_chain(stored):
     jobs = {str(number) for _, number, *_ in reading.jobs(stored)["jobs"]}
-    assert jobs == set(reading.state(stored)["jobs"]) == {"1", "2", "3"}
+    assert jobs == set(reading.state(stored)["jobs"]) == {str(n + 1) for n in range(JOBS[stored.name])}
 
 
 @pytest.mark.long
@@ -113,14 +123,14 @@ async def test_the_services_backup_has_its_visits_and_fits_the_chain_and_the_hos
     head = backup.certificate.head
     app = await read_app(access, app_id("counter"))
     assert (head.lease, set(head.members)) == (app.lease, set(app.hosts))
-    [path] = (stored / reading.NETWORK / "node-1" / "apps").glob("*.sqlite")
+    path = min((stored / reading.NETWORK).glob("node-*/apps/*.sqlite"))
     with closing(AppStore(path)) as store:
         assert decode(store.record("member"), Record).confirmed.head.roots == head.roots
         assert (claim_store(store, app.hosts[0]), claim_store(store, app.owner)) == (False, True)
 
 
 @pytest.mark.long
-@only_fifth
+@from_fifth
 async def test_the_tables_keep_their_approval_their_budget_and_their_noise(
     stored, access, tmp_path, monkeypatch
 ):
@@ -135,19 +145,43 @@ async def test_the_tables_keep_their_approval_their_budget_and_their_noise(
         budget = TableBudget(database, listing.tables)
         approval = budget.approval(researcher.address)
         assert (approval.used, approval.runs, listing.tables.questions) == (1, 2, 4)
-        assert json.loads(budget.answer(researcher.address, spent.question)) == NOISY_INTEGERS
+        assert json.loads(budget.answer(researcher.address, spent.question)) == NOISY_INTEGERS[stored.name]
 
     monkeypatch.setenv("XDG_DATA_HOME", str(stored / "home" / ".local" / "share"))
     purchases = Purchases(access.genesis_root, researcher.address)
     [question] = purchases.paths()
     outcome = await Buyer(access, researcher.key, print).look(purchases.load(question))
-    assert [cell["count"] for cell in json.loads(outcome.text)["cells"]] == [820, 526, 651, -4]
+    assert [cell["count"] for cell in json.loads(outcome.text)["cells"]] == COUNTS[stored.name]
 
 
 @pytest.mark.long
-@only_fifth
+@from_fifth
 async def test_a_miner_that_joined_later_finds_its_keys_its_peers_and_its_bond(stored, access):
     with MineFolder(stored / "noria-miner") as folder:
         identity = await asyncio.to_thread(folder.identity)
         assert (identity.is_new, len(folder.settings().bootstrap)) == (False, 4)
     assert (await reading.contracts.read_miner_terms(access, identity.account.address)).bond > 0
+
+
+@pytest.mark.long
+@only_sixth
+async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp_path):
+    [child] = (stored / reading.USER / "children").glob("*/1")
+    heads = set()
+    for folder in (child / "operator", child / "user", tmp_path / "new"):
+        async with await Replica.open(access, 1, folder) as replica:
+            await replica.sync()
+            assert replica.fault is None
+            assert replica.safe.number > 0
+            heads.add(replica.safe.hash)
+    assert len(heads) == 1
+
+
+@only_sixth
+def test_a_groups_founder_keeps_its_invitations_and_a_laptop_its_checkpoint(stored):
+    group = stored / "founder/.local/share/noria/group"
+    member = load_member(group)
+    assert (member.name, member.is_creator) == ("uni", True)
+    assert any(each.used for each in IssuedInvitations(group).all() if each.id != OWN)
+    [path] = (stored / "laptop/.local/state/noria/networks").iterdir()
+    assert Memory(path).anchor(read_folder(path).rules).encoded == (path / "anchor").read_bytes()

@@ -17,6 +17,7 @@ from tests.cli.command import noria, rpc
 from tests.client.runtime import python_runtime
 from tests.compatibility.calls import CALLS, FACTOR
 from tests.compatibility.forking import assert_crosses_the_fork
+from tests.compatibility.networks import FORMER_PEERS
 from tests.compatibility.stored import FORMATS, NETWORK, USER
 from tests.node.served import served
 
@@ -27,6 +28,7 @@ RELEASES = {
     "0.3.0": "stored-3",
     "0.4.0": "stored-4",
     "0.5.0": "stored-5",
+    "0.6.0": "stored-6",
 }
 
 
@@ -59,7 +61,7 @@ def test_the_same_is_found_in_it(stored: Path, found: dict[str, Any], name: str)
 
 @pytest.mark.long
 async def test_a_miner_goes_on_with_its_folder(stored: Path, found: dict[str, Any], tmp_path: Path) -> None:
-    network = load_network(shutil.copytree(stored / NETWORK, tmp_path / "network"))
+    network = load_network(shutil.copytree(stored / NETWORK, tmp_path / "network", ignore=FORMER_PEERS))
     config, _ = load_config(network.config(network.nodes[0]), {}, {})
     alone = dataclasses.replace(config, listen=("/ip4/127.0.0.1/tcp/0",), bootstrap=(), job_workers=1)
     async with served(alone) as (_, url):
@@ -93,7 +95,7 @@ def test_the_output_of_a_call_is_its_result(found: dict[str, Any], name: str) ->
         assert decode_result(output, classes) == function(*positional, **named)
 
 
-@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0"], indirect=True)
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0", "0.5.0", "0.6.0"], indirect=True)
 @pytest.mark.parametrize("name", CALLS)
 def test_a_call_keeps_its_unit_id(stored: Path, name: str) -> None:
     function, positional, named = CALLS[name]

@@ -9,9 +9,7 @@ from tests.compatibility.surface import Surface, broken, surface
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "record", ["surface.json", "surface-2.json", "surface-3.json", "surface-4.json", "surface-5.json"]
-)
+@pytest.mark.parametrize("record", ["surface.json", *(f"surface-{number}.json" for number in range(2, 7))])
 def test_everything_of_the_release_is_there(record: str) -> None:
     assert broken(json.loads(Path(__file__).with_name(record).read_text()), surface()) == []
 

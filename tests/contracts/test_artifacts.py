@@ -11,12 +11,14 @@ from noria.execution.system_contracts import artifact
 
 FOLDER = resources.files("noria.execution") / "artifacts"
 RELEASED = {
+    "AttestationRegistry.handover": "c03972abce368ff8",
     "AttestationRegistry": "51f064b25b165c43",
     "ChainHub.applications": "d32b905b9e878f52",
     "ChainHub.defences": "9fcd4914ba5b3650",
     "ChainHub": "ebfef300cdd407c9",
     "ChainHub.safeguards": "604ce69b7ac39aa7",
     "ChildPortal": "4770e50765681615",
+    "Consensus.handover": "2fdbd90178e93089",
     "Consensus": "7ce9e02e7d9f0a6f",
     "Consensus.wages": "4336fc128f7d24bb",
     "Court.defences": "96ff3721c5e2f063",
@@ -36,6 +38,7 @@ RELEASED = {
     "Members": "09fac7e2065faa82",
     "Members.repairs": "d799c8acb5e6f508",
     "MinerRegistry.defences": "07018b304ba9c991",
+    "MinerRegistry.handover": "f704bb0bad6ca048",
     "MinerRegistry": "5d4f204bea246a23",
     "MinerRegistry.wages": "7750acb619900e42",
     "OracleFeed": "9f8f89fe7123367f",
@@ -53,6 +56,7 @@ RELEASED = {
     "RewardPool.oracle": "9c7b8b5b5d0cbb19",
     "RewardPool.wages": "1d2e37de254cda21",
     "Settlement.hosting": "4e72387ceca8d91b",
+    "Settlement.handover": "eb8320229ed0acb5",
     "Settlement": "c5b041b5ab2f69d7",
     "Settlement.wages": "08d44efc29516d6b",
     "WorkLedger": "304fbabb29677ea3",
