@@ -1,12 +1,14 @@
 """A call that exceeds a limit ends, and nothing else does. Every runaway here is bounded by itself too."""
 
 import os
+import sys
 from types import SimpleNamespace
 
 import pytest
 
 from noria._core import MachineFailure
 from noria.native.calls import Call
+from noria.native.hints import LINK_VARIABLE
 from noria.native.jail import exchange, watch
 from noria.work.units.receipts import Status
 from tests.native.jails import require_jail
@@ -69,6 +71,24 @@ def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_pa
     assert (ended.status, ended.output) == (Status.MEMORY_LIMIT, b"it used more than 1 GiB of memory")
     options = set(mock.with_suffix(".log").read_text().split())
     assert {"--scope", "--property=CPUQuota=200%", f"--property=MemoryMax={1216 * MIB}"} <= options
+
+
+def test_systemd_puts_no_variable_of_the_miner_into_a_requesters_folder(new_bench, tmp_path, monkeypatch):
+    """The stand-in expands its command, as systemd 258 does."""
+    require_jail()
+    mock = tmp_path / "systemd-run"
+    mock.write_text(
+        f"#!{sys.executable} -IS\n"
+        "import os, sys\n"
+        "words = [os.path.expandvars(word) for word in sys.argv[sys.argv.index('--') + 1 :]]\n"
+        "os.execv(words[0], words)\n"
+    )
+    mock.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setenv("SETTING", "private")
+    monkeypatch.setattr("noria.native.jail.process.has_scopes", lambda: True)
+    env = ((LINK_VARIABLE, "/projects/é ${SETTING}"),)
+    assert new_bench().stdout("ls /projects", env=env) == "é ${SETTING}\n"
 
 
 @pytest.mark.long

@@ -1,6 +1,10 @@
-"""A script that becomes the bubblewrap of its arguments, at low priority and never as root."""
+"""A script that becomes bubblewrap, at low priority and never as root.
+
+Its argument is the niceness. Its standard input has bubblewrap's command, as a marshalled list of bytes.
+"""
 
 import ctypes
+import marshal
 import os
 import sys
 
@@ -37,6 +41,14 @@ def expose(command: list[str]) -> None:
         mount(source, command[at], None, _BIND | _RECURSIVE)
 
 
+def read_command() -> list[str]:
+    """Return the command, and leave an empty standard input for the jail."""
+    words = marshal.load(sys.stdin.buffer)
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    return [os.fsdecode(word) for word in words]
+
+
 def main(niceness: int, command: list[str]) -> None:
     """Replace this process with the command."""
     os.nice(niceness)
@@ -56,6 +68,6 @@ def main(niceness: int, command: list[str]) -> None:
 
 if __name__ == "__main__":
     try:
-        main(int(sys.argv[1]), sys.argv[2:])
+        main(int(sys.argv[1]), read_command())
     except OSError as error:
         sys.exit(str(error))

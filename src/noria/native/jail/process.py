@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import marshal
 import os
 import platform
 import shutil
@@ -339,20 +340,28 @@ class Jail:
             inner,
             (self.folder / "filter").open("rb") as rules,
             (self.folder / "errors").open("wb") as errors,
+            (self.folder / "command").open("w+b") as command_file,
         ):
             link = "" if data else dict(call.env).get(LINK_VARIABLE, "")
             options = view.options(self.folder, python, packages, call.cores, memory, gpus, data, link)
-            command = [
+            launch = [
                 *(_scope(*limits) if has_scopes() else ()),
                 *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),
+            ]
+            command = [
                 *(bubblewrap, "--seccomp", str(rules.fileno())),
                 *self._network.around(options),
                 *program,
                 *(str(inner.fileno()), str(tasks), *(f"/packages/{n}" for n in range(len(packages)))),
             ]
+            # The command holds a requester's text, so it must bypass systemd-run. From version 258 on, that
+            # replaces ${NAME} in its arguments with the miner's variables.
+            command_file.write(marshal.dumps([os.fsencode(word) for word in command]))
+            command_file.flush()
+            command_file.seek(0)
             self._process = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
+                launch,
+                stdin=command_file,
                 stdout=subprocess.DEVNULL,
                 stderr=errors,
                 pass_fds=(inner.fileno(), rules.fileno()),
