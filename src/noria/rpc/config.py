@@ -45,7 +45,7 @@ class RpcConfig:
 
     max_body_bytes: int = 10 * MIB
     max_buffered_bytes: int = 256 * MIB
-    """Limit for all partly received HTTP bodies and partly sent responses together."""
+    """Limit for all partly received HTTP bodies, unfinished batches and partly sent responses together."""
     max_response_bytes: int = 40 * MIB
     """It holds any block's receipts: 36 million gas buy under 96,000 logs, of under 400 bytes each."""
     max_websocket_message_bytes: int = 10 * MIB

@@ -89,6 +89,7 @@ class Services:
         self.dev = DevState(backend.dev_node) if is_dev else None
         self.dev_chain = chain if is_dev and isinstance(chain, DevChain) else None
         self.workers = Workers(config.workers, config.max_waiting_jobs)
+        self.call_batches = asyncio.Semaphore(config.workers)
         self.inline = InlineCalls(self.workers, lambda: is_dev and chain.engine.is_fork)
         self.feed = ChainFeed(chain)
         self.filters = Filters(config)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import CoroutineType
 from typing import Any, Final
 
@@ -26,9 +26,11 @@ from noria._core import (
 from noria.bindings.access import ChainAccessError
 from noria.execution.errors import ChainStopped, InvalidTimestamp
 from noria.execution.mempool.rejections import RejectedTransaction
+from noria.primitives.concurrency.room import FREE_BYTES
 from noria.primitives.errors import NodeError
 from noria.primitives.json_limits import MAX_VALUES, has_too_many_values, is_deep, is_simple
 from noria.rpc import errors
+from noria.rpc.buffered import BufferedBytes
 from noria.rpc.deadline import time_limit
 from noria.rpc.errors import RpcError
 from noria.rpc.registry import Method, Registry
@@ -102,6 +104,7 @@ class Dispatcher:
     """Dispatches requests to the methods of a registry, with size and time limits.
 
     `count_call` gets the context of each call, also in a batch, and may return an error that refuses it.
+    The answers of unfinished batches count in `buffered`.
     """
 
     registry: Registry
@@ -109,6 +112,7 @@ class Dispatcher:
     max_response_bytes: int
     request_seconds: float
     count_call: Callable[[Any], RpcError | None] | None = None
+    buffered: BufferedBytes = field(default_factory=BufferedBytes)
 
     async def answer(self, body: bytes | str, context: Any) -> bytes | None:
         """Answer a request or batch; return ``None`` if it has only notifications. Raises no `Exception`."""
@@ -226,18 +230,25 @@ class Dispatcher:
                         if answer is not None:
                             answers.append(answer)
                             size += len(answer) + 1
+                            self.buffered.held += len(answer) + 1
                     index += run
                     if size > self.max_response_bytes:
                         # Drop the last responses until the batch fits the limit.
-                        while answers and size > self.max_response_bytes:
-                            size -= len(answers.pop()) + 1
+                        excess = size - self.max_response_bytes
+                        while excess > 0:
+                            excess -= len(answers.pop()) + 1
                         return self._fail_remaining(calls, answers, errors.response_too_large())
+                    # Small batches go on, so that a few large ones cannot shut out every client.
+                    if size > FREE_BYTES and self.buffered.is_exceeded:
+                        return self._fail_remaining(calls, answers, errors.too_many_responses())
                     if time.monotonic() > yield_at:
                         # Synchronous calls never yield, so a long batch would block the event loop.
                         await asyncio.sleep(0)
                         yield_at = time.monotonic() + _TURN_SECONDS
         except TimeoutError:
             return self._fail_remaining(calls, answers, errors.timed_out())
+        finally:
+            self.buffered.held -= size
         return b"[" + b",".join(answers) + b"]" if answers else None
 
     def _prepare_item(self, item: Raw, context: Any) -> _ParsedCall | _InvalidRpcCall:
@@ -335,7 +346,8 @@ def rpc_error(error: Exception, method: str) -> RpcError:
     """Convert a method's exception to an RPC error. Log unexpected ones and report an internal error."""
     match error:
         case RpcError():
-            return error
+            # The frames refer to the error, so a revert's data would stay until a garbage collection.
+            return error.with_traceback(None)
         case TimeoutError():
             return errors.timed_out()
         case RejectedTransaction():

@@ -81,6 +81,11 @@ def timed_out() -> RpcError:
     return RpcError(TIMED_OUT, "request timed out")
 
 
+def too_many_responses() -> RpcError:
+    """Return the error for a response that other clients' buffers leave no room for."""
+    return limit_exceeded("server busy: too many large responses, try again later")
+
+
 def response_too_large() -> RpcError:
     """Return the error for a response above `noria.rpc.RpcConfig.max_response_bytes` (-32003)."""
     return RpcError(RESPONSE_TOO_LARGE, "response too large")

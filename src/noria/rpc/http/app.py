@@ -12,6 +12,7 @@ from starlette.types import Receive, Scope, Send
 
 from noria.primitives.concurrency.room import BufferBudget
 from noria.rpc import errors
+from noria.rpc.buffered import BufferedBytes
 from noria.rpc.client_limits import ClientLimits
 from noria.rpc.config import RpcConfig
 from noria.rpc.dispatch import Dispatcher, failure
@@ -71,10 +72,16 @@ class RpcApp:
         self._limits = ClientLimits(config) if config.is_public else None
         self._outboxes = BufferBudget(config.max_buffered_bytes) if config.is_public else None
         count_call = None if self._limits is None else self._limits.count_call
+        self._buffered = BufferedBytes(config.max_buffered_bytes)
         self._dispatcher = Dispatcher(
-            registry, config.max_batch, config.max_response_bytes, config.request_seconds, count_call
+            registry,
+            config.max_batch,
+            config.max_response_bytes,
+            config.request_seconds,
+            count_call,
+            self._buffered,
         )
-        self._buffered = self._websockets = 0
+        self._websockets = 0
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one HTTP request, or serve one WebSocket connection."""
@@ -172,10 +179,10 @@ class RpcApp:
                     chunk = message.get("body", b"")
                     chunks.append(chunk)
                     held += len(chunk)
-                    self._buffered += len(chunk)
+                    self._buffered.held += len(chunk)
                     if held > limit:
                         raise self._too_large()
-                    if self._buffered > self._config.max_buffered_bytes:
+                    if self._buffered.is_exceeded:
                         busy = errors.limit_exceeded("server busy: too many large requests, try again later")
                         raise _HttpRejection(503, failure(busy))
                     if not message.get("more_body", False):
@@ -184,15 +191,14 @@ class RpcApp:
         except TimeoutError:
             raise _HttpRejection(408, failure(errors.timed_out())) from None
         finally:
-            self._buffered -= held
+            self._buffered.held -= held
 
     async def _respond_in_pieces(self, send: Send, answer: bytes) -> None:
         """Send a large response with backpressure, within the request time limit."""
-        if self._buffered + len(answer) > self._config.max_buffered_bytes:
-            busy = errors.limit_exceeded("server busy: too many large responses, try again later")
-            await _respond(send, 503, failure(busy))
+        if self._buffered.held + len(answer) > self._buffered.limit:
+            await _respond(send, 503, failure(errors.too_many_responses()))
             return
-        self._buffered += len(answer)
+        self._buffered.held += len(answer)
         try:
             async with asyncio.timeout(self._config.request_seconds):
                 await send({"type": "http.response.start", "status": 200, "headers": _headers(len(answer))})
@@ -206,7 +212,7 @@ class RpcApp:
             # uvicorn closes the connection because the response is incomplete.
             _log.debug("rpc_client_does_not_read")
         finally:
-            self._buffered -= len(answer)
+            self._buffered.held -= len(answer)
 
     def _too_large(self) -> _HttpRejection:
         limit = self._config.max_body_bytes

@@ -155,8 +155,9 @@ def _call_each(
                 state_overrides=state_overrides,
                 block_overrides=block_overrides,
             )
+            # A revert's error also carries the output, with two digits for each byte.
+            characters += 2 * len(result.output)
             answers.append(_answer(node, result))
-            characters += len(answers[-1])
         except Exception as error:
             answers.append(rpc_error(error, "eth_call"))
     return answers
@@ -183,7 +184,9 @@ async def _call_batch(context: Context, calls: Sequence[tuple[Any, ...]]) -> Seq
         indices.append(index)
     cap = node.config.call_gas_cap
     limit = node.config.max_response_bytes
-    results = await node.workers.run(_call_each, node, ready, cap, deadline, limit)
+    # The memory budget counts results only once the event loop has them, so the workers must not run ahead.
+    async with node.call_batches:
+        results = await node.workers.run(_call_each, node, ready, cap, deadline, limit)
     for index, result in zip(indices, results, strict=True):
         answers[index] = result
     return answers
