@@ -17,16 +17,20 @@ from noria.childchain.client.errors import (
 )
 from noria.childchain.client.forcing import enqueue
 from noria.childchain.client.leaving import leave
+from noria.childchain.client.names import child_folder
 from noria.childchain.client.session import open_replica
 from noria.childchain.client.status import read_status
 from noria.childchain.client.withdrawals import await_withdrawal, withdraw
-from noria.childchain.hub.calls import create_call, halt_call, send_call
+from noria.childchain.hub.calls import create_call, finalize_call, halt_call, send_call
+from noria.childchain.hub.periods import window_end
 from noria.childchain.hub.views import read_child
+from noria.childchain.replica.chain import Replica
 from noria.execution.system_contracts import CHAIN_HUB, GATEWAY
 from noria.primitives.addresses import create_address
 from noria.primitives.types import NOR
-from tests.childchain.client.shop import BOND, FRIEND
+from tests.childchain.client.shop import BOND, FRIEND, User
 from tests.childchain.flood import repeater_code
+from tests.childchain.thief import Thief
 
 pytestmark = pytest.mark.slow
 
@@ -200,3 +204,52 @@ async def test_a_chain_id_is_not_forced_and_a_claim_says_where_stray_money_went(
     await shop.parent.advance(30)
     assert ["arrived on the main chain" in str(each) for each in await claim(alice)] == [True, True]
     assert await alice.access.balance(FRIEND) == 2 * NOR
+
+
+async def finalise_false_root(shop, thief):
+    """Let an invented withdrawal become final, and hide it behind a true batch."""
+    loot = await thief.steal("outbox-root", FRIEND, NOR)
+    await shop.parent.pass_deadline(window_end(thief.replica.terms, loot.batch))
+    for n in range(1, loot.batch.n + 1):
+        await thief.sender.send_call(CHAIN_HUB, finalize_call(thief.replica.history.batch(n)))
+    await thief.commit()
+
+
+@pytest.mark.long
+async def test_a_false_final_root_is_shown_and_stops_deposits_but_no_leaver(shop, alice):
+    await finalise_false_root(shop, shop.operator)
+    before = await alice.main_balance()
+    for _ in ("a new replica", "the stored one"):
+        async with open_replica(alice.access, shop.child, alice.report) as replica:
+            with pytest.raises(DepositRefused, match=r"batch 2 is false.*noria child leave shop"):
+                await deposit(User(shop, replica, alice.key), NOR, FRIEND, allow_contract=True)
+            found = await read_status(replica, shop.child, alice.address, shop.parent.now())
+            assert "outbox root" in found.fault
+            assert found.deposit_room == 0
+    assert await alice.main_balance() == before
+    assert (await leave(alice)).problems == ()
+    assert await alice.main_balance() > before + 4 * NOR
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_final", [True, False])
+async def test_no_money_moves_to_a_child_with_a_false_root(shop, alice, is_final, tmp_path):
+    await shop.parent.transact(shop.parent.keys[5], create_call(), BOND)
+    async with await Replica.open(alice.access, 2, tmp_path / "thief") as replica:
+        thief = Thief(replica, shop.parent.sender(shop.parent.keys[5]))
+        await (finalise_false_root(shop, thief) if is_final else thief.steal("outbox-root", FRIEND, NOR))
+    target = replace(shop.child, number=2)
+    for options in ({}, {"allow_contract": True}, {"forced": True}):
+        with pytest.raises(DepositRefused, match=r"outbox root.*omit --to"):
+            await withdraw(alice, NOR, alice.address, target, **options)
+    assert shop.pending == []
+
+
+async def test_a_transfer_warns_if_its_target_cannot_be_checked(shop, alice):
+    await shop.parent.transact(shop.parent.keys[5], create_call(), BOND)
+    folder = child_folder(shop.child.parent, 2) / "user"
+    folder.mkdir(parents=True)
+    (folder / "history.sqlite").write_text("damaged" * 100)
+    await withdraw(alice, NOR, alice.address, replace(shop.child, number=2))
+    assert "may have a false batch" in alice.log
+    assert len(shop.pending) == 1

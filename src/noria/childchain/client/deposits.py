@@ -53,9 +53,9 @@ async def check_deposit(session: Session, to: Address, allow_contract: bool) -> 
             f"{label} has no operator and takes no deposits: become its operator with "
             f"{session.command('take')}, or get your money out with {session.command('leave')}"
         )
-    if replica.fault is not None:
+    if (fault := replica.first_fault) is not None:
         raise DepositRefused(
-            f"the operator of {label} has committed a false batch ({replica.fault}): get your money out "
+            f"an operator of {label} has committed a false batch ({fault}): get your money out "
             f"with {session.command('leave')}"
         )
     if not allow_contract:

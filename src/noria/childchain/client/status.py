@@ -80,6 +80,8 @@ async def read_status(replica: Replica, child: KnownChild, account: Address, now
     state = await final_child(access, child)
     holdings = Holdings(replica, account)
     last = history.last_batch
+    fault = replica.first_fault
+    takes_deposits = state.operator is not None and fault is None
     present = max(history.head.timestamp, int(now))
 
     def left(wait: Wait | None) -> int:
@@ -107,14 +109,14 @@ async def read_status(replica: Replica, child: KnownChild, account: Address, now
         operator=state.operator,
         bond=state.bond,
         locked=state.locked,
-        deposit_room=deposit_room(terms, state, await read_total_locked(access)) if state.operator else 0,
+        deposit_room=deposit_room(terms, state, await read_total_locked(access)) if takes_deposits else 0,
         price=price,
         batches=state.batches,
         final_batches=state.final,
         last_batch_age_seconds=None if last is None else present - last.time,
         waiting_entries=state.entries - state.inbox,
         open_challenges=history.open_challenge_count(),
-        fault=None if replica.fault is None else str(replica.fault),
+        fault=None if fault is None else str(fault),
         leave_seconds=soonest,
         forced_leave_seconds=latest,
         account=account,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from noria._core import Transaction
-from noria.bindings.access import EventLog
+from noria._core import StoreError, Transaction
+from noria.bindings.access import ChainAccessError, EventLog
 from noria.childchain.client.claims import COMMIT_SECONDS, Claim, advance_claim
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed
 from noria.childchain.client.forcing import enqueue, push, sign_forced, succeeded
@@ -22,6 +22,7 @@ from noria.childchain.client.session import Session, final_child, open_replica
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import send_call
+from noria.childchain.replica.store import ReplicaError
 from noria.client.providers.node_url import WAIT_SECONDS
 from noria.client.providers.payment_checks import keyless_danger
 from noria.execution.system_contracts import GATEWAY, is_reserved
@@ -116,8 +117,23 @@ async def check_destination(
             raise ChildError(f"the money is already on {target.label}: omit --to to reach the main chain")
         if (await final_child(session.access, target)).operator is None:
             raise DepositRefused(f"{target.label} has no operator: omit --to to reach the main chain")
+        await _check_batches(session, target)
     if not allow_contract and (danger := await _danger(session, recipient, target)):
         await confirm_unsafe_recipient(session, danger)
+
+
+async def _check_batches(session: Session, target: KnownChild) -> None:
+    """Raise `DepositRefused` if a transfer's target has a false batch. Warn if that stays unknown."""
+    try:
+        async with open_replica(session.access, target, session.report) as destination:
+            fault = destination.first_fault
+    except (ChainAccessError, ReplicaError, StoreError) as error:
+        # Programs of release 0.6.0 transfer money to children that their machine cannot rebuild.
+        doubt = f"{target.label} cannot be checked, and may have a false batch: {error}"
+        session.report(Step("warning", doubt))
+        return
+    if fault is not None:
+        raise DepositRefused(f"{target.label} has a false batch ({fault}): omit --to to reach the main chain")
 
 
 async def _danger(session: Session, recipient: Address, target: KnownChild | None) -> str | None:

@@ -154,7 +154,7 @@ class Follower:
             self._failed.clear()
         oldest = self._now() - RETRY_SECONDS
         self._failed = {action: time for action, time in self._failed.items() if time > oldest}
-        faults = (self.replica.fault, self.replica.unprovable)
+        faults = tuple(dict.fromkeys((self.replica.first_fault, self.replica.fault, self.replica.unprovable)))
         for fault in faults:
             if fault is not None and fault not in self._faults:
                 self._report(str(fault))

@@ -23,6 +23,7 @@ def status(node: ChildNode) -> dict[str, Any]:
     engine = replica.engine
     history = replica.history
     head = node.chain.head
+    fault = replica.first_fault
     return {
         "child": replica.child,
         "chainId": engine.chain_id,
@@ -42,7 +43,7 @@ def status(node: ChildNode) -> dict[str, Any]:
         "batches": history.last_batch.n if history.last_batch else 0,
         "finalBatches": history.final_count(),
         "openChallenges": history.open_challenge_count(),
-        "fault": replica.fault and str(replica.fault),
+        "fault": fault and str(fault),
         "warning": replica.capacity.warning or node.shortage,
         "inbox": history.inbox_count(),
         "inboxTaken": read_gateway(engine, head.hash).inbox,

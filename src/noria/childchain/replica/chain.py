@@ -95,7 +95,7 @@ class Replica:
     final
         The last true block that the hub has finalised in a final block of the main chain.
     fault
-        The first false batch in the hub. The replica stops before it.
+        The false batch before which the replica stops. To judge the child, use `first_fault`.
     unprovable
         The first true block that has no proof within the size limit and can still be removed for this. The
         replica follows it, because it becomes final if nobody challenges it.
@@ -214,6 +214,18 @@ class Replica:
     def is_behind(self) -> bool:
         """Whether a batch still has to be checked."""
         return self.fault is None and self.history.batch(self.safe_count + 1) is not None
+
+    @property
+    def first_fault(self) -> Fault | None:
+        """The first false batch, even if the replica has passed it. It makes the child unsafe for money.
+
+        The hub pays claims against every final root for ever, so later true batches repair nothing.
+        """
+        check = self._select("has_false_root AND checks.n > ? ORDER BY checks.n", 0)
+        if check is None:
+            return self.fault
+        reason = "nobody challenged its outbox root in time, so invented withdrawals can take any deposit"
+        return Fault(check.batch, check.batch.count - 1, FALSE_ROOT, reason)
 
     def message(self, index: int) -> Message | None:
         """Return a message of a true batch."""
