@@ -125,6 +125,13 @@ def test_a_missing_codec_warns_and_a_damaged_image_does_not(science):
                 assert not executor.submit(is_writable, kind).result()
         with pytest.warns(SandboxWarning, match="lacks a package that pandas.io.parquet needs"):
             assert not executor.submit(succeeds, lambda: pd.DataFrame().to_parquet()).result()
+        for function, advice in [
+            (lambda: image("WEBP"), "lacks this codec"),
+            (lambda: Image.open(io.BytesIO(b"RIFF....WEBPVP8 ")), "does not know WebP"),
+            (lambda: pd.DataFrame().to_parquet(), "has no PyArrow"),
+            (lambda: pd.read_pickle(io.BytesIO(b"cpyarrow.lib\n_restore_array\n.")), "has no PyArrow"),
+        ]:
+            assert advice in executor.submit(function).exception().__notes__[0]
 
 
 def test_code_with_nothing_to_observe_keeps_its_input():

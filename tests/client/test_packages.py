@@ -10,7 +10,9 @@ from noria import LocalExecutor
 from noria.client import remote
 from noria.client.runtime_choice import RuntimeChoice
 from noria.work.capture import packages
+from noria.work.capture.origins import Origin
 from noria.work.functions import CannotTravel, ImportNotSent
+from noria.work.results.misses import NOTHING_UNSENT
 from tests.client.network_world import executor, world
 from tests.client.runtime import python_runtime
 
@@ -165,3 +167,19 @@ def test_an_object_of_a_package_answers_after_its_executor(site):
         assert returned.keys()[0].cash() == 5
     finally:
         remote._SANDBOXES.close()
+
+
+@pytest.mark.slow
+def test_a_missing_package_is_advised_for_the_tier_that_takes_it(site):
+    def load(backwards):
+        return __import__(backwards[::-1]).__name__
+
+    with LocalExecutor(1) as made:
+        pure, compiled = (made.submit(load, name[::-1]).exception() for name in ("shop", "turbo"))
+    assert pure.__notes__[0].endswith('name it in packages=["shop"]')
+    assert "turbo has compiled modules, so use NativeExecutor" in compiled.__notes__[0]
+    refusal = CannotTravel("module socket", f"socket is {Origin.MISSING.value}", "", "")
+    refusal.package = "turbo"
+    assert "use NativeExecutor" in str(refusal)
+    native = NOTHING_UNSENT.explain(ModuleNotFoundError("No module named 'turbo'"), [])
+    assert native.__notes__[0].endswith('name it in packages=["turbo"]')

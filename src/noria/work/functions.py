@@ -42,6 +42,7 @@ from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
     ImportNotSent,
+    NeedsScience,
     attribute_of,
     target_packages,
 )
@@ -643,6 +644,8 @@ def _suppress_refusal() -> Iterator[None]:
     """Suppress a refusal by the `python` runtime, except for size, whose limit both runtimes share."""
     try:
         yield
+    except NeedsScience:
+        pass
     except UnencodableValue as error:
         if is_too_long(error):
             raise

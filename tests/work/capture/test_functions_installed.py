@@ -1,9 +1,12 @@
 """Guarded imports of installed packages, and packages from ``pip install --target``."""
 
+import importlib
+import sys
 from pathlib import Path
 
 import pytest
 
+from noria.work.capture import origins, source
 from noria.work.functions import CannotTravel, ImportNotSent, capture
 from tests.work.comparison.case import importable, load
 from tests.work.guest_process import Guest
@@ -64,3 +67,36 @@ def test_a_target_package_may_refer_to_objects_that_cannot_be_sent(guest: Guest,
             guest.call(run, abs, locked=True)
         with pytest.raises(CannotTravel, match="LOCK"):
             capture(load("own_wrapper", WRAPPER, tmp_path).run)
+
+
+@pytest.mark.parametrize(
+    ("package", "modules", "runtime", "read_max"),
+    [
+        ("seaborn", list("abc"), "python", 3),
+        ("seaborn", list("abcdefgh"), "python-science", 4),
+        ("sympy", ["core.basic", "a"], "python-science", 1),
+        ("in_no_runtime", list("abcdefgh"), "python", 8),
+    ],
+)
+def test_a_large_package_of_the_scientific_runtime_is_not_read_to_its_end(
+    tmp_path, monkeypatch, package, modules, runtime, read_max
+):
+    folder = tmp_path / "site-packages" / package
+    (folder / "core").mkdir(parents=True)
+    (folder / "__init__.py").touch()
+    lines = [f"from {package}.{name} import step as after" for name in modules[1:]] + ["after = int"]
+    for name, line in zip(modules, lines, strict=True):
+        padding = "#" * (origins.SOURCE_BYTES_MAX // 4)
+        (folder / f"{name.replace('.', '/')}.py").write_text(f"{line}\ndef step(): return after()\n{padding}")
+    read = set()
+    function_source = source.function_source
+    monkeypatch.setattr(source, "function_source", lambda one: read.add(one) or function_source(one))
+    monkeypatch.syspath_prepend(folder.parent)
+    for name in package, f"{package}.core", *(f"{package}.{name}" for name in modules):
+        # This restores the entry, or its absence, after the test.
+        monkeypatch.setitem(sys.modules, name, None)
+        del sys.modules[name]
+    step = importlib.import_module(f"{package}.{modules[0]}").step
+    calls = capture(step).call(), capture(callable).call([step]), capture(callable).group([(step,)] * 2)
+    assert [call.runtime for call in calls] == [runtime] * 3
+    assert 0 < sum(one.__name__ == "step" for one in read) <= read_max

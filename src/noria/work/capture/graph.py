@@ -52,6 +52,7 @@ from noria.work.capture.origins import (
     attribute_of,
     blame,
     check_origin,
+    check_source_size,
     compiled_refusal,
     find_import,
     is_compiled,
@@ -617,6 +618,7 @@ class FunctionCapture:
                 "rename the file",
                 needed_by,
             )
+        check_source_size(name, self.module_steps, self.guest)
         parent = name.rpartition(".")[0]
         if parent:
             self.user_module(parent, needed_by)

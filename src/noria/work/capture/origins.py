@@ -13,7 +13,7 @@ import site
 import sys
 import sysconfig
 import types
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -23,6 +23,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
+from noria.primitives.errors import Error
 from noria.work.capture.values import UnencodableValue  # That module makes it a `noria.Error`.
 from noria.work.guest.kinds import HEAP_TYPE
 from noria.work.runtimes import catalogue
@@ -57,6 +58,14 @@ EMULATED: Final = frozenset({"dbm", "fcntl", "mmap"})
 
 TRUSTED: Final = sys.stdlib_module_names | LIBRARIES
 """The packages whose objects give their names through ``__getattr__``, as `typing.List` does."""
+
+SOURCE_BYTES_MAX: Final = 2 << 20
+"""The most source of one of the scientific runtime's packages that a walk reads for the plain runtime.
+
+A lower limit would move calls that work to another runtime: mpmath's numbers travel with 1.5 MiB.
+"""
+SYMPY_CORE: Final = "sympy.core.basic"
+"""It leads to more than `SOURCE_BYTES_MAX`, so a walk need not spend seconds to find that out."""
 
 NEEDS_NATIVE: Final = re.compile(r"compiled (code|extension|modules)|^(subprocess|multiprocessing|ctypes)\b")
 NATIVE: Final = (
@@ -106,7 +115,12 @@ class CannotTravel(UnencodableValue):
         remedy = self.remedy
         if self.package and self.reason.endswith(Origin.MISSING.value):
             remedy = f'pass packages=["{self.package}"], which works unless the call runs that part of it'
+            remedy = compiled_remedy(self.package) or remedy
         return f"{self.what} cannot be sent{place}: {self.reason}; {remedy}{needed}{hint}"
+
+
+class NeedsScience(Error):
+    """Ends a walk for the plain runtime. Unlike `CannotTravel`, it never becomes a placeholder."""
 
 
 class ImportNotSent(UserWarning):
@@ -189,6 +203,14 @@ def not_included(package: str) -> str:
         f"{SCIENCE_RUNTIME} does not include {package}; "
         "it includes NumPy, SciPy, pandas, scikit-learn, statsmodels, Pillow and Matplotlib"
     )
+
+
+def compiled_remedy(package: str) -> str:
+    """Return what to advise if the sandbox's ``packages=`` would refuse a package; otherwise nothing."""
+    from noria.work.capture.packages import needs_native_tier
+
+    remedy = f"{package} has compiled modules, so use NativeExecutor or Pool(native=True)"
+    return f'{remedy}, with packages=["{package}"]' if needs_native_tier(package) else ""
 
 
 def compiled_refusal(
@@ -307,6 +329,20 @@ def check_origin(what: str, name: str, guest: GuestModules, needed_by: str) -> N
         raise CannotTravel(what, origin.value, "do that outside, and pass the data", needed_by)
     if origin is Origin.MISSING:
         raise CannotTravel(what, f"{name} is {origin.value}", "do that part outside the unit", needed_by)
+
+
+def check_source_size(name: str, sent: Iterable[str], guest: GuestModules) -> None:
+    """Raise `NeedsScience` if a module and those already `sent` are too much of that runtime's package."""
+    root = name.partition(".")[0]
+    if root in science_packages() and origin_of(name, guest) is Origin.INSTALLED:
+        files = (_file_of(sys.modules.get(one)) for one in (name, *sent) if one.partition(".")[0] == root)
+        if name == SYMPY_CORE or sum(map(_size_of, files)) > SOURCE_BYTES_MAX:
+            raise NeedsScience(name)
+
+
+@lru_cache(maxsize=1024)
+def _size_of(file: str | None) -> int:
+    return Path(file).stat().st_size if file and Path(file).is_file() else 0
 
 
 def attribute_of(value: object, name: str, default: object = None) -> Any:

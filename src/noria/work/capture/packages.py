@@ -77,6 +77,12 @@ def bundle(names: Iterable[str], guest: GuestModules) -> Bundle:
     return Bundle(data, replace(guest, packages=guest.packages | frozenset(sent)), own)
 
 
+@lru_cache(maxsize=256)
+def needs_native_tier(name: str) -> bool:
+    """Return whether `bundle` refuses a top-level package for its compiled modules."""
+    return name not in SCIENCE.packages and _is_compiled(_files_of(name))
+
+
 def suits_plain_python(names: Iterable[str]) -> bool:
     """Return whether these packages are installed, and they and their requirements are pure Python."""
     named = set(names)

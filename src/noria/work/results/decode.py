@@ -22,7 +22,7 @@ from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES, SCALARS
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.decoder import Budget
-from noria.work.results.gaps import NATIVE
+from noria.work.results.gaps import advice_on_gap
 from noria.work.results.misses import NOTHING_UNSENT, UnsentState
 from noria.work.results.notices import MISSED
 from noria.work.results.parts import ClassOf, decode_any, local_errno, new_instance, set_attributes
@@ -43,8 +43,6 @@ NO_CACHE: Final = (
     "functools.cache"
 )
 """Replaces the system's "Function not implemented"."""
-CODEC_FRAME: Final = re.compile(r'\.zip/PIL/Image\.py", line \d{1,9}, in _get(de|en)coder\nAttributeError')
-"""Where the runtime's Pillow finds that it lacks a codec."""
 NO_FILES: Final = "a call runs in a sandbox and sees only the files that travel with it"
 
 
@@ -151,8 +149,8 @@ def decode_result(
     exception = _exception(raised, classes)
     if isinstance(exception, OSError) and exception.errno == errno.ENOSYS and CACHE_FRAME in raised.traceback:
         exception.strerror = NO_CACHE
-    if CODEC_FRAME.search(raised.traceback):
-        exception.add_note(f"The sandbox's Pillow lacks this codec: convert the images to PNG, or {NATIVE}")
+    if advice := advice_on_gap(raised.traceback):
+        exception.add_note(advice)
     for note in raised.notes:
         if not note.startswith(MISSED):
             exception.add_note(printable(note))

@@ -1,8 +1,9 @@
-"""Tell the user what the preludes `gap_guest` and `tie_guest` have observed in a call."""
+"""Tell the user what the preludes `gap_guest` and `tie_guest` have observed, or a traceback shows."""
 
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from functools import cache
 from typing import Final
@@ -10,6 +11,29 @@ from typing import Final
 GAP: Final = "gap: "
 LOGGER: Final = logging.getLogger("noria.jobs")
 NATIVE: Final = "use NativeExecutor or Pool(native=True)"
+PILLOW_FRAME: Final = r'\.zip/PIL/Image\.py", line \d{1,9}, in '
+"""Only the runtime keeps its libraries in an archive, so a native call's traceback does not match."""
+CONVERT: Final = f"convert the images to PNG, or {NATIVE}"
+ADVICE: Final = {
+    rf"{PILLOW_FRAME}(_get(de|en)coder\nAttributeError|save\nKeyError: '(?i:\.?(webp|avif))')": (
+        f"The sandbox's Pillow lacks this codec: {CONVERT}"
+    ),
+    rf"{PILLOW_FRAME}open\nPIL\.UnidentifiedImageError": (
+        f"The sandbox's Pillow does not know WebP and AVIF. If this file opens on your machine, {CONVERT}"
+    ),
+    r"\.zip/pickle\.py.{,40}\nModuleNotFoundError: No module named 'pyarrow'"
+    r"|\.zip/pandas/.{,80}\nImportError: (`Import pyarrow`|Unable to find a usable engine)": (
+        "The sandbox has no PyArrow. pandas needs it for Parquet and Feather, and for a pickle that was "
+        "written with PyArrow installed. Read and write such files on your machine and pass the tables, or "
+        f"{NATIVE}"
+    ),
+}
+"""By the pattern of the traceback in which a library of the runtime meets a gap."""
+
+
+def advice_on_gap(traceback: str) -> str:
+    """Return the note for a call's error, or an empty text if no known gap explains it."""
+    return next((advice for pattern, advice in ADVICE.items() if re.search(pattern, traceback)), "")
 
 
 def warning_of_gap(notice: str) -> str:

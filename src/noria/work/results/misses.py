@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from importlib.machinery import PathFinder
 from typing import Final
 
-from noria.work.capture.origins import CannotTravel
+from noria.work.capture.origins import CannotTravel, compiled_remedy
 from noria.work.capture.source import cell_name
 from noria.work.results.notices import MISSED, SandboxWarning
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
@@ -27,12 +27,13 @@ WORDS_MAX: Final = 16
 COMPUTED: Final = "the call computes its name, and only what the code names is sent"
 NO_ATTRIBUTE: Final = re.compile(r"module '([\w.]+)' has no attribute '(\w+)'")
 NO_IMPORT: Final = re.compile(r"cannot import name '(\w+)' from '([\w.]+)'")
-NO_MODULE: Final = re.compile(r"No module named '([\w.]+)'")
+NO_MODULE: Final = re.compile(r"(?:No module named '|`Import )([\w.]+)['`]")
+"""The second form is that of pandas. It goes on to advise pip, which does not reach a call."""
 NO_NAME: Final = re.compile(r"name '(\w+)' is not defined")
 ABSENT: Final = re.compile(r"^'Absent' object|^ was not sent: ")
 PLACEHOLDER: Final = (
     "the call used a part of an installed package that could not be copied: name the package in "
-    "packages=, or do this step before the call, as with OmegaConf.resolve(config)"
+    "packages= if it is pure Python, or do this step before the call, as with OmegaConf.resolve(config)"
 )
 COPIED_LIBRARY: Final = (
     "the call got a copy of parts of {}, which lacks the code that this package generates while it runs: "
@@ -84,7 +85,7 @@ class UnsentState:
             if refusal := self._refusal(module, name):
                 return refusal
         notes = [text for notice in notices[:COUNT_MAX] for text in self._texts(notice)]
-        if type(error) is ModuleNotFoundError and (found := NO_MODULE.match(str(error))):
+        if type(error) in (ModuleNotFoundError, ImportError) and (found := NO_MODULE.match(str(error))):
             notes.append(self._module_advice(found[1]))
         elif any(type(text) is str and ABSENT.search(text) for text in error.args):
             notes.append(PLACEHOLDER)
@@ -154,6 +155,9 @@ class UnsentState:
         if root in sys.stdlib_module_names or root.startswith("noria") or not _is_here(name):
             return ""
         reason = self._reason(name).partition("; ")[0] or "no import statement of the call names it"
+        # A native call has no walks, and its miners install compiled packages too.
+        if self.walks and (remedy := compiled_remedy(root)):
+            return f"the module {name} cannot run in the sandbox: {remedy}"
         return f'the module {name} was not sent ({reason}): name it in packages=["{root}"]'
 
     def _reason(self, what: str) -> str:
@@ -171,7 +175,10 @@ def _names(module: str) -> Collection[str]:
 def _remedy(module: str) -> str:
     if module == "__main__":
         return "put the candidates in a dictionary and search that"
-    return f'name it in the code, or send its whole module with packages=["{module.partition(".")[0]}"]'
+    root = module.partition(".")[0]
+    if remedy := compiled_remedy(root):
+        return f"name it in the code. Otherwise, {remedy}"
+    return f'name it in the code, or send its whole module with packages=["{root}"]'
 
 
 def _is_here(module: str) -> bool:
