@@ -10,12 +10,14 @@ import numpy as np
 import pytest
 
 from noria import LocalExecutor, Pool, Remote, SandboxWarning
+from noria.client import trust
 from noria.work.capture.pickling_hooks import guest_text
 from noria.work.guest.decoder import MalformedValue
 from noria.work.guest.encoder import encode
 from noria.work.results.parts import decode_any
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
+from tests.native.jails import require_jail
 from tests.pool.constructors import NATIVE, constructor
 
 pytestmark = [
@@ -189,6 +191,21 @@ def test_only_cycles_and_hooks_need_trust(create):
             nodes, number = pool.apply(ring, (0,))
         assert (isinstance(nodes, Remote), number) == (True, 7)
         assert [isinstance(one, Remote) for one in pool.apply(with_hooks, (0,))] == [True] * 4 + [False]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_native", [False, True])
+def test_a_local_pool_says_once_that_a_network_would_not_unpickle(is_native, caplog):
+    if is_native:
+        require_jail()
+    trust._tell_of_networks.cache_clear()
+    with Pool(1, local=True, native=is_native, trust_results=True) as pool:
+        pool.apply(ring, (0,))
+    with Pool(1, local=True, native=is_native) as pool:
+        pool.apply(chain, (0,))
+        assert "trust_results" not in caplog.text
+        assert not any(isinstance(nodes, Remote) for nodes, _ in pool.map(ring, [0, 1]))
+    assert caplog.text.count("On a network it would stay closed") == 1
 
 
 def test_the_executor_of_a_pool_keeps_its_own_results():

@@ -9,6 +9,7 @@ from typing import Any
 
 from noria.client.calls import conclusion
 from noria.client.remote import Remote
+from noria.client.trust import Trust, checked_trust, load_trusted
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.pickled import Pickle
 from noria.work.functions import Call, MalformedResult
@@ -34,11 +35,9 @@ class ReturnedObjects:
         Whether never to repeat a call, because miners would learn what it returns.
     """
 
-    def __init__(self, packages: tuple[str, ...], *, trusts: bool, is_confidential: bool = False) -> None:
-        if type(trusts) is not bool:
-            raise TypeError(f"trust_results must be True or False, not {trusts!r:.40}")
+    def __init__(self, packages: tuple[str, ...], *, trusts: Trust, is_confidential: bool = False) -> None:
         self.packages = packages
-        self.trusts = trusts
+        self.trusts = checked_trust(trusts)
         self.is_confidential = is_confidential
         self.known: set[Hashable] = set()
         """The functions that have needed a second attempt."""
@@ -86,7 +85,7 @@ class Conclusion:
                 name, data, call.code.find(position, numbers), call.runtime, packages, call.setup
             )
             if self._objects.trusts:
-                return Remote(content).load()
+                return load_trusted(Remote(content), self._objects.trusts)
             # The decoder passes parts to libraries, and an empty `Remote` cannot start units for them.
             opened.append((Remote(None), content))
             return opened[-1][0]

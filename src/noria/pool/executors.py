@@ -9,6 +9,7 @@ from typing import Any
 from noria.client.dispatch.dispatcher import CallDispatcher
 from noria.client.dispatch.options import FREE, JAILS
 from noria.client.job.corrections import refuse_audit
+from noria.client.trust import LocalTrust
 from noria.native.client.opening import AnyExecutor, chosen_kind, open_executor
 from noria.primitives.errors import InvalidOption
 from noria.work.capture.large.repeats import share_objects
@@ -37,7 +38,7 @@ def pool_executor(
         options |= {"initializer": initializer, "initargs": initargs}
     if local:
         # No stranger takes part, and a process pool unpickles its workers' results too.
-        options.setdefault("trust_results", True)
+        options.setdefault("trust_results", LocalTrust())
     else:
         # An audit may correct a result after its delivery, but a pool cannot take a result back.
         refuse_audit("a pool", options.get("audit"))

@@ -33,6 +33,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER, GROWN_SECONDS_MAX, TARGET_SECONDS, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
+from noria.client.trust import checked_trust
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
@@ -88,9 +89,7 @@ class NativeCalls:
         trust_results: bool,
         writes: Iterable[AnyPath] | None = None,
     ) -> None:
-        if type(trust_results) is not bool:
-            raise TypeError(f"trust_results must be True or False, not {trust_results!r:.40}")
-        self.trusts = trust_results
+        self.trusts = checked_trust(trust_results)
         check_env(setup.env)
         self.options = options
         self.limits = msgspec.structs.replace(options.header(), env=setup.env)

@@ -20,6 +20,7 @@ from noria.client.maps.item_search import code_in
 from noria.client.maps.item_state import LateState, has_only_globals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.set_order import warn_of_set_order
+from noria.client.trust import Trust
 from noria.client.warning_filters import CallersFilters
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.references import (
@@ -149,7 +150,7 @@ class NativeFunction:
         fn: Callable[..., Any],
         packages: ImageBuilder | Sequence[str] = (),
         *,
-        trusts: bool = False,
+        trusts: Trust = False,
         streams: RandomStreams | None = None,
         units_per_process: int = 0,
         pool_watch: CodeWatch | None = None,

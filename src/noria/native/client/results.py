@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from noria.client.files.advice import STAYED_BEHIND
 from noria.client.files.code_folders import SHOWN, CodeFolders
+from noria.client.trust import Trust, load_trusted
 from noria.native.bootstrap.appendix import APPENDED
 from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable, moved
 from noria.native.client.remote import NativeRemote
@@ -43,7 +44,7 @@ def decode_output(
     code: Sequence[Any],
     imports: tuple[str, ...],
     sourced: tuple[str, ...],
-    trusts: bool,
+    trusts: Trust,
     setup: CallSetup = NO_SETUP,
     folders: CodeFolders = SHOWN,
     files: FolderSource | None = None,
@@ -62,7 +63,7 @@ def decode_output(
             raise MalformedValue("malformed result: an unexpected object")
         content = Pickle(name, data, sent.find(position, numbers), NATIVE_RUNTIME, imports, setup)
         if trusts:
-            return NativeRemote(content).load()
+            return load_trusted(NativeRemote(content), trusts)
         # The decoder passes parts to libraries, and an empty `Remote` cannot start calls for them.
         opened.append((NativeRemote(None), content))
         return opened[-1][0]
