@@ -104,7 +104,7 @@ class WritableCopies:
     def wanted(self, checkpoint: str | None) -> list[str]:
         """Return the files and folders in the places of `WRITABLE`. A folder ends with a slash."""
         marks = f"{self._files}/{WRITABLE}"
-        found = []
+        found: list[str] = []
         for mark, below, _ in os.walk(marks):
             if not below:
                 found += self._listing(mark[len(marks) + 1 :])
