@@ -99,6 +99,12 @@ def test_a_gap_is_marked_and_joins_no_lines():
     assert all_lines(log) == ["one", "loss 0.1...", line_of(MISSING), "later"]
 
 
+def test_a_gap_does_not_reveal_the_end_of_a_report():
+    log = new_log()
+    log.feed(UNIT, "A", 500, b'"state.txt"]\n')
+    assert all_lines(log) == [line_of(MISSING)]
+
+
 def test_another_miner_continues_after_a_lost_one():
     log = new_log()
     log.feed(UNIT, "A", 0, b"one\nat 10:00\n")

@@ -31,7 +31,8 @@ def without_lookups(log: bytes) -> bytes:
 
 def after_gap(data: bytes) -> bytes:
     """Mark a gap before the bytes, and drop their first line, which may lack its beginning."""
-    return MISSING + (data.partition(b"\n")[2] or b"..." + data)
+    _, newline, rest = data.partition(b"\n")
+    return MISSING + (rest if newline else b"..." + data)
 
 
 def decode_start(data: bytes) -> tuple[str, int]:
