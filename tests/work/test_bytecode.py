@@ -13,7 +13,7 @@ from noria.market.requester.units import WorkUnit, make_part
 from noria.work.functions import capture
 from noria.work.preludes.bytecode import GUESTS, packed
 from noria.work.preludes.extension import with_compiled_extension
-from noria.work.preludes.file_setup import file_helpers
+from noria.work.preludes.file_setup import FileSetup, file_helpers
 from noria.work.preludes.patch_code import compiled
 from noria.work.science_patches.intent import marks
 from tests.client.runtime import python_runtime
@@ -27,7 +27,7 @@ def test_the_bytecode_is_current(guest):
 
 
 def test_bytecode_neither_names_nor_hides_an_integer_type():
-    for code in *map(packed, GUESTS), file_helpers("/home"):
+    for code in *map(packed, GUESTS), file_helpers(FileSetup("/home", reports=True)):
         assert not any(marks(code, ()))
         assert marks(code + b" int32", ())[0]
 

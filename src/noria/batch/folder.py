@@ -5,19 +5,24 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from noria.batch.lookups import ScriptLookups
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.absolute_names import CurrentFolder
+from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.lookups import ELSEWHERE, Lookups
 from noria.client.files.output import OutputFolder, saved_names
+from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WrittenPlaces, places_for, with_folders, writes_option
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.random_streams import RandomStreams
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
@@ -25,10 +30,10 @@ from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
+from noria.work.preludes.file_setup import with_observers
+from noria.work.preludes.streams import HOME as STREAMS
 from noria.work.units.ids import ProgramId
 
-ELSEWHERE: Final = ".noria/script"
-"""The place of a script whose own folder cannot be a part of the sandbox."""
 RENAMED: Final = ".returned"
 """The suffix of a returned file that has the name of the ``--output`` file."""
 _IN_FLAGS: Final = {
@@ -65,8 +70,10 @@ class UnitFolder:
         The folder of every unit, or None.
     inputs
         That folder without those of ``--writes``, which change from run to run. A resumed run compares this.
-    places
-        The places of ``--writes``, or None.
+    places, writer
+        The places of ``--writes`` and what delivers their files, or None.
+    outside
+        The paths outside the current folder, or None.
     lookups
         Checks a script's calls, once `function` has selected one.
 
@@ -96,6 +103,9 @@ class UnitFolder:
         self._is_native = bool(native_bytes)
         self.lookups: ScriptLookups | None = None
         self.places: WrittenPlaces | None = None
+        self.writer: PlaceWriter | None = None
+        self.outside: OutsideNames | None = None
+        self._lookups: Lookups | None = None
         self._script = script
         self._home = ""
         self._has_discarded = False
@@ -111,7 +121,11 @@ class UnitFolder:
                 writes or None,
                 is_confidential=is_confidential,
                 bytes_max=native_bytes or FOLDER_BYTES_MAX,
+                keeps_tmp=self._is_native,
             )
+            self.outside = files.outside
+            if script is None:
+                files.outside.refuse_for_programs()
             if files.output is not None:
                 self._write_to(files.output, output, receipts, script)
             with reporter.progress("reading files") as progress:
@@ -120,11 +134,14 @@ class UnitFolder:
                 )
                 self.source = files.call(None)[2].inputs
             if script is not None:
-                self._place(script)
+                self._place(script, files.outside.working_folder)
             self.inputs = self.source
             self.places = files.places
+            self.writer = files.writer
             self._current = files.current
+            self._lookups = files.lookups
             if files.places is not None:
+                files.places.is_of_command = True
                 _refuse_mixing(files.places, script, output, receipts)
                 self.give_folders(files.places.folders())
         if output_dir is not None:
@@ -135,8 +152,19 @@ class UnitFolder:
         """Return the function that the units call, in the script's place among the files."""
         assert self._script is not None
         called = script.function(name, self._home)
-        self.lookups = ScriptLookups(script, self._script, self.source, self._current, self._reporter)
+        lookups = self._lookups or ExecutorFiles().lookups
+        is_placed = bool(self._home) and ELSEWHERE not in self._home
+        if not is_placed and any("__file__" in text for _, text in script.sources.values()):
+            lookups.note_code(self._script.absolute())
+        self.lookups = ScriptLookups(script, self._script.name, self.source, lookups, self._reporter)
         return called
+
+    def observed(self, archive: bytes, streams: RandomStreams) -> bytes:
+        """Return a script's input with the steps that observe it. The id of its line's record omits them."""
+        subjects = "files" if self.lookups and self.lookups.may_look else ""
+        if self.places and not (streams.is_seeded or streams.is_secret) and STREAMS.encode() in archive:
+            subjects = "files draws script"
+        return with_observers(archive, subjects) if subjects else archive
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""
@@ -146,11 +174,17 @@ class UnitFolder:
         """Return a local unit's files. No unit learns from another, so every run burns the same fuel."""
         if self._script is None:
             return UnitFiles(self.source, is_python=False)
-        files = UnitFiles(self.source, on_scratch=lambda: None, inputs=self.source, current=self._current)
+        files = UnitFiles(
+            self.source,
+            on_scratch=lambda: None,
+            inputs=self.source,
+            current=self._current,
+            outside=self.outside,
+        )
         files.note_input([archive])
         return files
 
-    def save(self, files: Mapping[str, bytes], unit: bytes, below: str = "") -> None:
+    def save(self, ended: UnitFiles, unit: bytes, below: str = "") -> None:
         """Write a unit's files to their places, or else to ``--output-dir`` or the folder `below` in it.
 
         Raises
@@ -161,10 +195,13 @@ class UnitFolder:
         OperationError, MalformedResult
             If a file cannot be written.
         """
-        if self.places is not None:
-            placed, files = self.places.split(files)
-            with _disk_errors(self.places.base):
-                self.places.write(placed, object())
+        files = ended.returned
+        if self.lookups is not None:
+            self.lookups.review(ended)
+        if self.writer is not None:
+            placed, files = self.writer.places.split(files)
+            with _disk_errors(self.writer.places.base):
+                self.writer.write(object(), (self.inputs or SCRATCH).folder, placed, ended.report)
         if self._output_dir is not None:
             with _disk_errors(self._output_dir.path):
                 self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
@@ -183,14 +220,21 @@ class UnitFolder:
         saved = saved_names(map(self._name, others)).values()
         if folder is not None and not all(map(folder.has, saved)):
             return True
-        return self.places is not None and not self.places.keep(placed)
+        return self.writer is not None and not self.writer.reserve(placed)
 
     def give_folders(self, folders: frozenset[str]) -> None:
         """Give the units their inputs, and these folders of ``--writes``."""
         inputs = self.inputs or SCRATCH
         if self._is_native and self.places is not None:
             folders |= self.places.writable_marks(inputs)
-        self.source = with_folders(inputs, folders)
+        self.source = replace(
+            with_folders(inputs, folders), kept=self.writer.backups.kept if self.writer else None
+        )
+
+    def close(self) -> None:
+        """Say how many files may differ from a pool's, and drop old backups."""
+        if self.writer is not None:
+            self.writer.close()
 
     def _name(self, name: str, below: str = "") -> str:
         name = f"{below}/{name}" if below else name
@@ -212,14 +256,14 @@ class UnitFolder:
             self._output = _below(output, folder.path) or ""
         self._output_dir = folder
 
-    def _place(self, script: Path) -> None:
+    def _place(self, script: Path, working_folder: str) -> None:
         """Give the script its folder in the sandbox, so that paths from ``__file__`` work as here."""
         parent = real_path(script.parent)
         current = real_path(".")
         parts = parent.relative_to(current).parts if parent.is_relative_to(current) else None
         is_inside = parts is not None and not set(parts[:1]) & set(RESERVED)
         name = "".join(f"{part}/" for part in parts or ()) if is_inside else f"{ELSEWHERE}/"
-        self._home = f"/{name}"
+        self._home = f"{working_folder if is_inside else ''}/{name}"
         source = self.source or SCRATCH
         if name and not any(entry.path.startswith(name) for entry in source.folder.entries):
             self.source = FolderSource(Folder([*source.folder.entries, Entry(name, 0, ())]), source.places)

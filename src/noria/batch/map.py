@@ -207,7 +207,7 @@ class LocalRunner(MapRunner):
 
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""
-        future = unit_of(self._runtime, archive, self.fuel, self.folder)
+        future = unit_of(self._runtime, self.folder.observed(archive, self.streams), self.fuel, self.folder)
         self._unit_ids[future] = self.unit_id(archive)
         if self._logs is not None:
             future.watch(self._logs.open(label))
@@ -264,6 +264,7 @@ def map_lines(
                 reporter.progress(request.script.name, inputs.total, is_streaming=is_streaming) as progress,
             ):
                 line_map = LineMap(called, runner, results, counts, progress, reporter)
+                after_runner.callback(runner.folder.close)
                 # A result can become void until the job has closed.
                 after_runner.callback(line_map.drop_void)
                 run = supervise or LineMap.run
@@ -448,7 +449,7 @@ class LineMap:
 
     def record_of(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
         """Save a call's files and return its record. The files come first, so that a kill loses none."""
-        files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).files
+        files = cast("CallFuture[CallResult] | NetworkFuture[CallResult]", future).unit_files
         report = self.runner.report(answer, future)
         try:
             self.runner.folder.save(files, bytes.fromhex(report["unit"]))

@@ -56,8 +56,9 @@ def script_unit(path: Path, function: str, folder: UnitFolder, limits: UnitLimit
     """Return the unit that calls a script's function without arguments, for `WorkerPool.put`."""
     called = folder.function(read_script(path), function)
     runtime = python_runtime(called.runtime)
-    archive = line_archive(called, called.call((), {}), RandomStreams(limits.seed), 1)
-    return unit_of(runtime, archive, limits.fuel, folder)
+    streams = RandomStreams(limits.seed)
+    archive = line_archive(called, called.call((), {}), streams, 1)
+    return unit_of(runtime, folder.observed(archive, streams), limits.fuel, folder)
 
 
 def line_archive(

@@ -56,6 +56,8 @@ class PreparedFunction:
         The executor's random streams; None leaves each call with the random numbers of its unit.
     pool_watch
         Checks the code of a `Pool`'s calls; None for any other calls.
+    has_places
+        Whether the calls have ``writes=``.
     dropped
         Warns if a call changes a global.
 
@@ -74,6 +76,7 @@ class PreparedFunction:
         streams: RandomStreams | None = None,
         *,
         pool_watch: CodeWatch | None = None,
+        has_places: bool = False,
         dropped: DroppedGlobals | None = None,
     ) -> None:
         is_pool = pool_watch is not None
@@ -99,7 +102,9 @@ class PreparedFunction:
         if self._generators:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._writers: dict[bytes, KeyWriter] = {}
-        self._repeats_draws = is_pool and streams is not None and not (streams.is_seeded or streams.is_secret)
+        repeats_draws = streams is not None and not (streams.is_seeded or streams.is_secret)
+        subjects = ["draws", "pool"] if is_pool else ["draws"] if has_places else []
+        self._draw_subjects = frozenset(subjects if repeats_draws else ())
         self._map_key = b""
         self._checked = 0
         self._items: ItemState | None = None
@@ -150,7 +155,7 @@ class PreparedFunction:
             return self._observed(call)
         usual = [self.key(positional, named or {}, index, call)]
         call = self._keyed(call, list(keys or usual))
-        return self._observed(call, watches_draws=self._repeats_draws and not keys)
+        return self._observed(call, watches_draws=not keys)
 
     def group(
         self,
@@ -176,7 +181,7 @@ class PreparedFunction:
             return self._observed(call)
         usual = [self.key(each, {}, index) for index, each in enumerate(calls, first)]
         call = self._keyed(call, list(keys or usual))
-        return self._observed(call, watches_draws=self._repeats_draws and not keys)
+        return self._observed(call, watches_draws=not keys)
 
     def chunk(
         self, calls: list[tuple[Any, ...]], first: int, chunksize: int, keys: Sequence[bytes] = ()
@@ -234,7 +239,7 @@ class PreparedFunction:
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
-        return observed(call, watcher.subjects(call, watches_draws=watches_draws))
+        return observed(call, watcher.subjects(call, self._draw_subjects if watches_draws else frozenset()))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

@@ -67,7 +67,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         index: int,
         files: UnitFiles | None = None,
     ) -> None:
-        self._files = files or UnitFiles()
+        self.unit_files = files or UnitFiles()
         super().__init__(program, input, fuel_limit, conclude)
         self._index = index
         self._live_log: CallLog | None = None
@@ -79,7 +79,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
     def files(self) -> dict[str, bytes]:
         """The files that the call created or changed outside ``/tmp``, by path. None remain if it raised."""
         self._known()
-        return self._files.returned
+        return self.unit_files.returned
 
     @property
     def receipt(self) -> Receipt:
@@ -123,28 +123,28 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
             self._live_log.complete(self.program)
             self._live_log.end_attempt(b"", outcome.log)
         plain = self._plain or self.input
-        second = second_input(self.conclude, self._files.stdout(outcome), [plain])
-        if is_repeated := second is not None or self._files.repeats(outcome):
+        second = second_input(self.conclude, self.unit_files.stdout(outcome), [plain])
+        if is_repeated := second is not None or self.unit_files.repeats(outcome):
             self._prepare(second or plain)
         return is_repeated
 
     def _prepare(self, plain: bytes) -> None:
         self.input = plain
-        self.folder = self._files.source
-        if self.folder is not None and self._files.is_python:
+        self.folder = self.unit_files.source
+        if self.folder is not None and self.unit_files.is_python:
             self._plain = plain
-            self.input = with_file_setup(plain, self._files.link)
+            self.input = with_file_setup(plain, self.unit_files.setup)
             self.add_done_callback(lambda done: setattr(done, "_plain", None))
 
     def settle(self, outcome: Outcome) -> None:
         """Complete the future from an outcome. Only the pool calls this."""
         decode = self.conclude
         assert decode is not None
-        self.conclude = lambda last: self._files.conclude(decode, last, self._known().unit_id)
-        if self._files.record is not None:
+        self.conclude = lambda last: self.unit_files.conclude(decode, last, self._known().unit_id)
+        if self.unit_files.record is not None:
             from noria.client.resume.sandbox import saving
 
-            self.conclude = saving(self._files.record, self, self.conclude)
+            self.conclude = saving(self.unit_files.record, self, self.conclude)
         if self._live_log is not None:
             self._live_log.close()
         super().settle(outcome)

@@ -86,7 +86,7 @@ class LocalExecutor(Executor):
     seed
         Chooses other random numbers. Equal calls always get independent ones, and a second run repeats them.
     files
-        Files and folders below the current folder that every call gets under their relative names. A
+        Files and folders that every call gets under these names, which may also be absolute. A
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.
     output
         The folder for the files that calls write. No existing file is overwritten.

@@ -31,6 +31,7 @@ from noria.client.dispatch.options import (
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.workers import BudgetFirst, worker_count
 from noria.client.files.executor_files import AnyPath
+from noria.client.files.outside import OutsideNames
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.maps.call_kinds import kind_of
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
@@ -143,7 +144,7 @@ class Executor(BudgetFirst, futures.Executor):
     seed
         Chooses other random numbers. Equal calls always get independent ones, and a second run repeats them.
     files
-        Files and folders below the current folder that every call gets under their relative names. A
+        Files and folders that every call gets under these names, which may also be absolute. A
         `pathlib.Path` argument is sent without this. See `docs/guide/files.md`.
     output
         The folder for the files that calls write. No existing file is overwritten.
@@ -374,9 +375,9 @@ class Executor(BudgetFirst, futures.Executor):
         """The calls' random streams, from which a caller of `submit_archive` takes its keys."""
         return self._sandbox.streams
 
-    def use_folder(self, source: FolderSource) -> None:
+    def use_folder(self, source: FolderSource, outside: OutsideNames | None = None) -> None:
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
-        self._sandbox.files.fix(source)
+        self._sandbox.files.fix(source, outside)
 
     def submit_archive(
         self,

@@ -29,6 +29,7 @@ from noria.client.errors import failure
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.estimates.network import NetworkEstimate
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
+from noria.client.files.outside import OutsideNames
 from noria.client.job.attempts import UnitOptions
 from noria.client.job.corrections import Origin
 from noria.client.job.programs import Program, given_program
@@ -149,9 +150,9 @@ class ProgramExecutor:
         """The royalty in wei per fuel that a new job pays on top of the miners' price; may be 0."""
         return self._job_thread.royalty()
 
-    def use_folder(self, source: FolderSource) -> None:
+    def use_folder(self, source: FolderSource, outside: OutsideNames | None = None) -> None:
         """Give every unit a folder that is already hashed, in place of ``files=``. Call this first."""
-        self._files.fix(source)
+        self._files.fix(source, outside)
 
     def submit_input(self, data: bytes, *, label: str = "") -> NetworkFuture[bytes]:
         """Schedule one unit with `data` as its stdin. `label` names it in `noria web`.

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from noria.client.errors import failure
 from noria.client.files.errors import FileChanged
+from noria.client.files.outside import OutsideNames
 from noria.client.files.snapshot import Snapshot, hash_trees
 from noria.client.network_executor import Executor
 from noria.client.random_streams import RandomStreams
@@ -98,7 +99,7 @@ def read_folder(folder: Path, salt: bytes | None = None) -> FolderSource:
     """Hash the files that a script gets, or raise `DataError`. The salt is no file, and random by default."""
     try:
         names = [Path(path.name) for path in folder.iterdir() if not path.name.startswith(".")]
-        snapshot = Snapshot(names, folder.resolve(), FOLDER_BYTES_MAX)
+        snapshot = Snapshot(names, OutsideNames(folder.resolve(), is_native=False), FOLDER_BYTES_MAX)
         hash_trees(snapshot.shared.values(), lambda _done, _total: None)
         source = snapshot.source({})
     except (OSError, ValueError, CannotTravel, FileChanged) as error:

@@ -1,13 +1,14 @@
 """A call that misses a file which a plain process finds gets a warning, and no other call does."""
 
+import base64
 import glob
 import importlib
 import os
 import sys
 import warnings
-from concurrent.futures import Future
+import zlib
 from functools import partial
-from itertools import product
+from itertools import cycle
 from pathlib import Path
 from textwrap import indent
 
@@ -16,8 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor
-from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.missing import MissingFileSearch
+from noria.client.files.report import FileReport
 from noria.native.client import reports
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
@@ -61,9 +62,7 @@ SHAPES = [
     "class Step:\n def run(self, number):\n{deeper}\ndef work(n): return Step().run(n)",
     "def inner(_, number):\n{body}\nwork = functools.partial(inner, 0)",
 ]
-CASES = [
-    (name, look, SHAPES[number % len(SHAPES)]) for number, (name, look) in enumerate(product(NAMES, LOOKS))
-]
+CASES = list(zip(cycle(NAMES), LOOKS, cycle(SHAPES)))
 HARMLESS = [
     "if not os.path.exists('plots'):\n os.makedirs('plots')\nPath(f'plots/{number}.png').write_text('x')",
     "Path('done.txt').write_text('x')\nreturn Path('done.txt').exists()",
@@ -85,8 +84,9 @@ def define(tmp_path, monkeypatch):
 
     def define(body, shape=SHAPES[0]):
         made.append(name := f"looking_{len(made)}")
+        # Equal code on the same line would count as one function, which warns only once.
         (folder / f"{name}.py").write_text(
-            HEAD + shape.format(body=indent(body, " "), deeper=indent(body, "  "))
+            HEAD + "\n" * len(made) + shape.format(body=indent(body, " "), deeper=indent(body, "  "))
         )
         importlib.invalidate_caches()
         return importlib.import_module(name).work
@@ -102,10 +102,15 @@ def told(action):
     return [str(one.message) for one in caught if one.category in (FileNotSent, FileNotWritten)]
 
 
-def pretend(files, function, *arguments, writes=()):
-    """Take a call through the checks of the sandbox, without running it."""
-    unit = files.submitted(function, arguments, {})[1]
-    unit.hand_over(dict.fromkeys(writes, b"[part]"), bytes(32))
+@pytest.fixture
+def sandbox():
+    python_runtime()
+    with LocalExecutor(1, progress=False) as executor:
+        yield executor
+
+
+def warnings_of(executor, function, *arguments):
+    return told(lambda: executor.submit(function, *arguments).result())
 
 
 def write_part():
@@ -115,28 +120,28 @@ def write_part():
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning", "ignore::pytest.PytestUnraisableExceptionWarning")
-def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define):
+def test_the_sandbox_warns_exactly_if_the_file_makes_a_difference(define, sandbox):
     works = {case: define(f"{case[0]}\n{case[1]}", case[2]) for case in CASES}
     without = {case: work(1) for case, work in works.items()}
     for case, work in works.items():
-        files = ExecutorFiles()
-        assert not told(lambda: pretend(files, work, 1)), case  # noqa: B023
-        pretend(files, write_part, writes=["parts/part-1.txt"])
-        assert "which another call wrote" in "".join(told(lambda: pretend(files, work, 1))), case  # noqa: B023
+        assert not warnings_of(sandbox, work, 1), case
     write_part()
-    for case, work in works.items():
-        assert work(1) != without[case], case
-        assert len(told(lambda: pretend(ExecutorFiles(), work, 1))) == 1, case  # noqa: B023
-        assert not told(lambda: pretend(ExecutorFiles(["parts"]), work, 1)), case  # noqa: B023
+    with LocalExecutor(1, files=["parts"]) as sending:
+        for case, work in works.items():
+            assert work(1) != without[case], case
+            assert len(warnings_of(sandbox, work, 1)) == 1, case
+            assert not warnings_of(sending, work, 1), case
 
 
-def test_a_lambda_is_not_taken_for_its_neighbour_on_the_line(define):
+@pytest.mark.long
+@pytest.mark.parametrize("runtime", ["python", pytest.param("python-science", marks=pytest.mark.science)])
+def test_a_late_call_of_a_chunk_reports_its_miss(define, runtime, request):
+    if runtime != "python":
+        request.getfixturevalue("science")
     write_part()
-    misses, finds = define(
-        "", "work = lambda n: os.path.exists('none'), lambda n: os.path.exists('parts/part-%d.txt' % n)"
-    )
-    assert not told(lambda: pretend(ExecutorFiles(), misses, 1))
-    assert len(told(lambda: pretend(ExecutorFiles(), finds, 1))) == 1
+    work = define("return int(os.path.exists(f'parts/part-{number}.txt'))")
+    with LocalExecutor(1, runtime=runtime) as executor, pytest.warns(FileNotSent, match="part-1"):
+        assert list(executor.map(work, range(200, 0, -1), chunksize=100)) == [0] * 200
 
 
 @pytest.mark.long
@@ -205,82 +210,57 @@ def test_calls_that_look_for_each_others_files_warn_and_others_do_not(make, defi
         assert not told(lambda: later.submit(by_path, Path("results")).result())
 
 
-def test_a_future_or_a_task_of_dask_may_bring_the_name(define):
-    from dask._task_spec import Task
-    from dask.local import batch_execute_tasks
-
-    files = ExecutorFiles()
-    for _ in range(20):
-        pretend(files, batch_execute_tasks, [("a", (Task("a", write_part), {}))], writes=["part-1.txt"])
-    task = Task("b", define("return glob.glob('part-*')"), 1)
-    assert told(lambda: pretend(files, batch_execute_tasks, [("b", (task, {}))]))
-    future = Future()
-    unit = files.submitted(define("return [os.path.exists(name) for name in number]"), ([future],), {})[1]
-    future.set_result("part-1.txt")
-    assert told(lambda: unit.hand_over({}, bytes(32)))
+@pytest.mark.long
+def test_a_future_may_bring_the_name(define, sandbox):
+    name = sandbox.submit(str.lower, "DATA/A.TXT")
+    assert warnings_of(sandbox, define("return os.path.exists(number)"), name)
 
 
-@pytest.mark.parametrize(
-    "shape",
-    [
-        "path = Path('data/a.txt')\ndef work(_): return path.exists()",
+@pytest.mark.long
+def test_a_lookup_is_found_however_the_code_names_it(define, sandbox):
+    for shape in (
         "import os.path as where\ndef work(_): return where.exists('data/a.txt')",
-        "def work(_):\n from os import path\n return path.exists('data/a.txt')",
-        "class Store:\n def __init__(self): self.path = Path('data') / 'a.txt'\n"
-        " def has(self): return self.path.exists()\ndef work(_): return Store().has()",
-        "def read(name): return open(name).read()\n"
-        "def work(_):\n try: return read('data/a.txt')\n except OSError: return ''",
-    ],
-)
-def test_a_lookup_is_found_however_the_code_names_it(define, shape):
-    assert "'data" in told(lambda: pretend(ExecutorFiles(), define("", shape), 1))[0]
+        "from os import listdir as ls\ndef work(_):\n with contextlib.suppress(OSError): ls('data')",
+        "class Store:\n def __init__(self): self.has()\n"
+        " def has(self): Path('data').exists()\ndef work(_): Store()",
+    ):
+        assert "'data" in warnings_of(sandbox, define("", shape), 1)[0]
+    assert warnings_of(sandbox, os.path.isfile, "data/a.txt")
+    assert warnings_of(sandbox, partial(glob.glob, recursive=True), "**/a.*")
 
 
-CLOSURE = "def make(name):\n def work(number):\n{deeper}\n return work\nwork = make('state.pt')"
-UNSURE = "os.path.exists(os.environ.get('FLAG', ''))\n"
-
-
-@pytest.mark.parametrize(
-    ("body", "warns"),
-    [
-        (UNSURE + "Path(name).write_text('x')\nprint(name)", False),
-        (UNSURE + "open('new', 'w').close()\nos.replace('new', name)", False),
-        ("Path('new').write_text('x')\nPath('new').rename(name)\nreturn Path(name).exists()", False),
-        ("with contextlib.suppress(OSError):\n os.open(name, os.O_WRONLY | os.O_CREAT)", False),
-        ("if not Path(name).exists():\n Path('new').replace(name)", True),
-        ("def has(path): return os.path.exists(path)\nif not has(name):\n open(name, 'w')", True),
-        ("any(map(os.path.exists, [name])) or os.path.exists(number.x) or open(name, 'w')", True),
-        (UNSURE + "shutil.copy(name, 'copy')", True),
-        (UNSURE + "open(name).read()\nopen(name, 'w')", True),
-        ("open(name, 'a')", True),
-    ],
-)
-def test_a_name_that_is_only_written_gets_no_warning(define, body, warns):
+@pytest.mark.long
+def test_a_name_that_is_only_written_gets_no_warning(define, make):
     Path("state.pt").touch()
-    assert len(told(lambda: pretend(ExecutorFiles(), define(body, CLOSURE), 1))) == warns
+    with make(files=[]) as executor:
+        for body, warns in (
+            ("open('new', 'w').close()\nos.replace('new', number)", False),
+            ("Path('new').write_text('x')\nPath('new').rename(number)\nreturn Path(number).exists()", False),
+            ("os.close(os.open(number, os.O_WRONLY | os.O_CREAT))", False),
+            ("if not Path(number).exists():\n Path(number).touch()", True),
+            ("open(number, 'a').close()", True),
+            ("import sqlite3\nsqlite3.connect(number).close()", True),
+        ):
+            texts = warnings_of(executor, define(body), "state.pt")
+            assert any("looks for" in text for text in texts) == warns, body
 
 
-def test_a_file_beside_a_module_is_missed_unless_its_package_travels(define, tmp_path):
+@pytest.mark.long
+def test_a_file_beside_a_module_is_missed(define, sandbox, tmp_path):
     work = define("return (Path(__file__).parent / 'table.csv').exists()")
     (tmp_path / "code" / "table.csv").touch()
-    assert "table.csv" in told(lambda: pretend(ExecutorFiles(), work, 1))[0]
-    files = ExecutorFiles()
-    files.lookups.packages = [work.__module__]
-    assert not told(lambda: pretend(files, work, 1))
+    assert "table.csv" in warnings_of(sandbox, work, 1)[0]
 
 
-@pytest.mark.parametrize(
-    ("body", "warns"),
-    [
+@pytest.mark.long
+def test_a_result_in_the_sandboxs_scratch_space_warns(define, sandbox):
+    for body, warns in (
         ("open(f'/tmp/{number}.csv', 'w')", True),
-        ("number.to_csv(Path('/tmp') / 'a.csv')", True),
         ("Path('/tmp/a').write_text('')\nreturn Path('/tmp/a').read_text()", False),
         ("open('/tmp/a', 'w')\nos.remove('/tmp/a')", False),
         ("open(os.path.join(tempfile.mkdtemp(), 'a'), 'w')", False),
-    ],
-)
-def test_a_result_in_the_sandboxs_scratch_space_warns(define, body, warns):
-    assert len(told(lambda: pretend(ExecutorFiles(output="results"), define(body), 1))) == warns
+    ):
+        assert len(warnings_of(sandbox, define(body), 1)) == warns, body
 
 
 @pytest.mark.parametrize(
@@ -292,7 +272,7 @@ def test_a_result_in_the_sandboxs_scratch_space_warns(define, body, warns):
     ],
 )
 def test_the_text_of_a_shell_names_what_it_looks_for(text, patterns):
-    assert reports.sought(b"", ["sh", "-c", text]) == patterns
+    assert reports.file_report(b"", ["sh", "-c", text]).sought == patterns
 
 
 @pytest.mark.long
@@ -300,24 +280,14 @@ def test_a_miners_report_is_bounded():
     @given(st.lists(st.text('*/.[]!a~\\"\0\udc80', max_size=40), max_size=4), st.binary(max_size=20))
     def check(patterns, junk):
         log = b"\nnoria: looked for %s\n" % repr(patterns).replace("'", '"').encode(errors="replace") + junk
-        assert len(reports.sought(log * 100)) <= 128
+        assert len(reports.file_report(log * 100).sought) <= 128
+        assert reports.file_report(b"\nnoria: looked for %s\n" % base64.b64encode(junk)).is_cut
         search = MissingFileSearch(None, may_list=False)
         assert search.among(patterns, {"a/a": None}, ()) in ("", "a/a")
         assert isinstance(search.here(patterns), str)
 
     check()
-
-
-@pytest.mark.parametrize(
-    ("function", "text"),
-    [
-        (os.path.isfile, "parts/part-1.txt"),
-        (os.listdir, "parts"),
-        (partial(glob.glob, recursive=True), "**/part-*"),
-    ],
-)
-def test_a_standard_lookup_that_is_submitted_itself_warns(function, text):
-    assert not told(lambda: pretend(ExecutorFiles(), function, text))
-    write_part()
-    assert len(told(lambda: pretend(ExecutorFiles(), function, text))) == 1
-    assert not told(lambda: pretend(ExecutorFiles(["parts"]), function, text))
+    bomb = base64.b64encode(zlib.compress(b"fa\0" * 10_000_000))
+    assert reports.file_report(b"\nnoria: looked for %s\n" % bomb) == FileReport(
+        sought=[], removed=[], is_observed=True, is_cut=True
+    )

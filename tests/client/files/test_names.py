@@ -108,15 +108,23 @@ def has_label(labels, path):
         (lambda path: path.parts[-3], "data/a.txt", "takes the name"),
         (lambda path: "project" in str(path), "data/a.txt", "looks for 'project'"),
         (lambda path: path.relative_to(Path.cwd()), "data/a.txt", "with the current folder"),
-        (lambda path: path.with_name("b é.txt").exists(), "data/a.txt", "will not find '/.*/data/b é.txt'"),
-        (lambda path: list(path.parent.glob("*.txt")), "data/a.txt", "will not find '/.*/data/b é.txt'"),
     ],
 )
 @pytest.mark.parametrize("is_native", [False, True])
-def test_only_code_that_needs_a_hidden_folder_or_a_neighbour_is_warned(function, path, words, is_native):
+def test_only_code_that_needs_a_hidden_folder_is_warned(function, path, words, is_native):
     submit = partial(ExecutorFiles(keeps_tmp=is_native).submitted, function, (Path(path).absolute(),), {})
     with pytest.warns(FileNotSent, match=words) if words else warnings.catch_warnings(action="error"):
         submit()
+
+
+def test_a_call_that_misses_the_neighbour_of_an_absolute_path_is_warned(tier):
+    with tier() as made:
+        for work in (
+            lambda path: path.with_name("b é.txt").exists(),
+            lambda path: [*path.parent.glob("*.txt")],
+        ):
+            with pytest.warns(FileNotSent, match=r"will not find '/.*/data/b é\.txt'"):
+                made.submit(work, A.absolute()).result()
 
 
 def test_the_parameter_tells_which_path_loses_its_folder(project):

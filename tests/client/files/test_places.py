@@ -35,7 +35,15 @@ def write_below(name):
 
 
 def texts(folder="."):
-    return {str(path): path.read_text() for path in Path(folder).rglob("*") if path.is_file()}
+    return {
+        str(path): path.read_text()
+        for path in Path(folder).rglob("*")
+        if path.is_file() and not is_bookkeeping(path)
+    }
+
+
+def is_bookkeeping(path):
+    return ".noria-replaced/." in str(path)
 
 
 def deliver(files, returned):
@@ -136,10 +144,10 @@ def test_a_command_resumes_and_notices_a_clash_with_an_earlier_line(is_native):
 
 @pytest.mark.parametrize(
     "name",
-    [".", "", "..", "data/..", "/", "lib", "lib/own", "link", "link/a", ".git", "a.py", "tmp", "*.png"],
+    [".", "", "..", "data/..", "/", "lib", "lib/own", "link", ".git", "a.py", "tmp", "*.png"],
 )
 def test_a_dangerous_place_cannot_be_named(name, monkeypatch):
-    Path("link").symlink_to("data")
+    Path("link").symlink_to("lib")
     monkeypatch.syspath_prepend("lib/own")
     with pytest.raises(ValueError, match="writes"):
         ExecutorFiles(writes=[name])
@@ -182,7 +190,7 @@ def test_a_hostile_manifest_reaches_only_the_named_places(tmp_path, name, error,
 
 def test_a_link_that_appears_after_the_check_is_not_followed(monkeypatch, tmp_path):
     files = ExecutorFiles(writes=["plots"])
-    monkeypatch.setattr("noria.client.files.places._link_in", lambda *_: Path("plots").symlink_to(tmp_path))
+    monkeypatch.setattr(files.places, "link_in", lambda *_: Path("plots").symlink_to(tmp_path))
     with pytest.raises(OSError, match="plots"):
         deliver(files, {"plots/outside.txt": b""})
     assert (tmp_path / "outside.txt").read_text() == "outside"
@@ -248,3 +256,17 @@ def test_a_killed_runs_partial_file_is_removed_but_not_a_running_ones():
     os.utime("data/.noria-killed.partial", (0, 0))
     deliver(ExecutorFiles(writes=["data"]), {"data/a.txt": b"second"})
     assert [path.name for path in Path("data").glob(".*")] == [".noria-running.partial"]
+
+
+def test_subfolders_arrive_from_a_disk_that_gives_each_folder_two_links(monkeypatch):
+    real = Path.stat
+
+    def as_on_a_share(path, **options):
+        fields, times = real(path, **options).__reduce__()[1]
+        return os.stat_result((*fields[:3], 2, *fields[4:]), times)
+
+    monkeypatch.setattr(Path, "stat", as_on_a_share)
+    monkeypatch.setattr(Path, "lstat", lambda path: as_on_a_share(path, follow_symlinks=False))
+    places = ExecutorFiles(writes=["data"]).places
+    Path("data/empty/later").mkdir()
+    assert places.folders() == {"data", "data/empty", "data/empty/later"}

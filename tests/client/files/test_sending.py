@@ -13,7 +13,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from noria import CannotTravel, FileChanged, FileNotSent, FileNotWritten, MalformedResult, SandboxWarning
+from noria import (
+    CannotTravel,
+    FileChanged,
+    FileNotSent,
+    FileNotWritten,
+    LocalExecutor,
+    MalformedResult,
+    SandboxWarning,
+)
 from noria.client.files import hashing, snapshot
 from noria.client.files.arguments import paths_in
 from noria.client.files.errors import NeedsOwnUnit
@@ -156,7 +164,7 @@ def test_the_current_and_the_home_folder_are_no_arguments(project, monkeypatch):
             sent(path)
 
 
-@pytest.mark.parametrize("name", ["../outside.txt", "gone", "", "tmp", "usr"])
+@pytest.mark.parametrize("name", ["..", "gone", "", "tmp", "usr"])
 def test_invalid_names_in_files_are_refused_at_once(name):
     Path("tmp").mkdir()
     Path("usr").touch()
@@ -262,8 +270,8 @@ def _helper():
     [
         (counts_global, (), None, True),
         (counts_global, (), ["data"], False),
-        (lambda name: os.listdir(name), ("data",), None, True),  # noqa: PTH208
-        (lambda name: os.listdir(name), ("gone",), None, False),  # noqa: PTH208
+        (lambda name: list(os.walk(name)), ("data",), None, True),
+        (lambda name: list(os.walk(name)), ("gone",), None, False),
         (lambda: list(Path().glob("data/*.txt")), (), None, True),
         (lambda settings: settings.source.is_file(), (Settings(A),), None, True),
         (lambda path: path.is_file(), (A,), None, False),
@@ -276,13 +284,16 @@ def _helper():
         (lambda: Path("~/outside.txt").expanduser().exists(), (), None, True),
     ],
 )
+@pytest.mark.long
 def test_looking_for_a_file_that_stays_here_warns_once(function, arguments, files, warns, monkeypatch):
     monkeypatch.setenv("HOME", str(Path.cwd().parent))
-    made = ExecutorFiles(files)
-    with warnings.catch_warnings(record=True, action="always") as caught:
+    with (
+        LocalExecutor(1, files=files) as made,
+        warnings.catch_warnings(record=True, action="always") as caught,
+    ):
         for _ in range(2):
-            made.check_lookups(function, "f", arguments, {}, made.call("f", arguments)[2])
-    assert [each.category for each in caught] == [FileNotSent] * warns
+            made.submit(function, *arguments).result()
+    assert [each.category for each in caught].count(FileNotSent) == warns
 
 
 @pytest.mark.parametrize(

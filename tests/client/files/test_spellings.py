@@ -17,12 +17,15 @@ from hypothesis import strategies as st
 
 from noria import CannotTravel, FileNotSent, LocalExecutor, NativeExecutor
 from noria.batch.folder import UnitFolder
+from noria.batch.map import ScriptMap, run_map
 from noria.batch.tasks import plan_tasks
+from noria.batch.units import UnitLimits
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.output import OutputFolder
+from noria.client.files.report import FileReport
+from noria.client.files.unit_files import UnitFiles
 from noria.datasets.listing import DataError, Listing
 from noria.primitives.errors import BadArgument
-from noria.work.capture.scripts import read_script
 from noria.work.runtimes import catalogue
 from tests.client.files.folding import fold_below
 from tests.native.jails import require_jail
@@ -126,7 +129,7 @@ def test_no_spelling_passes_the_guards(disk, monkeypatch):
 
 def test_a_command_keeps_its_output_and_misses_a_respelled_file(disk):
     folder = UnitFolder(["data"], Path("results"), Path("Results/out.json"))
-    folder.save({"OUT.json": b"1", "a": b"2"}, UNIT)
+    folder.save(UnitFiles(returned={"OUT.json": b"1", "a": b"2"}), UNIT)
     assert saved() == {"OUT.json.returned": b"1", "a": b"2"}
     assert not folder.lacks(["OUT.json", "a"])
     assert folder.lacks(["A"])
@@ -161,10 +164,6 @@ def test_one_file_does_not_travel_twice(disk, files, paths):
         ExecutorFiles(files).call(None, list(map(Path, paths)))
 
 
-def reads(name):
-    return Path(name).read_text()
-
-
 def probes(name):
     return Path(name).exists()
 
@@ -174,25 +173,19 @@ def lists(name):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("function", [reads, probes, lists])
-def test_a_spelling_that_works_only_here_is_refused(disk, function):
-    files = ExecutorFiles(["data"])
-    for _ in range(20):
-        with pytest.raises(CannotTravel, match=r"ignores case, and takes 'DATA/a\.txt' for 'data/a\.txt'"):
-            files.submitted(function, ["DATA/a.txt"], {})
-    files.submitted(function, ["data/a.txt"], {})
-    ExecutorFiles(["DATA"]).submitted(function, ["DATA/a.txt"], {})
+def test_a_spelling_that_works_only_here_gets_its_cause(executor):
+    with executor(files=["data"]) as made:
+        for function in probes, lists:
+            assert made.submit(function, "data/a.txt").result()
+            with pytest.warns(FileNotSent, match=r"ignores case, and takes 'DATA/a\.txt' for 'data/a\.txt'"):
+                made.submit(function, "DATA/a.txt").result()
 
 
-def test_the_refusal_shows_the_unicode_form(ignores_form):
-    with pytest.raises(CannotTravel, match=r"Unicode form.*e\\u0301.*\\xe9"):
-        ExecutorFiles(["data"]).submitted(probes, [f"data/b {NFD}.txt"], {})
-
-
-def test_a_reported_lookup_gets_its_cause(disk):
+def test_the_warning_shows_the_unicode_form(ignores_form):
     unit = ExecutorFiles(["data"], keeps_tmp=True).call(None)[2]
-    with pytest.warns(FileNotSent, match="ignores case"):
-        unit.hand_over({}, UNIT, ["data/A.txt"])
+    unit.report = FileReport([f"data/b {NFD}.txt"])
+    with pytest.warns(FileNotSent, match=r"Unicode form.*e\\u0301.*\\xe9"):
+        unit.hand_over({}, UNIT)
 
 
 @pytest.fixture(params=["sandbox", "native"])
@@ -248,11 +241,14 @@ def test_an_earlier_spelling_makes_way_for_a_changed_call(disk):
     assert [path.read_bytes() for path in disk.parent.glob("run/.noria-resume/superseded/*/A")] == [b"A"]
 
 
-def test_a_command_refuses_a_script_that_misspells_its_file(disk):
+@pytest.mark.long
+def test_a_command_warns_of_a_script_that_misspells_its_file(disk):
     script = Path("main.py")
     script.write_text("import os\ndef main():\n    return os.path.exists('data/A.txt')\n")
-    with pytest.raises(BadArgument, match=r"main\.py will not find.*ignores case"):
-        UnitFolder(["data"], script=script).function(read_script(script), "main")
+    with pytest.warns(UserWarning, match=r"main\.py will not find.*ignores case"):
+        run_map(
+            ScriptMap(script, None, print), UnitFolder(["data"], script=script), UnitLimits(10**10, 200), 1
+        )
 
 
 def test_finders_files_change_no_hash(project, monkeypatch):

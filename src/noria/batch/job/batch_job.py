@@ -58,7 +58,7 @@ class BatchJob:
         except ValueError as error:
             raise BadArgument(error.for_flag() if isinstance(error, InvalidOption) else str(error)) from None
         if folder.source is not None:
-            executor.use_folder(folder.source)
+            executor.use_folder(folder.source, folder.outside)
         try:
             # A local executor has no job.
             if hasattr(executor, "job"):

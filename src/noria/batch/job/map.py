@@ -18,7 +18,7 @@ from noria.market.requester.errors import NoAgreement, NoMachine, UnitRefused
 from noria.primitives.addresses import checksum_address
 from noria.work.capture.scripts import ScriptFunction
 from noria.work.guest.container import split
-from noria.work.units.ids import UnitId, unit_id
+from noria.work.units.ids import BlobId, UnitId, blob_id, unit_id
 
 IN_FLIGHT_MAX: Final = 512
 """Most calls queued or running at once."""
@@ -59,6 +59,7 @@ class ExecutorRunner(MapRunner):
         self.program = folder.program(executor.program)
         self.streams = executor.streams
         self.folder = folder
+        self._input_units: dict[BlobId, UnitId] = {}
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
         self._record_units: dict[bytes, UnitId] = {}
         """The id in each record, by the id in its receipt."""
@@ -75,9 +76,10 @@ class ExecutorRunner(MapRunner):
         if self.streams.is_secret:
             # A line's record omits this key, so that the next run recognises the record.
             sent = called.compiled(called.keyed(archive, self.streams.next_key(b"line")))
+        sent = self.folder.observed(sent, self.streams)
         shared, _ = split(sent)
         future = self._executor.submit_archive(called.name, sent, decode_outcome, shared, label=label)
-        self._unit_ids[future] = self.unit_id(archive)
+        self._unit_ids[future] = self._input_units[blob_id(sent)] = self.unit_id(archive)
         return future
 
     def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
@@ -89,7 +91,12 @@ class ExecutorRunner(MapRunner):
             receipt.save(self._receipts / f"{receipt.unit_id.hex()}.json")
         assert future.settled is not None
         # A rerun has no archive. It is never sealed, so its receipt names the plain input.
-        unit = self._unit_ids.pop(future, None) or unit_id(self.program, future.settled.input_id, self.fuel)
+        sent = future.settled.input_id
+        unit = (
+            self._unit_ids.pop(future, None)
+            or self._input_units.get(sent)
+            or unit_id(self.program, sent, self.fuel)
+        )
         self._record_units[receipt.unit_id] = unit
         record = result_record(answer, future.fuel, unit.hex(), future.files) | {
             "cost_wei": str(future.cost),

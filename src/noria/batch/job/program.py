@@ -179,7 +179,7 @@ def _write_result(
         future.receipt.save(request.receipts / f"{future.receipt.unit_id.hex()}.json")
     request.on_result(ProgramResult(task, future, status, output))
     try:
-        folder.save(future.files, future.receipt.unit_id, task.files)
+        folder.save(future.unit_files, future.receipt.unit_id, task.files)
     except FileExistsError as error:
         return OperationError(f"{task.name}: {error}")
     return None if status is Status.OK else UnitNotOk.of(f"{task.name}: the unit", status)

@@ -115,8 +115,8 @@ def run_lines(
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
                     executor._use_zone(record.zone)
-                    if folder.places is not None:
-                        executor._use_places(folder.places)
+                    if folder.writer is not None:
+                        executor._use_writer(folder.writer)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
             calls.check()
         except KeyboardInterrupt:

@@ -15,7 +15,7 @@ FilesOption = Annotated[
     typer.Option(
         "--files",
         metavar="PATH",
-        help="File or folder below the current folder that every call can open. Repeat for several.",
+        help="File or folder that every call can open. Repeat for several.",
     ),
 ]
 OutputDirOption = Annotated[

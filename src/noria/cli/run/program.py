@@ -51,5 +51,5 @@ def run_program(
         if logs is None:
             show_log(marked(outcome.log))
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
-    folder.save(future.files, future.receipt.unit_id, task.files)
+    folder.save(future.unit_files, future.receipt.unit_id, task.files)
     require_ok(path.name, outcome.status)

@@ -45,7 +45,8 @@ def run_script(
         if answer.failure is not None and record.status == Status.OK:
             ending = ending.replace(STATUS_NAMES[Status.OK], "raised an exception", 1)
         print(ending, file=sys.stderr)
-    folder.save(future.files, record.unit_id)
+    folder.save(future.unit_files, record.unit_id)
+    folder.close()
     if answer.failure is not None:
         message = ": ".join(filter(None, (path.name, answer.failure.type, one_line(answer.failure.message))))
         raise UnitNotOk(record.status, message) if record.status != Status.OK else OperationError(message)

@@ -52,12 +52,16 @@ class SandboxCalls:
         choice = RuntimeChoice(
             runtime, packages, has_folder, setup, is_seeded=streams.is_seeded, values_bytes_max=room
         )
-        executor_files.lookups.packages = choice.packages
         objects = ReturnedObjects(choice.packages, trusts=trust_results, is_confidential=is_confidential)
         return cls(choice, streams, executor_files, objects)
 
     def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
         """Copy a function for single calls or for a map."""
         return PreparedFunction(
-            fn, self.choice, streams=self.streams, pool_watch=self.pool_watch, dropped=self.dropped
+            fn,
+            self.choice,
+            streams=self.streams,
+            pool_watch=self.pool_watch,
+            has_places=self.files.places is not None,
+            dropped=self.dropped,
         )

@@ -212,6 +212,8 @@ class Submissions:
         finally:
             if wait and self.bar is not None:
                 self.bar.stop()
+        if may_wait:
+            self.files.close()
         if may_wait and self.run is not None:
             self.run.close()
 

@@ -10,22 +10,22 @@ for lack of one.
 
 - Sending: `arguments.py` finds the paths, `trees.py` lists them, `names.py` names them, and `hashing.py`
   hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder. `absolute_names.py` lets a call reach
-  that through the current folder's name.
+  that through the current folder's name, and `outside.py` covers paths outside that folder.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
-  script's names in that result, and `output.py` and `places.py` write its files. `advice.py` explains its
-  errors.
+  script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
+  ``writes=`` (`places.py`). `advice.py` explains its errors.
 - Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
-  computes something else. `lookups.py` warns of this. `survey.py` finds the code that a call can reach,
-  `sought.py` and `path_values.py` read which paths it uses, and `missing.py` looks for them on this machine.
+  computes something else. Each call reports what it looks for (`report.py`), `missing.py` looks for that on
+  this machine, and `lookups.py` warns.
   `alias_checks.py` and `references.py` cover aliases, and files that refer to other files.
 
 Invariants:
 
-- Hidden files, private keys and links that leave their folder are never sent.
+- Hidden files, private keys and unnamed links that leave their folder are never sent.
 - A unit with a folder holds one call. Grouped calls would see each other's files.
 - Miners choose the names of returned files. These stay inside the output folder and the places of
-  ``writes=``, and cross no link. They replace files only in those places.
-- The warnings only read code, and never run it. Watching a call in the sandbox would change its unit's id.
+  ``writes=``, and cross no unnamed link. They replace files only in those places.
+- A call's report leads only to messages. Observing changes neither its random numbers nor its resume key.
 
 The thread that submits a call lists and hashes its files. The thread that completes its future writes the
 returned ones.

@@ -6,7 +6,6 @@ Miners must not learn the name from this, so a call gets the link only if its in
 
 from __future__ import annotations
 
-import glob
 import os
 import re
 from collections.abc import Iterable
@@ -57,16 +56,3 @@ class CurrentFolder:
         return (
             self.path != Path("/tmp") and top not in ("", "usr", "dev") and top not in paths_of(source.folder)
         )
-
-    def as_linked(
-        self, patterns: Iterable[str], source: FolderSource | None, *, is_native: bool = False
-    ) -> list[str]:
-        """Make the paths in the folder relative if the call has files, and so a link to them."""
-        if source and source.folder.entries and (is_native or self.fits_sandbox(source)):
-            return list(map(self.shorten, patterns))
-        return list(patterns)
-
-    def shorten(self, pattern: str) -> str:
-        """Return a path or a glob pattern without the folder's name."""
-        name = f"{self.path}/"
-        return pattern.removeprefix(glob.escape(name)).removeprefix(name)

@@ -10,8 +10,9 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from noria.client.files.absolute_names import UNLINKED
+from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, places_for, writes_option
-from noria.client.files.renaming import Renaming
+from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.spellings import relative_name
 from noria.work.files.source import FolderSource
 from noria.work.results.decode import file_advice
@@ -31,19 +32,29 @@ def advise(
     if not (given := _path_in(error, base)):
         return
     sent = paths_of(source.folder) if source else frozenset[str]()
-    name = relative_name(base / given, base) or ""
+    name = relative_name(base / given, base) or os.path.relpath(base / given, base)
+    is_outside = name.startswith("../")
     folder = posixpath.dirname(name)
     is_here = os.path.lexists(base / given)
     is_missing = error.errno == errno.ENOENT
     is_covered = places is not None and places.covers(name)
     assumed = places.assumed if places else {}
-    if error.errno == errno.EISDIR:
+    if is_outside and is_missing and name in sent:
+        _correct(error, f"{given!r} was sent, but {UNREACHED}")
+    elif is_missing and is_covered and name not in sent and os.path.isfile(base / given):  # noqa: PTH113
+        _correct(error, f"writes= sends no files: name {given!r} in files= too, or pass it as a Path")
+    elif error.errno == errno.EISDIR:
         if name in assumed and name in sent and not is_here:
             _correct(error, assumed[name])
     elif is_missing and folder in assumed and folder not in sent:
         _correct(error, assumed[folder])
     elif is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
         _correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
+    elif is_outside and is_covered:
+        _correct(error, f"{given!r} or its folder does not exist, or else: {UNREACHED}")
+    elif is_outside:
+        if not given.startswith(f"/{RENAMED}") and os.path.isdir(base / folder):  # noqa: PTH112
+            error.add_note(f"To read {given!r}, name it in files=; to write it, name its folder in writes=")
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
         _correct(error, f"{name!r} was sent, but {cause}")

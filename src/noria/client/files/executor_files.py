@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
 from functools import partial
 from itertools import filterfalse
 from pathlib import Path
@@ -13,20 +14,22 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.arguments import paths_in, renamed
+from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.errors import FileNotSent, FileNotWritten, NeedsOwnUnit
 from noria.client.files.lookups import Lookups
 from noria.client.files.names import PathNames
-from noria.client.files.output import Content, DiskRoom, OutputFolder, expanded
+from noria.client.files.output import Content, DiskRoom, OutputFolder, expanded, say
+from noria.client.files.outside import OutsideNames
 from noria.client.files.places import Deliver, WrittenPlaces, places_for, with_folders, writes_option
 from noria.client.files.references import FileReferenceChecker
 from noria.client.files.renaming import CURRENT, UNCHANGED, Renaming
-from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees
-from noria.client.files.spellings import real_path, relative_name
+from noria.client.files.snapshot import Mounts, OnReading, Snapshot, hash_trees, refuse_wide
+from noria.client.files.spellings import real_path
 from noria.client.files.trees import Tree
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job
 from noria.client.maps.call_kinds import kind_of
-from noria.work.files.manifest import FOLDER_BYTES_MAX
+from noria.work.files.manifest import EMPTY_FOLDER, FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
@@ -54,7 +57,7 @@ class ExecutorFiles:
     Parameters
     ----------
     files
-        Files and folders below the current folder that every call gets; None for no folder.
+        Files and folders that every call gets; None for no folder.
     output
         The folder for returned files.
     writes
@@ -70,6 +73,8 @@ class ExecutorFiles:
     ----------
     lookups
         Warns of files that calls miss.
+    writer
+        Delivers the files of ``writes=``.
     on_reading
         Shows the progress of hashing.
     window_max
@@ -104,29 +109,31 @@ class ExecutorFiles:
         self._path_names = PathNames(is_native=keeps_tmp)
         self._base = self._path_names.base
         self.current = CurrentFolder(self._base)
-        self._names = [_relative(name, self._base) for name in files or ()]
+        self.outside = self._path_names.outside
+        self._names = [_relative(name, self.outside) for name in files or ()]
         self.room = DiskRoom()
         self.output = None if output is None else OutputFolder(output, self.room)
-        self.places = (
-            None if writes is None else WrittenPlaces(writes, self._base, self.room, is_native=keeps_tmp)
-        )
+        self.places = None if writes is None else WrittenPlaces(writes, self.outside, is_native=keeps_tmp)
+        self.writer = None if self.places is None else PlaceWriter(self.places, self.room)
         if self.places is not None:
             self._path_names.is_written = self.places.covers
             for assumption in list(self.places.assumed.values())[:LISTED_MAX]:
-                _say(assumption)
+                say(assumption)
         self.on_reading: OnReading = lambda _done, _total: None
         self.window_max = sys.maxsize
         self._scratch: set[Hashable] = set()
         self._listed: set[Path] = set()
         self._unsaved = _UnsavedFileNotices(self.places)
-        self.lookups = Lookups(self.output.path if self.output else None, self.current, is_native=keeps_tmp)
+        self.lookups = Lookups(
+            self.output.path if self.output else None, self.current, self.places, is_native=keeps_tmp
+        )
         self._told: set[object] = set()
         # The sandbox has none of the libraries that follow references between files.
-        self._references = FileReferenceChecker(_say) if keeps_tmp else None
+        self._references = FileReferenceChecker(say) if keeps_tmp else None
         self._complete: Snapshot | None = None
         """The latest snapshot whose shared files need no others."""
         self._least = SCRATCH
-        self._empty = Snapshot([], self._base, bytes_max)
+        self._empty = Snapshot([], self.outside, bytes_max)
         self.snapshot()
 
     @property
@@ -137,28 +144,35 @@ class ExecutorFiles:
     @property
     def sends_output(self) -> bool:
         """Whether the output folder, or a place of ``writes=``, lies among ``files=``."""
-        written = [self._base / name for name in self.places.names] if self.places else []
+        written = list(map(self.places.path, self.places.names)) if self.places else []
         written += [self.output.path] if self.output else []
         sent = [real_path(self._base / name) for name in self._names]
         return any(path.is_relative_to(folder) for path in written for folder in sent)
 
+    @property
+    def steady(self) -> AbstractContextManager[object]:
+        """Keeps results from replacing files. Hold it from a `snapshot` until its trees are `read`."""
+        return nullcontext() if self.writer is None else self.writer.steady
+
     def snapshot(self) -> Snapshot:
         """List the files of ``files=`` as they are now."""
         folders = self.places.folders() if self.places and not self._is_fixed else frozenset()
-        return Snapshot(self._names, self._base, self._bytes_max, folders)
+        return Snapshot(self._names, self.outside, self._bytes_max, folders)
 
-    def fix(self, source: FolderSource) -> None:
+    def fix(self, source: FolderSource, outside: OutsideNames | None = None) -> None:
         """Give every later call this folder, in place of ``files=``. A command lists its files only once."""
         self._has_folder = True
         self._is_fixed = True
         self._names = []
         self._least = source
+        self.outside = outside or self.outside
 
-    def use_places(self, places: WrittenPlaces) -> None:
+    def use_writer(self, writer: PlaceWriter) -> None:
         """Take over a command's places, whose folders `fix` has given to the calls."""
-        places.room = self.room
-        self.places = places
-        self._unsaved = _UnsavedFileNotices(places)
+        writer.room = self.room
+        self.writer = writer
+        self.places = writer.places
+        self._unsaved = _UnsavedFileNotices(writer.places)
 
     def has_folder(self, kind: Hashable) -> bool:
         """Whether even the calls of this kind that have no paths start with a folder."""
@@ -189,9 +203,10 @@ class ExecutorFiles:
         named = dict(named or {})
         if not self._names and self.places is None and not paths_in((*positional, *named.values())):
             return positional, named, self.unit(kind, self._empty, {}, calls, has_future=has_future)
-        snapshot = self.snapshot()
-        positional, named, mounts, renaming = self.attach(snapshot, positional, named)
-        self.read([*snapshot.shared.values(), *mounts.values()])
+        with self.steady:
+            snapshot = self.snapshot()
+            positional, named, mounts, renaming = self.attach(snapshot, positional, named)
+            self.read([*snapshot.shared.values(), *mounts.values()])
         unit = self.unit(kind, snapshot, mounts, calls, renaming=renaming, has_future=has_future)
         return positional, named, unit
 
@@ -212,6 +227,7 @@ class ExecutorFiles:
 
     def program(self, *, has_future: bool = True) -> UnitFiles:
         """Return the files of a WASI program's unit, which never gets a second attempt. See `call`."""
+        self.outside.refuse_for_programs()
         files = self.call(None, has_future=has_future)[2]
         files.is_python = False
         files.on_scratch = None
@@ -227,7 +243,7 @@ class ExecutorFiles:
         trees = snapshot.existing(sent)
         missing = [path for path in paths if path not in trees]
         renaming = self._path_names.choose(list(trees), missing, snapshot.shared_tops)
-        lost = (path for path in missing if path not in renaming.names)
+        lost = (path for path in missing if path not in renaming.names and not self.outside.keeps(path))
         if path := next((path for path in lost if str(path).startswith("/tmp/")), None):
             self._unsaved.note_scratch(path)
         if renaming.names:
@@ -247,7 +263,7 @@ class ExecutorFiles:
             more = f" and {len(hidden) - 3:,} more" if len(hidden) > 3 else ""
             lines.append(f"hidden files stay here: {', '.join(map(repr, hidden[:3]))}{more}")
         for line in lines:
-            _say(line)
+            say(line)
 
     def source(self, kind: Hashable, snapshot: Snapshot, mounts: Mounts) -> FolderSource | None:
         """Return the folder of a call whose trees are read, if it has one."""
@@ -295,7 +311,9 @@ class ExecutorFiles:
         inputs = source
         source = source and self._with_places(source, snapshot, renaming)
         on_scratch = None if self.is_confidential else partial(self._scratch.add, kind)
-        review = self.lookups.review_of(kind, source)
+        # A prebuilt input for the sandbox is a script's, whose command words the warnings itself.
+        review = self.lookups.review_of("the command", kind, source, renaming) if self._is_native else None
+        sent = inputs.folder if inputs else EMPTY_FOLDER
         return UnitFiles(
             source,
             self._receiver(has_future=has_future),
@@ -308,25 +326,25 @@ class ExecutorFiles:
             inputs=inputs,
             places=self.places,
             current=self.current,
+            outside=self.outside,
+            place=partial(self.writer.write, object(), sent) if self.writer else None,
         )
 
     def _with_places(self, source: FolderSource, snapshot: Snapshot, renaming: Renaming) -> FolderSource:
         """Add the folders of ``writes=`` to a call's files."""
-        if self.places is None or self._is_fixed:
+        if self.places is None or self.writer is None or self._is_fixed:
             return source
         folders = snapshot.folders
         if self._is_native:
             folders |= self.places.writable_marks(source)
         elif any(name.is_relative_to(CURRENT) for name in renaming.names.values()):
-            folders |= {str(CURRENT / name).lstrip("/") for name in folders}
-        return with_folders(source, folders)
+            folders |= {str(CURRENT / name).lstrip("/") for name in folders if not name.startswith("..")}
+        return replace(with_folders(source, folders), kept=self.writer.backups.kept)
 
     def _receiver(self, *, has_future: bool) -> Deliver | None:
-        """Return what gets the files of one call; None if they only stay in its future."""
+        """Return what gets a call's files outside the places; None if they only stay in its future."""
         elsewhere: Deliver = self.output.write if self.output else self._unsaved.discard
-        if self.places is not None:
-            return self.places.receiver(elsewhere)
-        return None if has_future and self.output is None else elsewhere
+        return None if has_future and not self.saves_files else elsewhere
 
     def check_lookups(
         self,
@@ -343,6 +361,11 @@ class ExecutorFiles:
         """Let no result wait for room on the disk."""
         self.room.abandon()
 
+    def close(self) -> None:
+        """Say how many files may differ from a pool's, and drop old backups."""
+        if self.writer is not None:
+            self.writer.close()
+
 
 class _UnsavedFileNotices:
     """Says once what becomes of written files that are not saved."""
@@ -354,12 +377,12 @@ class _UnsavedFileNotices:
     def note_scratch(self, path: Path) -> None:
         if not self._has_noted:
             self._has_noted = True
-            _say(f"{str(path)!r} does not exist, and lies in the call's scratch space, which is discarded")
+            say(f"{str(path)!r} does not exist, and lies in the call's scratch space, which is discarded")
 
     def mention(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_mentioned:
             self._has_mentioned = True
-            _say(f"written files such as {min(files)!r} are only in future.files; {self._remedy(files)}")
+            say(f"written files such as {min(files)!r} are only in future.files; {self._remedy(files)}")
 
     def discard(self, files: Mapping[str, Content], _unit: bytes) -> None:
         if not self._has_discarded:
@@ -372,26 +395,25 @@ class _UnsavedFileNotices:
 
     def _remedy(self, files: Iterable[str]) -> str:
         needed = places_for(files)
+        if needed and needed[0].startswith("../"):
+            return f"keep them with {writes_option(needed, self._places)}"
         in_place = f", or under their own paths with {writes_option(needed, self._places)}" if needed else ""
         return f'keep them with output="results"{in_place}'
 
 
-def _say(line: str) -> None:
-    with suppress(OSError, ValueError):
-        print(f"noria: {line}", file=sys.stderr)
-
-
-def _relative(name: AnyPath, base: Path) -> Path:
+def _relative(name: AnyPath, outside: OutsideNames) -> Path:
     """Return a path of ``files=`` relative to the current folder."""
-    path = Path(os.path.abspath(expanded(name)))  # noqa: PTH100 - it keeps links
-    if not os.fspath(name) or not os.path.lexists(path):
-        raise ValueError(f"files= names {os.fspath(name)!r}, which does not exist in {base}")
-    if (relative := relative_name(path, base)) is None:
-        raise ValueError(
-            f"files= names {os.fspath(name)!r}, which is outside the current folder {base}: move it there, "
-            "or pass it to the function as a Path argument"
-        )
-    return Path(relative)
+    text = os.fspath(name)
+    path = Path(os.path.abspath(expanded(text)))  # noqa: PTH100 - it keeps links
+    if not text or not os.path.lexists(path):
+        raise ValueError(f"files= names {text!r}, which does not exist in {outside.base}")
+    try:
+        relative = Path(outside.add(expanded(text)))
+    except ValueError as error:
+        raise ValueError(f"files= names {text!r}, which {error}") from None
+    if not real_path(path).is_relative_to(outside.base):
+        refuse_wide(path, outside.base)
+    return relative
 
 
 def _summary(trees: list[Tree]) -> str:

@@ -14,25 +14,25 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
-from copy import copy
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from types import FunctionType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from noria.client.files.absolute_names import UNLINKED, CurrentFolder
 from noria.client.files.alias_checks import alias_problem, parameters_of
 from noria.client.files.code_folders import WITHHELD, CodeFolders, current_folders
-from noria.client.files.errors import FileNotSent, FileNotWritten, refusal
-from noria.client.files.missing import RESPELL, MissingFileSearch
-from noria.client.files.path_values import ANY
-from noria.client.files.renaming import Renaming
-from noria.client.files.sought import FileAccesses, may_use_files
-from noria.client.files.survey import ReachableCode, is_own, survey
+from noria.client.files.delivery.differences import REMOVED
+from noria.client.files.errors import FileNotSent, FileNotWritten
+from noria.client.files.missing import RESPELL, SYSTEM, MissingFileSearch
+from noria.client.files.output import say
+from noria.client.files.outside import UNREACHED
+from noria.client.files.places import WrittenPlaces, paths_of, versions_in
+from noria.client.files.renaming import RENAMED, Renaming
+from noria.client.files.report import FileReport
+from noria.client.files.survey import is_own, survey
 from noria.client.files.unit_files import Review
-from noria.work.capture.origins import GuestModules
-from noria.work.capture.state.own_packages import mounted
 from noria.work.files.source import FolderSource
 from noria.work.results.notices import SandboxWarning
 
@@ -42,18 +42,25 @@ TIMES: Final = frozenset(
     for name in (f"get{time}", f"st_{time}", f"st_{time}_ns", f"ST_{time.upper()}")
 )
 FOLDER_MAKERS: Final = frozenset({"Path", "mkdir", "makedirs", "chdir", "path", "copytree", "extractall"})
-REMOVERS: Final = frozenset({"remove", "unlink", "rmtree", "rename", "replace", "move", "copy", "copyfile"})
 SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
 SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
 CALLS_MAX: Final = 16
 """Number of a function's units that get every check. Later ones are compared with known names only."""
-NODES_MAX: Final = 2000
-"""Code with more syntax nodes is read only for its first call."""
 WRITTEN_MAX: Final = 4096
 """Number of the latest written files whose names are kept."""
+ELSEWHERE: Final = ".noria/script"
+"""The place of a script whose own folder cannot be a part of the sandbox."""
 STAYS: Final = (
     "looks for files, and will not find {!r}, which stays on this machine: pass it as a Path argument, or "
     "name it in files="
+)
+ONLY_WRITES: Final = (
+    "looks for files, and will not find {!r}, because writes= sends no files, even of a folder that is an "
+    "argument: name it in files= too, or pass the file's own Path"
+)
+IN_SCRATCH: Final = (
+    "names {!r}, but tmp is a call's scratch space, so files written there are discarded: use another folder "
+    "for results, and tempfile for temporary files"
 )
 WRITTEN: Final = (
     "looks for or appends to {!r}, which another call wrote, but each call has a folder of its own: return "
@@ -63,41 +70,21 @@ _OUTPUTS: Final[dict[Path, None]] = {}
 """The output folders of this process. A later executor's calls may look for the files of an earlier one."""
 
 
-class _CheckedCall(NamedTuple):
-    """A call whose use of files is checked: its function, its arguments and its renamed paths."""
-
-    function: Callable[..., Any]
-    positional: Sequence[object]
-    named: Mapping[str, object]
-    renaming: Renaming
-
-    @property
-    def values(self) -> list[object]:
-        return [*self.positional, *self.named.values()]
-
-
 class Lookups:
-    """Warns if one of an executor's calls looks for a file that it does not get, once for each function.
+    """Warns if one of an executor's calls looks for a file that it does not get, once for each function."""
 
-    Native calls keep ``tmp`` and the data of their packages, and report what they look for.
-
-    Attributes
-    ----------
-    packages
-        The packages that are sent together with their data files.
-    """
-
-    def __init__(self, output: Path | None, current: CurrentFolder, *, is_native: bool) -> None:
-        self.packages: Collection[str] = ()
+    def __init__(
+        self, output: Path | None, current: CurrentFolder, places: WrittenPlaces | None, *, is_native: bool
+    ) -> None:
         self._output = output
         self._current = current
+        self._places = places
         self._is_native = is_native
         self._code_folders = CodeFolders(current_folders())
         self._checked: Counter[Hashable] = Counter()
         self._reviewed: Counter[Hashable] = Counter()
-        self._looking: set[Hashable] = set()
-        self._large: dict[Hashable, FileAccesses] = {}
-        self._warned: set[tuple[Hashable, type[Warning]]] = set()
+        self._warned: set[tuple[Hashable, object]] = set()
+        self._code_roots: dict[str, None] = {}
         self._written: dict[str, None] = {}
         self._lock = threading.Lock()
         if output is not None:
@@ -112,151 +99,133 @@ class Lookups:
         source: FolderSource | None,
         renaming: Renaming,
     ) -> Review:
-        """Warn of what is known before a call of this `kind` runs, and return the check for its end.
-
-        Raises
-        ------
-        CannotTravel
-            If the code names one of the call's files by a spelling that works only on this disk.
-        """
+        """Warn of what is known before a call of this `kind` runs, and return the check for its end."""
         name = getattr(function, "__qualname__", "the function")
-        call = _CheckedCall(function, positional, named, renaming)
         # A library's function, such as Dask's, may bring another function of the user in each call.
         is_carrier = type(function) is FunctionType and not is_own(function)
         if self._checked[kind] >= CALLS_MAX and not is_carrier:
-            return self._review_for(name, kind, call, source)
-        found = survey(function, call.values)
+            return self.review_of(name, kind, source, renaming)
+        found = survey(function, [*positional, *named.values()])
         if is_carrier and (helpers := list(filter(is_own, found.functions))):
             name = helpers[0].__qualname__
             kind = kind, *(one.__code__ for one in helpers)
         if self._checked[kind] < CALLS_MAX:
-            problems = self._warnings(call, kind, found, source)
             self._checked[kind] += 1
-            for category, text in problems.items():
-                if self._is_first(kind, category):
-                    warnings.warn(f"{name} {text}", category, stacklevel=1)
-        return self._review_for(name, kind, call, source)
+            for one in found.functions if "__file__" in found.names else ():
+                file = Path(one.__code__.co_filename).absolute()
+                self.note_code(file, str(one.__module__).count(".") + (file.name == "__init__.py"))
+            # Native calls keep ``tmp``.
+            problems = surprises(
+                found.names, () if self._is_native else [*found.texts, *found.strings], source
+            )
+            if renaming.names:
+                problems[FileNotSent] = alias_problem(
+                    found, renaming, parameters_of(function, positional, named)
+                )
+            for category, text in self._news(name, kind, problems).items():
+                warnings.warn(text, category, stacklevel=1)
+        return self.review_of(name, kind, source, renaming)
 
-    def _review_for(
-        self, name: str, kind: Hashable, call: _CheckedCall, source: FolderSource | None
-    ) -> Review:
-        # A jail reports its lookups itself, except those below an alias.
-        is_read = kind in self._looking and (not self._is_native or call.renaming.names)
-        return partial(self._review, name, kind, call if is_read else None, source)
+    def note_code(self, file: Path, depth: int = 0) -> None:
+        """Learn of code that uses ``__file__``. The sandbox gives it only the last `depth` of its folders."""
+        for root in () if self._is_native else file.parents[depth : depth + 1]:
+            if root != self._current.path:
+                self._code_roots[glob.escape(str(root))] = None
 
-    def review_of(self, kind: Hashable, source: FolderSource | None) -> Review:
-        """Return the check for the end of a call that has no function, such as a command."""
-        return partial(self._review, "the command", kind, None, source)
-
-    def _warnings(
-        self, call: _CheckedCall, kind: Hashable, found: ReachableCode, source: FolderSource | None
-    ) -> dict[type[Warning], str]:
-        sought = self._sought(call, kind, found)
-        search = MissingFileSearch(source)
-        if misspelt := MissingFileSearch(source).misspelt(sought.needed):
-            self._large.pop(kind, None)
-            raise refusal(misspelt, search.cause(misspelt), RESPELL)
-        if sought.patterns or sought.is_unsure:
-            self._looking.add(kind)
-        linked = copy(sought)
-        linked.written = set(self._as_linked(sought.written, source))
-        problems = surprises(found.names, [*found.texts, *found.strings], linked, source)
-        if self._is_native:
-            problems.pop(FileNotWritten, None)
-        patterns = self._as_linked(patterns_of(sought, [*found.strings, *found.texts]), source)
-        parameters = parameters_of(call.function, call.positional, call.named) if call.renaming.names else {}
-        if call.renaming.names and (problem := alias_problem(found, call.renaming, parameters)):
-            problems[FileNotSent] = problem
-        elif missing := search.beside(patterns, call.renaming) or search.here(patterns, [*_OUTPUTS]):
-            problems[FileNotSent] = _not_found(search, missing)
-        return problems
-
-    def _as_linked(self, patterns: Iterable[str], source: FolderSource | None) -> list[str]:
-        return self._current.as_linked(patterns, source, is_native=self._is_native)
-
-    def _sought(self, call: _CheckedCall, kind: Hashable, found: ReachableCode) -> FileAccesses:
-        if kind in self._large:
-            return self._large[kind]
-        sought = FileAccesses(lambda module: self._is_native or module.partition(".")[0] in self.packages)
-        if may_use_files(found.names):
-            sought.add_call(call.function, call.positional, call.named, found.functions)
-        # The capture moves a path inside a named package to the files that are sent with it.
-        # A jail reports itself which files of the user's packages a call has missed.
-        used = (str(function.__module__).partition(".")[0] for function in found.functions)
-        own = GuestModules(own=frozenset(used if self._is_native else self.packages))
-        sought.patterns = [path for path in sought.patterns if mounted(path, own) is path]
-        if sought.size > NODES_MAX:
-            self._large[kind] = sought
-        return sought
+    def review_of(self, name: str, kind: Hashable, source: FolderSource | None, renaming: Renaming) -> Review:
+        """Return the check for the end of a call. Its warnings begin with `name`."""
+        return partial(self._review, name, kind, source, renaming)
 
     def _review(
         self,
         name: str,
         kind: Hashable,
-        call: _CheckedCall | None,
         source: FolderSource | None,
+        renaming: Renaming,
         own: Collection[str],
-        reported: Sequence[str],
-    ) -> str:
-        """Note a call's `own` files, and return a warning if it has missed one. `call` is read again.
-
-        The files of other calls, and the values of futures, are known only now.
-        """
-        # A library may look beside the file of the code that calls it.
-        patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in reported]
-        if kind is None:
-            # A command's patterns come from its words, and not from its jail.
-            patterns = self._as_linked(patterns, source)
-        vague: list[str] = []
-        beside = ""
-        if call is not None and (kind, FileNotSent) not in self._warned:
-            found = survey(call.function, call.values)
-            sought = self._sought(call, kind, found)
-            read = patterns_of(sought, [*found.strings, *found.texts])
-            beside = MissingFileSearch(source, may_list=False).beside(read, call.renaming)
-            if not self._is_native:
-                patterns += self._as_linked(read, source)
-                vague = sought.vague
+        report: FileReport,
+    ) -> dict[type[Warning], str]:
+        """Note a call's `own` files, and return the warnings that its report deserves."""
+        problems: dict[type[Warning], str] = {}
         with self._lock:
-            is_due = (patterns or vague) and (kind, FileNotSent) not in self._warned
-            problem = self._missed(kind, patterns, vague, source, own) if is_due else ""
+            if (report.sought or report.probed) and (kind, FileNotSent) not in self._warned:
+                problems[FileNotSent] = self._missed(kind, source, renaming, own, report)
             self._written.update(dict.fromkeys(own))
             for oldest in list(islice(self._written, max(0, len(self._written) - WRITTEN_MAX))):
                 del self._written[oldest]
-        problem = STAYS.format(beside) if beside else problem
-        return f"{name} {problem}" if problem and self._is_first(kind, FileNotSent) else ""
+        # A jail reports its scratch space itself. The folders of `tempfile` begin with ``tmp``.
+        unread = () if self._is_native else report.fresh.difference(report.read)
+        if left := [path for path in unread if re.match(r"tmp/(?!tmp\w{8})", path)]:
+            problems[FileNotWritten] = IN_SCRATCH.format(f"/{min(left)[:200]}")
+        if source is not None and self._places is None and (kind, REMOVED) not in self._warned:
+            sent = (path.rstrip("/") for path in report.removed)
+            if path := next(
+                (one for one in sent if one in paths_of(source.folder) or one in versions_in(source.folder)),
+                "",
+            ):
+                self._warned.add((kind, REMOVED))
+                say(f"{path!r} stays on this machine: {REMOVED}")
+        return self._news(name, kind, problems)
 
     def _missed(
         self,
         kind: Hashable,
-        patterns: list[str],
-        vague: list[str],
         source: FolderSource | None,
+        renaming: Renaming,
         own: Collection[str],
+        report: FileReport,
     ) -> str:
         self._reviewed[kind] += 1
         search = MissingFileSearch(source, may_list=self._reviewed[kind] <= CALLS_MAX)
-        if missing := search.among([*patterns, *vague], self._written, own):
+        patterns = [f"/{one}" if one.startswith(f"{RENAMED}/") else one for one in report.inputs(list(own))]
+        # A library may look beside the file of the code that calls it.
+        patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in patterns]
+        rooted = (one for one in report.rooted if not search.is_sent(one.partition("/")[0]))
+        patterns += [f"{root}/{one}" for one in rooted for root in ("", "~")]
+        for root in list(self._code_roots):
+            patterns += [f"{root}/{one.removeprefix(ELSEWHERE)}" for one in report.sought]
+        if not report.is_observed:
+            # A command's patterns come from its words, and not from its jail.
+            patterns = [self._relative(one) if source and source.folder.entries else one for one in patterns]
+        if missing := search.beside(patterns, renaming):
+            return STAYS.format(missing)
+        if missing := search.among(patterns, self._written, own):
             return WRITTEN.format(missing)
         outputs = list(_OUTPUTS)
         for folder in outputs:
             is_near = folder == self._output or _is_below_current(folder)
-            if is_near and (missing := search.saved([*patterns, *vague], folder, own)):
+            if is_near and (missing := search.saved(patterns, folder, own)):
                 return WRITTEN.format(missing)
         missing = search.here(patterns, outputs)
-        if missing and search.is_sent(self._current.shorten(missing)):
-            return f"did not find {missing!r}, which was sent: {UNLINKED}"
-        return missing and _not_found(search, missing)
+        return missing and self._not_found(search, missing)
 
-    def _is_first(self, kind: Hashable, category: type[Warning]) -> bool:
-        is_first = (kind, category) not in self._warned
-        self._warned.add((kind, category))
-        return is_first
+    def _not_found(self, search: MissingFileSearch, path: str) -> str:
+        name = self._relative(path)
+        if search.is_sent(name):
+            return (
+                f"did not find {path!r}, which was sent: {UNREACHED if name.startswith('..') else UNLINKED}"
+            )
+        if cause := search.cause(path):
+            return f"will not find {path!r}: {cause}; {RESPELL}"
+        return (ONLY_WRITES if self._places and self._places.covers(name) else STAYS).format(path)
 
+    def _relative(self, path: str) -> str:
+        return (
+            path
+            if not path.startswith("/") or SYSTEM.match(path)
+            else posixpath.relpath(path, self._current.path)
+        )
 
-def _not_found(search: MissingFileSearch, path: str) -> str:
-    cause = search.cause(path)
-    return f"will not find {path!r}: {cause}; {RESPELL}" if cause else STAYS.format(path)
+    def _news(
+        self, name: str, kind: Hashable, problems: Mapping[type[Warning], str]
+    ) -> dict[type[Warning], str]:
+        new = {
+            one: f"{name} {text}"
+            for one, text in problems.items()
+            if text and (kind, one) not in self._warned
+        }
+        self._warned.update((kind, category) for category in new)
+        return new
 
 
 def _is_below_current(folder: Path) -> bool:
@@ -265,21 +234,8 @@ def _is_below_current(folder: Path) -> bool:
     return False
 
 
-def patterns_of(sought: FileAccesses, texts: Iterable[str]) -> list[str]:
-    """Return the patterns that code looks for. Any of the `texts` may be a path that it was unsure of."""
-    if not sought.is_unsure:
-        return sought.patterns
-    written = sought.only_written
-    unexplained = (one for one in texts if posixpath.normpath(one) not in written)
-    # A bare pattern usually belongs to another folder than the current one.
-    guesses = (one if "/" in one and not one.startswith("*") else glob.escape(one) for one in unexplained)
-    return [*sought.patterns, *guesses]
-
-
-def surprises(
-    names: Set[str], texts: Iterable[str], sought: FileAccesses, source: FolderSource | None
-) -> dict[type[Warning], str]:
-    """Say what silently differs for code with these names, strings and paths, given its folder."""
+def surprises(names: Set[str], texts: Iterable[str], source: FolderSource | None) -> dict[type[Warning], str]:
+    """Say what silently differs for code with these names and strings, given its folder."""
     found: dict[type[Warning], str] = {}
     if (used := TIMES & names) and source and any(entry.path[-1] != "/" for entry in source.folder.entries):
         found[SandboxWarning] = (
@@ -288,11 +244,6 @@ def surprises(
         )
     # A bare `tmp` is more often the name of a column or a variable.
     pattern = SCRATCH_PATH if FOLDER_MAKERS.isdisjoint(names) else SCRATCH_NAME
-    unread = sought.written - sought.read if REMOVERS.isdisjoint(names) else ()
-    left = sorted(path.replace(ANY, "*") for path in unread if path.startswith("/tmp/"))
-    if path := next(filter(pattern.match, texts), left[0] if left else ""):
-        found[FileNotWritten] = (
-            f"names {path[:200]!r}, but tmp is a call's scratch space, so files written there are discarded: "
-            "use another folder for results, and tempfile for temporary files"
-        )
+    if path := next(filter(pattern.match, texts), ""):
+        found[FileNotWritten] = IN_SCRATCH.format(path[:200])
     return found

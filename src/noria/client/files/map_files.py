@@ -49,20 +49,11 @@ class MapFiles:
         self._files = files
         self._function = function
         self._kind = kind
-        self._snapshot = snapshot = files.snapshot()
         self._own: dict[int, _CallFiles | Exception] = {}
         """By position: the calls that have files or renamed paths of their own, and no unit yet."""
-        if not isinstance(calls, list):
-            self._calls: Iterator[Arguments] = self._attach_lazily(calls)
-            return
-        trees = list(snapshot.shared.values())
-        for index, call in enumerate(calls) if paths_in(calls) else ():
-            calls[index], _, mounts, renaming = files.attach(snapshot, call, {})
-            if mounts or renaming.names:
-                self._own[index] = _CallFiles(snapshot, mounts, renaming)
-                trees += mounts.values()
-        files.read(trees)
-        self._calls = iter(calls)
+        with files.steady:
+            self._snapshot = files.snapshot()
+            self._calls = self._attach_all(calls) if isinstance(calls, list) else self._attach_lazily(calls)
 
     def groups(self, size: Callable[[], int]) -> Iterator[Group]:
         """Yield the calls in groups of at most `size`."""
@@ -105,6 +96,16 @@ class MapFiles:
     def _has_folder(self) -> bool:
         return self._files.has_folder(self._kind)
 
+    def _attach_all(self, calls: list[Arguments]) -> Iterator[Arguments]:
+        trees = list(self._snapshot.shared.values())
+        for index, call in enumerate(calls) if paths_in(calls) else ():
+            calls[index], _, mounts, renaming = self._files.attach(self._snapshot, call, {})
+            if mounts or renaming.names:
+                self._own[index] = _CallFiles(self._snapshot, mounts, renaming)
+                trees += mounts.values()
+        self._files.read(trees)
+        return iter(calls)
+
     def _attach_lazily(self, calls: Iterator[Arguments]) -> Iterator[Arguments]:
         for index, call in enumerate(calls):
             is_plain = SCALARS.issuperset(map(type, call)) or not paths_in(call)
@@ -113,9 +114,10 @@ class MapFiles:
 
     def _attach_now(self, index: int, call: Arguments) -> Arguments:
         try:
-            snapshot = self._files.snapshot()
-            call, _, mounts, renaming = self._files.attach(snapshot, call, {})
-            self._files.read([*snapshot.shared.values(), *mounts.values()])
+            with self._files.steady:
+                snapshot = self._files.snapshot()
+                call, _, mounts, renaming = self._files.attach(snapshot, call, {})
+                self._files.read([*snapshot.shared.values(), *mounts.values()])
             if mounts or snapshot.shared or snapshot.folders or renaming.names:
                 self._own[index] = _CallFiles(snapshot, mounts, renaming)
         except (ValueError, FileChanged) as error:

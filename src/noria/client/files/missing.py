@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from fnmatch import fnmatchcase
 from functools import cached_property
@@ -14,6 +14,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from noria.client.files.output import expanded
+from noria.client.files.outside import script_name
 from noria.client.files.renaming import Renaming
 from noria.client.files.spellings import DiskSpellings, contrast, folded
 from noria.work.files.source import FolderSource
@@ -38,10 +39,19 @@ class MissingFileSearch:
     """One search for files that match a call's patterns, but that are not in its folder.
 
     A miner may have chosen the patterns, so the search has a fixed allowance of work. Unless `may_list`, it
-    lists no folder of the disk.
+    lists no folder of the disk. Relative patterns begin at `base`, and enter only the paths `within`.
     """
 
-    def __init__(self, source: FolderSource | None, *, may_list: bool = True) -> None:
+    def __init__(
+        self,
+        source: FolderSource | None,
+        *,
+        may_list: bool = True,
+        base: Path = Path(),
+        within: Callable[[str], bool] = bool,
+    ) -> None:
+        self._base = base
+        self._within = within
         self._source = source
         self._entries_left = ENTRIES_MAX if may_list else 0
         self._steps_left = STEPS_MAX
@@ -50,6 +60,15 @@ class MissingFileSearch:
     def here(self, patterns: Iterable[str], skipped: Collection[Path] = ()) -> str:
         """Return a missing file or folder of this machine. No wildcard matches the `skipped` folders."""
         return next(self._unsent(patterns, skipped), "")
+
+    def matches(self, pattern: str) -> Iterator[str]:
+        """Yield all that `here` could return for a pattern."""
+        return self._unsent([pattern], ())
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the search may have overlooked a file, because it has read its allowance of names."""
+        return self._entries_left <= 0
 
     def beside(self, patterns: Iterable[str], renaming: Renaming) -> str:
         """Act like `here` for the patterns that begin with an alias, such as those of a path's neighbours."""
@@ -63,11 +82,6 @@ class MissingFileSearch:
                 if name.lstrip("/") not in self._sent:
                     return path
         return ""
-
-    def misspelt(self, patterns: Iterable[str]) -> str:
-        """Return a file that the call gets, but seeks by a spelling that works only on this disk."""
-        paths = self._unsent(patterns, ()) if self._source else ()
-        return next((path for path in paths if self.cause(path) and os.path.isfile(path)), "")  # noqa: PTH113
 
     def is_sent(self, path: str) -> bool:
         """Return whether the call gets a file or folder under this relative name."""
@@ -127,7 +141,7 @@ class MissingFileSearch:
         sent: set[str] = set()
         # A manifest's paths are normal. `pathlib` would take longer than hashing a small file does.
         for entry in self._source.folder.entries if self._source else ():
-            path = entry.path.removesuffix("/")
+            path = script_name(entry.path).removesuffix("/")
             while path not in sent:
                 sent.add(path)
                 path = path.rpartition("/")[0] or "."
@@ -147,6 +161,8 @@ class MissingFileSearch:
             yield from self._matches(folder, rest, skipped)
             rest = list(parts)
         for name in self._names(folder, first, skipped):
+            if not self._within(folder + name):
+                continue
             if not rest:
                 yield folder + name
             elif first != "**" or folder.count("/") < PARTS_MAX:
@@ -155,8 +171,8 @@ class MissingFileSearch:
     def _names(self, folder: str, part: str, skipped: Collection[Path]) -> list[str]:
         with suppress(OSError, ValueError):
             if not WILD.search(part):
-                return [part] if os.path.lexists(folder + part) else []
-            with os.scandir(folder or ".") as entries:
+                return [part] if os.path.lexists(self._base / folder / part) else []
+            with os.scandir(self._base / folder) as entries:
                 names = [entry.name for entry in islice(entries, self._entries_left)]
             self._entries_left -= len(names)
             hidden = {one.name for one in skipped if one.parent == Path(folder).absolute()}

@@ -21,6 +21,7 @@ from itertools import filterfalse
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from noria.client.files.outside import OutsideNames
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, OUTER, RENAMED, Renaming
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import real_path
@@ -43,6 +44,8 @@ class PathNames:
     ----------
     base
         The current folder when the executor was created. `os.chdir` does not move it.
+    outside
+        The names of the options' paths. A path that is spelled like one of them keeps its name.
     is_written
         Says whether ``writes=`` covers a relative path.
     """
@@ -52,6 +55,7 @@ class PathNames:
         # A program whose current folder was deleted can still make calls without files.
         with suppress(FileNotFoundError):
             self.base = Path.cwd()
+        self.outside = OutsideNames(self.base, is_native=is_native)
         self.is_written: Callable[[str], bool] = lambda _name: False
         self._is_native = is_native
         self._lock = threading.Lock()
@@ -83,13 +87,15 @@ class PathNames:
             top = next(each for each in (whole, *whole.parents) if current.is_relative_to(resolve(each)))
             return _Location(resolve(top), whole.relative_to(top))
 
-        locations = {path: locate(path) for path in existing if path not in kept}
+        locations = {
+            path: locate(path) for path in existing if path not in kept and not self.outside.keeps(path)
+        }
         sent = {root / rest for root, rest in locations.values()}
         outputs: set[Path] = set()
-        for path in filterfalse(is_plain, missing):
+        for path in filterfalse(self.outside.keeps, filterfalse(is_plain, missing)):
             with suppress(ValueError):  # It has a NUL.
                 root, rest = locate(path)
-                if not sent.isdisjoint((root / rest).parents):
+                if self.outside.sent_as(root / rest) or not sent.isdisjoint((root / rest).parents):
                     locations[path] = _Location(root, rest)
                 elif path.is_absolute() and self._is_private(root):
                     locations[path] = _Location(root, rest)
@@ -100,6 +106,9 @@ class PathNames:
             alias = aliases[root]
             if self._is_native and alias == CURRENT and (path in outputs or self.is_written(str(rest))):
                 alias = JAIL_FOLDER
+            if level := self.outside.sent_as(root / rest).partition("/")[0]:
+                # The path joins its neighbours, so that the call can reach them from it.
+                alias = Path(JAIL_FOLDER if self._is_native else "/", level)
             renaming.add(path, alias, root, rest)
         return renaming
 

@@ -239,6 +239,12 @@ class OutputFolder:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), names[-1])
 
 
+def say(line: str) -> None:
+    """Print a line on standard error."""
+    with suppress(OSError, ValueError):
+        print(f"noria: {line}", file=sys.stderr)
+
+
 def guarded_folders() -> dict[Path, str]:
     """Return the folders in which a returned file could be run as code, and those above, with the reason."""
     named: list[tuple[str | Path, str]] = [(folder, "a part of sys.path") for folder in sys.path]
@@ -278,7 +284,9 @@ def warn_of_unsafe_names(files: Mapping[str, Content], folder: Path) -> None:
             "to a Path argument under an alias: pass a relative path below the current folder",
             FileNotWritten,
         )
-    if hidden := hidden - moved:
+    if outside := {name for name in hidden if name.startswith("../")}:
+        warn_of_job(f"files such as {min(outside)!r} are discarded: name them in writes=", FileNotWritten)
+    if hidden := hidden - moved - outside:
         warn_of_job(
             f"hidden files such as {min(hidden)!r} are not written to {folder}: let the call write to "
             "a relative name without a leading dot",

@@ -2,49 +2,41 @@
 
 from __future__ import annotations
 
-import fnmatch
+import errno
 import json
 import os
-import shutil
-import stat
-import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import lru_cache, partial
+from dataclasses import replace
+from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from typing import Final, TypeAlias, TypeVar
 
+from noria.client.files.hashing import COARSE_TICK_NS
 from noria.client.files.output import (
     DIRECTORY,
     Content,
-    DiskRoom,
     OutputFolder,
-    Streamed,
     expanded,
     guarded_folders,
-    has_content,
     saved_names,
-    staged,
-    streamed,
-    warn_of_unsafe_names,
 )
-from noria.client.files.renaming import RENAMED
+from noria.client.files.outside import OutsideNames, script_name, without_levels
+from noria.client.files.renaming import RENAMED, unaliased
 from noria.client.files.snapshot import RESERVED, steps_of
-from noria.client.files.spellings import DiskSpellings, real_path, relative_name
+from noria.client.files.spellings import real_path, relative_name
 from noria.primitives.errors import InvalidOption
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.paths import RESERVED_NAMES
-from noria.work.files.source import FolderSource
-from noria.work.functions import MalformedResult
+from noria.work.files.source import FolderSource, version_digest
+from noria.work.lookup_guest import sent_name
 
 T = TypeVar("T")
 Deliver: TypeAlias = Callable[[Mapping[str, Content], bytes], object]
 """Gets a call's files and its unit's id."""
 
-REPLACED: Final = ".noria-replaced"
-"""Keeps the last replaced version of each file. It is hidden, so no call gets it or can write to it."""
 WRITABLE: Final = f"{RENAMED}/writable"
 """Has an empty folder for each place whose sent files a jail must copy, so that the call can change them."""
 CREATED: Final = f"{RENAMED}/created"
@@ -53,21 +45,21 @@ SUBFOLDERS_MAX: Final = 4096
 """The most subfolders that a call gets. They take a quarter of a manifest's entries."""
 ADVISED_MAX: Final = 8
 """Number of places that fit in the line of a message."""
-ABANDONED_SECONDS: Final = 3600
-"""A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
 AS_FOLDER: Final = "{!r} does not exist, so the calls get it as a folder; if it is a file, create it"
 AS_FILE: Final = "{!r} does not exist, so the calls must create it; if it is a folder, end its name with /"
 
 
 class WrittenPlaces:
-    """The files and folders below `base` that one executor's calls may create and replace. Thread-safe.
+    """The files and folders that one executor's calls may create and replace. `PlaceWriter` does that.
 
     Attributes
     ----------
     names
-        The places, relative to `base`.
+        The places, relative to the current folder `base`. Their links are resolved once, at the start.
     spelled
-        The same, with the final slashes that the user has written.
+        The same, as the user has written them.
+    is_of_command
+        Whether messages must spell the options as the command line does.
     assumed
         What the user must know of each missing place that may be a file or a folder. A folder must exist
         before the call starts, so nothing that the call does can settle this.
@@ -79,19 +71,15 @@ class WrittenPlaces:
     """
 
     def __init__(
-        self, writes: Iterable[str | os.PathLike[str]], base: Path, room: DiskRoom, *, is_native: bool
+        self, writes: Iterable[str | os.PathLike[str]], outside: OutsideNames, *, is_native: bool
     ) -> None:
         if isinstance(writes, str | bytes | os.PathLike) or not isinstance(writes, Iterable):
             raise TypeError(f'writes must be a list of paths, such as ["plots"], not {writes!r:.80}')
-        self.base = base
-        self.room = room
-        self._lock = threading.Lock()
-        self._spellings = DiskSpellings()
-        self._writers: dict[Path, object] = {}
-        """The call that has written each file, by the disk's spelling."""
+        self.base = base = outside.base
+        self.is_of_command = False
         guarded = guarded_folders()
         texts = [os.fsdecode(place) for place in writes]
-        given = {_checked(text, base, guarded, is_native=is_native): text for text in texts}
+        given = {_checked(text, outside, guarded, is_native=is_native): text for text in texts}
         self.names = given.keys()
         marked = {name for name, text in given.items() if text.endswith("/")}
         unknown = [name for name in given if name not in marked and not (base / name).exists()]
@@ -99,16 +87,67 @@ class WrittenPlaces:
         self.assumed = {
             name: (AS_FOLDER if name in self._new_folders else AS_FILE).format(name) for name in unknown
         }
-        self.spelled = [f"{name}/" if name in marked else name for name in given]
-        self._swept: set[tuple[str, ...]] = set()
+        self.spelled = list(given.values())
+        self._roots = {name: _root_of(real_path(base / name), base) for name in given}
+        self._steps = {step for name in given for step in steps_of(name)}
+        self._listings: dict[str, tuple[int, list[str]]] = {}
 
     def covers(self, name: str) -> bool:
         """Return whether a normal, relative path is one of the places or lies in one."""
         return not self.names.isdisjoint(steps_of(name))
 
+    def leads_to(self, name: str) -> bool:
+        """Return whether a normal, relative path is covered, or holds a place."""
+        return name in self._steps or self.covers(name)
+
+    def saved(self, names: Iterable[str]) -> dict[str, str]:
+        """Return the name on the disk of each of these files that lies in a place and is not hidden."""
+        found = {}
+        for name in names:
+            for below, saved in saved_names([without_levels(name)]).items():
+                found[name] = name.removesuffix(below) + saved
+        return {name: saved for name, saved in found.items() if self.covers(saved)}
+
+    def locate(self, name: str) -> tuple[Path, list[str]]:
+        """Return a real folder above a covered path, and the names from there, which must not be links."""
+        place = next(step for step in reversed(steps_of(name)) if step in self._roots)
+        root, parts = self._roots[place]
+        return root, [*parts, *name.removeprefix(place).split("/")[1:]]
+
+    def path(self, name: str) -> Path:
+        """Return where a covered path lies."""
+        root, parts = self.locate(name)
+        return root.joinpath(*parts)
+
+    def link_in(self, name: str) -> str:
+        """Return the first link on the way to a covered path that the user has not named, or nothing."""
+        root, parts = self.locate(name)
+        return next((step for step in steps_of("/".join(parts)) if os.path.islink(root / step)), "")  # noqa: PTH114
+
+    @contextmanager
+    def parent_of(self, name: str) -> Iterator[int]:
+        """Create and open the folder of a covered path step by step, so that no link can slip in."""
+        root, parts = self.locate(name)
+        if not parts:
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), name)
+        folder = os.open(root, DIRECTORY | os.O_NOFOLLOW)
+        try:
+            for part in parts[:-1]:
+                with suppress(FileExistsError):
+                    os.mkdir(part, dir_fd=folder)
+                outer = folder
+                folder = os.open(part, DIRECTORY | os.O_NOFOLLOW, dir_fd=outer)
+                os.close(outer)
+            yield folder
+        finally:
+            os.close(folder)
+
     def is_named_folder(self, path: Path) -> bool:
         """Return whether a path is one of the places, and a folder."""
-        return os.path.isdir(path) and relative_name(path, self.base) in self.names  # noqa: PTH112
+        return (
+            os.path.isdir(path)  # noqa: PTH112
+            and (relative_name(path, self.base) or os.path.relpath(path, self.base)) in self.names
+        )
 
     def split(self, files: Mapping[str, T]) -> tuple[dict[str, T], dict[str, T]]:
         """Return the files in the places, and the others."""
@@ -126,136 +165,59 @@ class WrittenPlaces:
         """Return the folders below `WRITABLE` for a native call with these files."""
         sent = paths_of(source.folder)
         outermost = (name for name in sent & self.names if not self.covers(name.rpartition("/")[0]))
-        return {f"{WRITABLE}/{name}" for name in outermost}
-
-    def receiver(self, elsewhere: Deliver) -> Deliver:
-        """Return what writes the files of one call, and passes those outside the places on."""
-        call = object()
-
-        def deliver(files: Mapping[str, Content], unit: bytes) -> None:
-            inside, outside = self.split(files)
-            self.write(inside, call)
-            if outside:
-                elsewhere(outside, unit)
-
-        return deliver
-
-    def write(self, files: Mapping[str, Content], call: object) -> None:
-        """Write those of a call's files that lie in the places. Their paths must come from a manifest.
-
-        Raises
-        ------
-        MalformedResult
-            If a path crosses a link. Nothing is written then.
-        FileExistsError
-            If another call has written one of the files. That one stays, and the others are written.
-        OSError
-            If the disk stays full, or fails otherwise.
-        """
-        wanted = {name: saved for name, saved in saved_names(files).items() if self.covers(saved)}
-        clashes = []
-        with self._lock:
-            for name in wanted.values():
-                if link := _link_in(self.base, name):
-                    raise MalformedResult(
-                        f"the returned file {name!r} would cross the link {link!r}, so no file of this call "
-                        "is written; remove the link"
-                    )
-            for name, saved in wanted.items():
-                # Equal contents clash too, because both calls may have appended the same row.
-                if self._writers.get(self._on_disk(saved), (call, name)) != (call, name):
-                    clashes.append(saved)
-                    continue
-                self.room.retry(partial(self._replace, saved, streamed(files[name])), saved, self.base)
-                self._writers[self._on_disk(saved)] = call, name
-        if clashes:
-            more = f" and {len(clashes) - 1:,} more files" if len(clashes) > 1 else ""
-            raise FileExistsError(
-                f"two calls wrote {clashes[0]!r}{more}, and only the first one's version is saved, because "
-                "each call has its own copy: give each call its own file names, or return the data and write "
-                "it in the script. To replace the files of earlier calls, open a new executor or pool"
-            )
-        warn_of_unsafe_names(files, self.base)
-
-    def keep(self, names: Iterable[str]) -> bool:
-        """Reserve a reused call's files. Return False if one is missing, or another call has written it."""
-        with self._lock:
-            paths = [self._on_disk(saved) for saved in saved_names(names).values()]
-            is_intact = all(path.is_file() and path not in self._writers for path in paths)
-            if is_intact:
-                self._writers.update(dict.fromkeys(paths))
-        return is_intact
-
-    def _on_disk(self, name: str) -> Path:
-        path = self.base
-        for part in name.split("/"):
-            path /= self._spellings.listed(path, part)
-        return path
+        return {f"{WRITABLE}/{sent_name(name)}" for name in outermost}
 
     def _subfolders(self, tops: Iterable[str]) -> Iterator[str]:
         """Yield the visible folders below these, the upper ones first."""
         pending = list(tops)
         for folder in pending:
-            found = []
             with suppress(OSError):
-                status = (self.base / folder).lstat()
-                # A folder with two links has no subfolder. Listing it would slow each call by all results.
-                if stat.S_ISDIR(status.st_mode) and status.st_nlink != 2:
-                    with os.scandir(self.base / folder) as entries:
-                        found = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
-            for name in sorted(found):
-                if name.isprintable() and not name.startswith("."):
+                for name in self._folders_in(folder):
                     pending.append(f"{folder}/{name}")
                     yield pending[-1]
 
-    def _replace(self, name: str, data: Streamed) -> None:
-        *parents, last = name.split("/")
-        with _opened(self.base, parents) as folder:
-            if tuple(parents) not in self._swept:
-                self._swept.add(tuple(parents))
-                _remove_abandoned(folder)
-            if has_content(folder, last, data):
-                return
-            with staged(folder, data) as finished:
-                with suppress(FileNotFoundError):
-                    mode = os.lstat(last, dir_fd=folder).st_mode
-                    if stat.S_ISREG(mode):
-                        # A private file stays private, but a miner's bytes never become a program.
-                        os.chmod(finished, mode & 0o666, dir_fd=folder)
-                        self._back_up(folder, parents, last)
-                os.rename(finished, last, src_dir_fd=folder, dst_dir_fd=folder)
-
-    def _back_up(self, folder: int, parents: list[str], name: str) -> None:
-        """Keep a file below `REPLACED`. It also stays in its place, so that a reader never misses it."""
-        with _opened(self.base, [REPLACED, *parents], mode=0o700) as kept:
-            with suppress(FileNotFoundError):
-                os.unlink(name, dir_fd=kept)
-            try:
-                os.link(name, name, src_dir_fd=folder, dst_dir_fd=kept, follow_symlinks=False)
-            except OSError:
-                # The disk has no hard links, or the place lies on another one.
-                path = Path(*parents, name)
-                shutil.copyfile(self.base / path, self.base / REPLACED / path, follow_symlinks=False)
+    def _folders_in(self, folder: str) -> list[str]:
+        """List a folder only if it may have other subfolders now. A folder of results may be large."""
+        path = self.path(folder)
+        status = path.lstat()
+        if folder in self._listings:
+            changed_ns, names = self._listings[folder]
+            # Two links mean no subfolder only on a disk that counts them. An SMB share gives each folder two.
+            parent = path.parent.stat()
+            is_leaf = status.st_nlink == 2 < parent.st_nlink and status.st_dev == parent.st_dev
+            if changed_ns == status.st_ctime_ns or (is_leaf and not names):
+                return names
+        with os.scandir(path) as entries:
+            found = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
+        names = sorted(name for name in found if name.isprintable() and not name.startswith("."))
+        is_settled = time.time_ns() - status.st_ctime_ns > COARSE_TICK_NS
+        self._listings[folder] = status.st_ctime_ns if is_settled else -1, names
+        return names
 
 
 def saved_paths(
     names: Iterable[str], output: OutputFolder | None, places: WrittenPlaces | None
 ) -> dict[str, Path]:
     """Return where a call's files lie on this machine, by the names that the call gave them."""
-    paths = {}
-    for name, saved in saved_names(names).items():
-        if places is not None and places.covers(name):
-            paths[name] = places.base / saved
-        elif output is not None:
-            paths[name] = output.path / saved
-    return paths
+    placed, others = places.split(dict.fromkeys(names)) if places else ({}, dict.fromkeys(names))
+    paths = {name: places.path(saved) for name, saved in places.saved(placed).items()} if places else {}
+    return paths | (
+        {name: output.path / saved for name, saved in saved_names(others).items()} if output else {}
+    )
 
 
 def places_for(files: Iterable[str]) -> list[str]:
     """Return the top-level names that ``writes`` needs for these files, as far as it takes them."""
-    slashes = dict(name.partition("/")[:2] for name in files)
-    tops = (name for name, saved in saved_names(slashes.keys() - RESERVED).items() if name == saved)
-    return sorted(name + slashes[name] if Path(name).suffix else name for name in tops)
+    needed = set()
+    for file in files:
+        below = without_levels(file)
+        top, slash, _ = below.partition("/")
+        if top in RESERVED or saved_names([top]).get(top) != top:
+            continue
+        # Outside the current folder, the top-level name may be a whole disk.
+        name = top if below == file else file.rpartition("/")[0] if slash else file
+        needed.add(name + slash if Path(name).suffix else name)
+    return sorted(needed)
 
 
 def writes_option(needed: Collection[str], places: WrittenPlaces | None) -> str:
@@ -268,13 +230,24 @@ def writes_option(needed: Collection[str], places: WrittenPlaces | None) -> str:
 
 def with_folders(source: FolderSource, folders: frozenset[str]) -> FolderSource:
     """Add empty folders to a call's files, or raise `InvalidFolder`."""
-    return FolderSource(_with_folders(source.folder, folders), source.places, source.owners)
+    return replace(source, folder=_with_folders(source.folder, folders))
 
 
 @lru_cache(4)
 def paths_of(folder: Folder) -> frozenset[str]:
-    """Return the paths of all files and folders in a manifest."""
-    return frozenset(step for entry in folder.entries for step in steps_of(entry.path))
+    """Return the relative paths of all files and folders in a manifest."""
+    return frozenset(script_name(step) for entry in folder.entries for step in steps_of(entry.path))
+
+
+@lru_cache(4)
+def versions_in(folder: Folder) -> Mapping[str, str]:
+    """Return the `version_digest` of each file in a manifest, by its `name_of`."""
+    return {name_of(entry): version_digest(entry.chunks) for entry in folder.entries if entry.path[-1] != "/"}
+
+
+def name_of(entry: Entry) -> str:
+    """Return the path from the current folder to the file that a manifest's entry stands for."""
+    return script_name(unaliased(entry.path))
 
 
 @lru_cache(4)
@@ -282,44 +255,38 @@ def _with_folders(folder: Folder, names: frozenset[str]) -> Folder:
     reserved = {name for name in names if name.partition("/")[0] in RESERVED_NAMES}
     names = (names - reserved) | {f"{CREATED}/{name}" for name in reserved}
     # A manifest lists only the leaves of its tree.
-    new = names - paths_of(folder)
+    new = {sent_name(name) for name in names if script_name(name) not in paths_of(folder)}
     inner = {step for name in new for step in steps_of(name)[:-1]}
     entries = [entry for entry in folder.entries if not (entry.path[-1] == "/" and entry.path[:-1] in inner)]
     entries += [Entry(f"{name}/", 0, ()) for name in new - inner]
     return Folder(entries, bytes_max=folder.size)
 
 
-def _remove_abandoned(folder: int) -> None:
-    """Remove the beginnings of files that killed runs have left in an open folder."""
-    for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):
-        with suppress(OSError):
-            if time.time() - os.lstat(name, dir_fd=folder).st_mtime > ABANDONED_SECONDS:
-                os.unlink(name, dir_fd=folder)
-
-
 def _quoted(name: str) -> str:
     return json.dumps(name, ensure_ascii=not name.isprintable())
 
 
-def _checked(text: str, base: Path, guarded: Mapping[Path, str], *, is_native: bool) -> str:
+def _checked(text: str, outside: OutsideNames, guarded: Mapping[Path, str], *, is_native: bool) -> str:
     """Return a place relative to the current folder, or raise `InvalidOption`."""
     if not text.isprintable() or "*" in text:
         raise InvalidOption("writes", f"takes plain names, not {text!r:.80}: name the folder, or each file")
-    name = relative_name(expanded(text), base)
-    if name is None:
-        problem = f"is outside the current folder {base}: start the program in a folder above it"
-    elif link := _link_in(base, name):
-        problem = f"leads through the link {link!r}: name a real folder"
-    elif what := guarded.get(real_path(base / name)):
+    try:
+        name = outside.add(expanded(text))
+    except ValueError as error:
+        raise InvalidOption("writes", f"names {text!r}, which {error}") from None
+    real = real_path(outside.base / name)
+    # The rules hold for a link's target too.
+    forms = [without_levels(form) for form in (name, os.path.relpath(real, outside.base))]
+    if what := guarded.get(real):
         problem = (
             f"is or holds {what}, where a returned file could be run as code: name each file, or a folder "
             'of its own, such as "plots"'
         )
-    elif saved_names([name]).get(name) != name:
+    elif any(saved_names(forms).get(form) != form for form in forms):
         problem = "is hidden or could be run as code: choose another name"
     elif name.partition("/")[0] in RESERVED and not is_native:
         problem = "begins with a name that the sandbox uses: choose another name, or use a native executor"
-    elif not _is_writable(base / name):
+    elif not _is_writable(real):
         problem = "does not lie in a writable folder: choose another place"
     else:
         return name
@@ -331,22 +298,8 @@ def _is_writable(path: Path) -> bool:
     return folder.is_dir() and os.access(folder, os.W_OK | os.X_OK)
 
 
-def _link_in(base: Path, name: str) -> str:
-    """Return the first link on a relative path, or nothing."""
-    return next((step for step in steps_of(name) if os.path.islink(base / step)), "")  # noqa: PTH114
-
-
-@contextmanager
-def _opened(base: Path, parts: Iterable[str], mode: int = 0o777) -> Iterator[int]:
-    """Create and open a folder step by step, so that no link can slip in."""
-    folder = os.open(base, DIRECTORY)
-    try:
-        for part in parts:
-            with suppress(FileExistsError):
-                os.mkdir(part, mode, dir_fd=folder)
-            outer = folder
-            folder = os.open(part, DIRECTORY | os.O_NOFOLLOW, dir_fd=outer)
-            os.close(outer)
-        yield folder
-    finally:
-        os.close(folder)
+def _root_of(real: Path, base: Path) -> tuple[Path, tuple[str, ...]]:
+    """Split a place into a folder that can be opened, and the rest. A shared disk's top may be unreadable."""
+    nearest = (folder for folder in (real.parent, real, *real.parents) if os.access(f"{folder}/", os.R_OK))
+    root = base if real.is_relative_to(base) else next(nearest)
+    return root, real.relative_to(root).parts

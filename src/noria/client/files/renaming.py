@@ -136,8 +136,12 @@ UNCHANGED: Final = Renaming()
 """The renaming of a call whose paths all keep their names."""
 
 
+def unaliased(name: str) -> str:
+    """Return the relative name of a path in a manifest that may lie below `CURRENT`."""
+    return name.removeprefix(f"{RENAMED}/{CURRENT.name}/")
+
+
 def without_alias(files: dict[str, bytes]) -> dict[str, bytes]:
     """Name the files that a call wrote below `CURRENT` by their relative paths, unless it wrote those too."""
-    alias = f"{CURRENT}/".lstrip("/")
-    relative = {name: name.removeprefix(alias) for name in files}
+    relative = {name: unaliased(name) for name in files}
     return {name if relative[name] in files else relative[name]: data for name, data in files.items()}

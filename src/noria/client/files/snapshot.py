@@ -12,6 +12,7 @@ from typing import Final, TypeAlias
 
 from noria.client.files.errors import refusal
 from noria.client.files.hashing import hash_file, known_chunks
+from noria.client.files.outside import LEVEL, OutsideNames
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, Renaming
 from noria.client.files.spellings import DiskSpellings, contrast, folded, real_path
 from noria.client.files.trees import LocalFile, Tree, check_size, scan
@@ -19,6 +20,7 @@ from noria.work.files.manifest import CHUNK_BYTES, FILES_MAX, Entry, Folder, Inv
 from noria.work.files.paths import RESERVED_NAMES
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
+from noria.work.lookup_guest import sent_name
 from noria.work.units.ids import BlobId
 
 RESERVED: Final = (*RESERVED_NAMES, "usr")
@@ -35,7 +37,7 @@ OnReading: TypeAlias = Callable[[int, int], None]
 class Snapshot:
     """The listing of the user's files for one ``submit`` or ``map``, from which its calls get folders.
 
-    Each path is listed only once. `names` are those of ``files=``, relative to the resolved folder `base`.
+    Each path is listed only once. `names` are those of ``files=``, as `outside` has named them.
     `folders` are those of ``writes=``.
 
     Raises
@@ -45,14 +47,22 @@ class Snapshot:
     """
 
     def __init__(
-        self, names: Sequence[Path], base: Path, bytes_max: int, folders: frozenset[str] = frozenset()
+        self,
+        names: Sequence[Path],
+        outside: OutsideNames,
+        bytes_max: int,
+        folders: frozenset[str] = frozenset(),
     ) -> None:
         self.folders = folders
         self._trees: dict[Path, Tree] = {}
-        self._base = base
+        self._outside = outside
+        self._base = base = outside.base
         self._bytes_max = bytes_max
         self._spellings = DiskSpellings()
-        self.shared: Mounts = {"/".join(name.parts): scan(name, base, bytes_max) for name in names}
+        self.shared: Mounts = {
+            sent_name("/".join(name.parts)): scan(name, base, bytes_max, named=outside.named)
+            for name in names
+        }
         self._shared_files = _files_of(self.shared)
         self._shared_size = sum(file.size for file in self._shared_files.values())
         self.shared_tops = {name.partition("/")[0] for name in self._shared_files}
@@ -70,15 +80,15 @@ class Snapshot:
             if (given := current / path) not in self._trees:
                 if not os.path.lexists(given) or str(path) == os.devnull:
                     continue
-                _refuse_wide(path, current)
-                self._trees[given] = scan(path, current, self._bytes_max)
+                refuse_wide(path, current)
+                self._trees[given] = scan(path, current, self._bytes_max, named=self._outside.named)
             trees[path] = self._trees[given]
         return trees
 
     def mount(self, trees: Mapping[Path, Tree], renaming: Renaming) -> Mounts:
         """Return a call's `existing` trees by their places in its folder."""
         current = Path.cwd()
-        named = {str(renaming.names.get(path, path)): tree for path, tree in trees.items()}
+        named = {self._name_of(path, renaming): tree for path, tree in trees.items()}
         mounts = {name.removeprefix(f"{JAIL_FOLDER}/").lstrip("/"): tree for name, tree in named.items()}
         own = self._own_files(mounts)
         if own and len(mounts) + len(self.shared) > 1:
@@ -88,17 +98,30 @@ class Snapshot:
         what = next(reversed(mounts.values())).path if own else ""
         check_size(what, len(self._shared_files) + len(own), size, self._bytes_max)
         if any(name.is_relative_to(CURRENT) for path, name in renaming.names.items() if path in trees):
-            kept = {str(path): tree for path, tree in trees.items() if path not in renaming.names}
+            kept = {
+                self._name_of(path, renaming): tree
+                for path, tree in trees.items()
+                if path not in renaming.names
+            }
             neighbours = {**self.shared, **(kept if current == self._base else {})}
             return self._with_aliases(mounts, neighbours)
         return mounts
+
+    def _name_of(self, path: Path, renaming: Renaming) -> str:
+        return (
+            self._outside.sent_as(path) if self._outside.keeps(path) else str(renaming.names.get(path, path))
+        )
 
     def _with_aliases(self, mounts: Mounts, neighbours: Mounts) -> Mounts:
         """Add the trees that keep their names below `CURRENT` too, if the limits allow it.
 
         An absolute path then has its neighbours, however these were sent. No byte is uploaded twice.
         """
-        aliased = {str(CURRENT / name).lstrip("/"): tree for name, tree in neighbours.items()}
+        aliased = {
+            str(CURRENT / name).lstrip("/"): tree
+            for name, tree in neighbours.items()
+            if not LEVEL.match(name)
+        }
         both = {**aliased, **mounts}
         files = self._shared_files | _files_of(both)
         fits = len(files) <= FILES_MAX and sum(file.size for file in files.values()) <= self._bytes_max
@@ -161,7 +184,8 @@ def hash_trees(trees: Iterable[Tree], on_reading: OnReading) -> None:
         on_reading(total, total)
 
 
-def _refuse_wide(path: Path, current: Path) -> None:
+def refuse_wide(path: Path, current: Path) -> None:
+    """Raise `CannotTravel` for a path that is or holds the current folder or the home folder."""
     if os.path.isdir(path):  # noqa: PTH112 - it never raises
         real = real_path(path)
         for name, folder in (("current", current), ("home", Path.home())):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePath
@@ -62,10 +62,17 @@ class Tree:
     size: int = 0
 
 
-def scan(path: Path, current: Path, bytes_max: int, skips: Callable[[str], bool] = lambda _: False) -> Tree:
+def scan(
+    path: Path,
+    current: Path,
+    bytes_max: int,
+    skips: Callable[[str], bool] = lambda _: False,
+    *,
+    named: Container[Path] = (),
+) -> Tree:
     """List an existing path without reading its files. `current` is the resolved current folder.
 
-    `skips` gets each resolved path below it, and may leave that out.
+    `skips` gets each resolved path below it, and may leave that out. The `named` links may lead anywhere.
 
     Raises
     ------
@@ -81,7 +88,12 @@ def scan(path: Path, current: Path, bytes_max: int, skips: Callable[[str], bool]
     if real != given:
         # Links above the current folder belong to the machine's layout, such as /tmp on macOS.
         for step in (given, *(parent for parent in given.parents if current in parent.parents)):
-            if step.is_symlink() and not Path(os.path.realpath(step)).is_relative_to(step.parent.resolve()):
+            is_chosen = Path(os.path.normpath(step)) in named
+            if (
+                not is_chosen
+                and step.is_symlink()
+                and not Path(os.path.realpath(step)).is_relative_to(step.parent.resolve())
+            ):
                 raise refusal(path if step is given else step, *LEAVES)
     _add(tree, real, bytes_max, skips)
     return tree

@@ -13,14 +13,17 @@ from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.missing import spelling_noted
 from noria.client.files.output import Content, streamed
+from noria.client.files.outside import OutsideNames, script_name
 from noria.client.files.places import Deliver, WrittenPlaces
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
+from noria.client.files.report import UNOBSERVED, FileReport
 from noria.client.job.warnings import warn_of_job
 from noria.work.capture.large.files import with_values
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
 from noria.work.files.source import ChunkUnavailable, FolderSource
-from noria.work.results.decode import MalformedResult, file_error, has_exited, has_raised
+from noria.work.preludes.file_setup import FileSetup
+from noria.work.results.decode import MalformedResult, file_error, has_exited, has_raised, split_report
 from noria.work.units.receipts import Status
 from noria.work.workers import Outcome
 
@@ -29,8 +32,8 @@ if TYPE_CHECKING:
     from noria.work.functions import Call
 
 T = TypeVar("T")
-Review: TypeAlias = Callable[[Collection[str], Sequence[str]], str]
-"""Gets the names of a call's new files and the patterns that it has reported. Returns a warning, if any."""
+Review: TypeAlias = Callable[[Collection[str], FileReport], Mapping[type[Warning], str]]
+"""Gets the names of a call's new files and its report, and returns the warnings."""
 
 SCRATCH: Final = FolderSource(EMPTY_FOLDER, {})
 WRITTEN_ALIAS: Final = (
@@ -50,7 +53,9 @@ class UnitFiles:
     source
         The folder of the next attempt, or None.
     deliver
-        Gets the returned files and the unit's id.
+        Gets the returned files and the unit's id. With None, no file is written anywhere.
+    place
+        Gets those in `places` instead, and the `report` of the last attempt.
     on_scratch
         Called if a second attempt ends differently from the first. None forbids a second attempt.
     calls
@@ -77,6 +82,8 @@ class UnitFiles:
         The folder without those of ``writes=``, which change from run to run. ``resume`` compares this.
     places
         The places of ``writes=``.
+    outside
+        The executor's paths outside its current folder.
     current, link
         The executor's current folder, and its name if that leads to the unit's folder in the sandbox.
     """
@@ -100,6 +107,16 @@ class UnitFiles:
     places: WrittenPlaces | None = None
     current: CurrentFolder | None = None
     link: str = ""
+    outside: OutsideNames | None = None
+    place: Callable[[Mapping[str, Content], FileReport], None] | None = None
+    report: FileReport = UNOBSERVED
+
+    @property
+    def setup(self) -> FileSetup:
+        """What a Python unit with a folder needs in the sandbox."""
+        if self.outside is None:
+            return FileSetup(self.link, reports=True)
+        return FileSetup(self.link, self.outside.working_folder, self.outside.links, reports=True)
 
     def link_for(self, pieces: Iterable[bytes]) -> str:
         """Return the current folder's name if a call with this input may reach its files through it."""
@@ -162,6 +179,7 @@ class UnitFiles:
         if self.source is None:
             if self.first_error:
                 raise NeedsOwnUnit
+            outcome, _, self.report = self.split(outcome)
             with self.renaming.restoring():
                 result = decode(outcome)
             self.hand_over({}, unit)
@@ -170,27 +188,44 @@ class UnitFiles:
         source = self.source
         self.source = SCRATCH
         self.inputs = None
-        outcome, files = self.split(outcome)
+        outcome, files, self.report = self.split(outcome)
         if self.first_error and self.first_error != file_error(outcome.output, self.classes):
             assert self.on_scratch is not None
             self.on_scratch()
-        with self.decoding(source):
-            result = decode(outcome)
+        try:
+            with self.decoding(source):
+                result = decode(outcome)
+        except Exception:
+            self.discard(files)
+            raise
         if self.is_kept:
             self.returned = files
         self.hand_over(files, unit)
         return result
 
-    def hand_over(self, files: Mapping[str, Content], unit: bytes, reported: Sequence[str] = ()) -> None:
-        """Deliver a call's files, and warn if it has looked in vain for a file that the script has."""
-        warning = self.review(files if self.deliver else (), reported) if self.review else ""
-        # The review holds the call's arguments, which the future must not keep alive.
-        self.review = None
-        if files and self.deliver is not None:
-            warning = warning or self._warning_of_alias(files)
-            self.deliver(files, unit)
-        if warning:
-            warn_of_job(warning, FileNotSent)
+    def hand_over(self, files: Mapping[str, Content], unit: bytes) -> None:
+        """Deliver a call's files, and warn if its `report` shows that it has missed one."""
+        warnings = dict(self.review(files if self.deliver else (), self.report)) if self.review else {}
+        # These hold the call's folder, which the future must not keep alive.
+        place = self.place
+        self.review = self.place = None
+        if self.deliver is not None:
+            if FileNotSent not in warnings and (warning := self._warning_of_alias(files)):
+                warnings[FileNotSent] = warning
+            placed, others = self.places.split(files) if self.places and place else ({}, files)
+            if place is not None:
+                place(placed, self.report)
+            if others:
+                self.deliver(others, unit)
+        for category, warning in warnings.items():
+            warn_of_job(warning, category)
+
+    def discard(self, files: Iterable[str]) -> None:
+        """Name what a call without a result has done in the places. It has returned these files in vain."""
+        place = self.place
+        self.review = self.place = None
+        if place is not None and self.deliver is not None:
+            place({}, replace(self.report, failed=[*self.report.failed, *files]))
 
     def _warning_of_alias(self, files: Mapping[str, Content]) -> str:
         """Look for an alias in written files. To replace it would damage a format that stores lengths."""
@@ -214,6 +249,8 @@ class UnitFiles:
             is_python=is_python,
             classes=classes,
             renaming=self.renaming,
+            places=self.places,
+            place=self.place,
         )
 
     def stdout(self, outcome: Outcome) -> Outcome:
@@ -223,13 +260,19 @@ class UnitFiles:
         except MalformedResult:
             return outcome
 
-    def split(self, outcome: Outcome) -> tuple[Outcome, dict[str, bytes]]:
-        """Return an outcome with only its standard output, and its files unless the call has failed."""
-        if self.source is None or outcome.status != Status.OK:
-            return outcome, {}
-        stdout, files = split_output(outcome.output)
-        has_failed = self.is_python and has_raised(stdout) and not has_exited(stdout)
-        return replace(outcome, output=stdout), {} if has_failed else without_alias(files)
+    def split(self, outcome: Outcome) -> tuple[Outcome, dict[str, bytes], FileReport]:
+        """Return an outcome with only its standard output, its files unless it has failed, and its report."""
+        if outcome.status != Status.OK:
+            return outcome, {}, UNOBSERVED
+        stdout, files = (outcome.output, {}) if self.source is None else split_output(outcome.output)
+        files = {script_name(name): data for name, data in without_alias(files).items()}
+        notes, stdout = split_report(stdout) if self.is_python else (None, stdout)
+        if self.source is None and notes is None:
+            return outcome, {}, UNOBSERVED
+        report = FileReport.parse(notes) if self.is_python else UNOBSERVED
+        if self.is_python and has_raised(stdout) and not has_exited(stdout):
+            return replace(outcome, output=stdout), {}, replace(report, failed=list(files))
+        return replace(outcome, output=stdout), files, report
 
 
 def in_users_terms(error: BaseException) -> BaseException:

@@ -18,7 +18,7 @@ from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.verified_result import Reviser, VerifiedResult
 from noria.primitives.amounts import format_amount
 from noria.work.preludes.bytecode import packed
-from noria.work.preludes.file_setup import file_helpers, with_file_setup
+from noria.work.preludes.file_setup import FileSetup, file_helpers, with_file_setup
 from noria.work.preludes.results_text import results_text
 
 if TYPE_CHECKING:
@@ -106,10 +106,11 @@ class UnitAttempts:
         folder = future.unit_files.source if thread.job_key is None else None
         parts = self._parts
         if folder is not None and future.unit_files.is_python:
-            link = future.unit_files.link
-            parts = parts_with_file_setup(parts, link)
+            setup = future.unit_files.setup
+            parts = parts_with_file_setup(parts, setup)
             # These would be most of each order, because every call with files is a unit of its own.
-            for code in file_helpers(link), packed("object_guest"), packed("results_guest"), results_text():
+            guests = map(packed, ("lookup_guest", "object_guest", "results_guest"))
+            for code in file_helpers(setup), *guests, results_text():
                 parts = with_shared(parts, code)
         corrector = None if self._origin is None else Corrector(self._job.corrections, self._origin, future)
         on_error: Callable[[Exception], None] = future.fail
@@ -198,6 +199,6 @@ class UnitAttempts:
             warnings.other_random_numbers()
 
 
-def parts_with_file_setup(parts: tuple[Part, ...], link: str = "") -> tuple[Part, ...]:
+def parts_with_file_setup(parts: tuple[Part, ...], setup: FileSetup) -> tuple[Part, ...]:
     """Add the set-up for files to the input of a Python call."""
-    return edited(parts, with_file_setup(WorkUnit.join(parts), link))
+    return edited(parts, with_file_setup(WorkUnit.join(parts), setup))

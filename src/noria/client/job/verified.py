@@ -122,7 +122,9 @@ class VerifiedJob:
             folder = self._folders.part(files.source)
         except ChunkUnavailable as error:
             raise in_users_terms(error) from None
-        return seal_input(key, parts_with_file_setup(parts, files.link) if files.is_python else parts, folder)
+        return seal_input(
+            key, parts_with_file_setup(parts, files.setup) if files.is_python else parts, folder
+        )
 
     def priced(
         self, local: Estimate, fuel_limit: int | None = None, *, names_runtime: bool = False

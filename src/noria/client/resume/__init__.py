@@ -29,6 +29,7 @@ Invariants:
 - A stored result holds the miners' bytes, and passes the same decoders as a new one. A damaged record only
   makes its call run again.
 - A call's random stream follows from its key, so an interrupted run draws the numbers of a whole one.
+- No edit of a file in ``writes=`` is applied twice (`edits.py`).
 - No output file is overwritten or deleted. Outdated ones are moved into the resume folder.
 
 Calls are looked up in the thread that submits them, or in the task graph's thread if they wait for futures.

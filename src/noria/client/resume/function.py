@@ -46,8 +46,12 @@ class ResumedFunction:
         """Count a call, and return its key and fingerprint."""
         digest, fingerprint = self.identity.call(*arguments)
         folder = files.folder.id if files is not None and files.folder.entries else b""
+        inputs = None
+        if self.run.edits is not None and files is not None:
+            inputs = self.run.edits.inputs(self._digest + digest, files.folder)
+            folder = inputs.id
         key = self.run.next_key(self._digest, blake3(self._digest + digest + folder), fingerprint)
-        call = KeyedCall(self._digest, digest, key, fingerprint, folder, renaming)
+        call = KeyedCall(self._digest, digest, key, fingerprint, folder, renaming, inputs=inputs)
         if renaming.names and self.run.tables.has_numbered_paths:
             former = self.numbered_digest(arguments, files, renaming) + numbered_folder(files, renaming)
             call.numbered_key = self.run.next_numbered_key(blake3(self._digest + former))

@@ -38,7 +38,8 @@ def run_of(
         raise InvalidOption(
             "resume",
             "would reuse nothing, because files= holds the output folder or a place of writes=, which "
-            "changes with each result: name only the inputs in files=",
+            "changes with each result: name only the inputs in files=, and give each call the files that it "
+            "edits as Path arguments",
         )
     from noria.client.resume.run import ResumeSession
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from noria.client.files.output import Content
+from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.resume.outputs import content_digest
 from noria.client.resume.reader import StoredResultDecoder
@@ -57,16 +58,11 @@ class ResultRecord:
     def attach(self, files: UnitFiles) -> None:
         """Attach this record to a unit, give its calls their random streams, and track its returned files."""
         deliver = files.deliver
-        places = files.places
         outputs = self.run.outputs
         calls = self.calls
         digests = self._files
 
         def deliver_and_note(returned: Mapping[str, Content], unit: bytes) -> None:
-            if places is not None and deliver is not None:
-                placed, returned = places.split(returned)
-                digests.update({name: content_digest(content) for name, content in placed.items()})
-                deliver(placed, unit)
             if outputs is not None:
                 digests.update(outputs.write(calls[0].key, returned, unit))
             elif deliver is not None:
@@ -76,6 +72,23 @@ class ResultRecord:
         files.streams = list(map(self.run.stream, calls))
         files.deliver = deliver_and_note
         files.record = self
+        self._track_places(files)
+
+    def _track_places(self, files: UnitFiles) -> None:
+        place = files.place
+        edits = self.run.edits
+        inputs = self.calls[0].inputs
+        digests = self._files
+        if place is None or edits is None or inputs is None or files.source is None:
+            return
+
+        def note_and_place(placed: Mapping[str, Content], report: FileReport) -> None:
+            digests.update({name: content_digest(content) for name, content in placed.items()})
+            edits.note(inputs, placed)
+            place(placed, report)
+
+        files.source = inputs.rewound(files.source)
+        files.place = note_and_place
 
     def describe(self, sent: object) -> None:
         """Build the symbol table of the encoded unit, and release the user's objects."""

@@ -9,8 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.output import saved_names
-from noria.client.files.places import WrittenPlaces, saved_paths
+from noria.client.files.places import saved_paths, versions_in
+from noria.client.files.report import FileReport
+from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.network_futures import outcome_of
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
@@ -19,6 +23,7 @@ from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.symbols import SymbolTable
 from noria.client.resume.tables import KeyedCall, ResumeTables, SavedUnitResult, Shape
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import ChunkUnavailable
 from noria.work.functions import MalformedResult
 
@@ -74,14 +79,14 @@ class StoredValues:
         tables: ResumeTables,
         checks: ReuseChecks,
         outputs: OutputTracker | None,
-        places: WrittenPlaces | None,
+        writer: PlaceWriter | None,
         report: ReuseReport,
         repeats: RepeatDetector,
     ) -> None:
         self._tables = tables
         self._checks = checks
         self._outputs = outputs
-        self._places = places
+        self._writer = writer
         self._report = report
         self._repeats = repeats
         self._lock = threading.RLock()
@@ -118,7 +123,7 @@ class StoredValues:
             self._keep(row.result, unit)
         if not is_kept and reader.is_reordered(unit.symbols, values):
             return self._refuse(REORDERED)
-        if (paths := self._restore_files(call.key, unit)) is None:
+        if (paths := self._restore_files(call, unit)) is None:
             return self._refuse(DELETED)
         self._repeats.add(reader.name, call, may_repeat=unit.symbols.may_draw, is_kept=is_kept)
         self._report.add_reused(is_kept=is_kept)
@@ -130,15 +135,20 @@ class StoredValues:
             self._open.clear()
             self._open_bytes = 0
 
-    def _restore_files(self, key: bytes, unit: _DecodedUnit) -> dict[str, Path] | None:
+    def _restore_files(self, call: KeyedCall, unit: _DecodedUnit) -> dict[str, Path] | None:
         """Return the paths of a result's files once they are on the disk, or None if one is lost."""
-        places = self._places
+        key = call.key
+        places = self._writer.places if self._writer else None
         files = unit.files or {}
         placed, others = places.split(files) if places else ({}, files)
         digests = unit.finished.files
         placed_digests, other_digests = places.split(digests) if places else ({}, digests)
         paths = saved_paths(placed_digests, None, places)
-        if not placed and any(path_digest(path) != digests[name] for name, path in paths.items()):
+        superseded = call.inputs.superseded if call.inputs else ()
+        lost = [
+            name for name in paths if name not in superseded and path_digest(paths[name]) != digests[name]
+        ]
+        if lost and not placed:
             return None
         if self._outputs is not None:
             if others:
@@ -149,10 +159,17 @@ class StoredValues:
             # from the folder, but native ones cannot, so those are not moved away.
             self._outputs.finish(key, clears=unit.files is not None)
             paths |= {name: self._outputs.path / saved for name, saved in saved_names(other_digests).items()}
-        if places is not None and placed:
-            places.write(placed, key)
-        elif places is not None and not places.keep(placed_digests):
-            return None
+        if self._writer is None:
+            return paths
+        sent = call.inputs.present if call.inputs else EMPTY_FOLDER
+        due = {name: placed[name] for name in lost}
+        if not self._writer.reserve(placed_digests.keys() - due, versions_in(sent)):
+            due = placed
+            if not due:
+                return None
+        if due:
+            report = UnitFiles(SCRATCH).split(outcome_of(unit.result))[2]
+            self._writer.write(key, sent, due, FileReport(fresh=report.fresh.difference(report.inputs([]))))
         return paths
 
     def _refuse(self, reason: str) -> ReusedResult | None:

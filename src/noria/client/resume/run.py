@@ -20,6 +20,7 @@ from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.job.warnings import ResultsCorrected, warn_of_job
 from noria.client.random_streams import KEY_BYTES, RandomStreams
 from noria.client.resume.checks import ReuseChecks
+from noria.client.resume.edits import EditHistory
 from noria.client.resume.errors import RunChanged
 from noria.client.resume.folder import open_folder
 from noria.client.resume.identity.fingerprint import Fingerprint
@@ -115,8 +116,11 @@ class ResumeSession:
             self.outputs.replaces_all = changed == "rerun"
             self.outputs.watch(self.folder.id)
         self.repeats = RepeatDetector(self.folder.id, is_seeded=streams.is_seeded)
+        self.edits = (
+            EditHistory(self.folder, self.tables, files.places, self.report) if files.places else None
+        )
         self.values = StoredValues(
-            self.tables, self.checks, self.outputs, files.places, self.report, self.repeats
+            self.tables, self.checks, self.outputs, files.writer, self.report, self.repeats
         )
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None

@@ -114,7 +114,7 @@ class SandboxTier:
         self, name: str, sent: Call, symbols: SymbolTable, code: Code, result: VerifiedResult
     ) -> DecodedResult:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
-        outcome, files = UnitFiles(None if result.folder is None else SCRATCH).split(outcome_of(result))
+        outcome, files, _ = UnitFiles(None if result.folder is None else SCRATCH).split(outcome_of(result))
         groups: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
         for label in symbols.names:
             group, _, member = label.partition(" ")

@@ -16,6 +16,7 @@ from noria.client.files.output import FULL_SECONDS, RETRY_SECONDS
 from noria.client.files.renaming import UNCHANGED, Renaming
 from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.client.resume.checks import VerificationRecord
+from noria.client.resume.edits import CallInputs
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
@@ -37,6 +38,9 @@ create table if not exists variants (function blob primary key);
 create table if not exists shared (digest blob primary key, value blob);
 create table if not exists outputs (name text primary key, key blob, digest blob, unit blob, program text);
 create index if not exists outputs_of_call on outputs (key);
+create table if not exists edits (call blob primary key, folder blob, placed blob, others blob);
+create table if not exists changes (name text, old text, new text, call blob, unique (name, old, new, call));
+create index if not exists changes_of_call on changes (call);
 create table if not exists prepaid (key blob primary key, call blob, folder blob);
 create index if not exists prepaid_of_call on prepaid (call);
 create table if not exists sent (seed blob primary key, expiry integer, sealed blob not null);
@@ -59,6 +63,7 @@ end;
   run for equal calls.
 - ``shared`` holds fingerprints and symbol tables by their digests.
 - ``outputs`` says which call wrote each output file.
+- ``edits`` has the inputs of the calls with ``writes=``, and ``changes`` their files; see `edits.py`.
 - ``prepaid`` and ``mixed`` concern unfinished native units; see `with_other_files` and `is_mixed`.
 - ``sent`` lists those whose pickles hold sets. ``pieces`` has these pickles while ``sent_pieces`` uses them.
 """
@@ -104,6 +109,8 @@ class KeyedCall:
         Its paths that have other names in the call.
     numbered_key
         The key that it had with `numbered_paths`; empty if that is no other, or the folder has no such keys.
+    inputs
+        With ``writes=``: its files, before and after its own earlier edit.
     earlier
         What an earlier run has left for it.
     """
@@ -115,6 +122,7 @@ class KeyedCall:
     folder: bytes = b""
     renaming: Renaming = UNCHANGED
     numbered_key: bytes = b""
+    inputs: CallInputs | None = None
     earlier: CallRow | None = field(default=None, init=False)
 
     @property

@@ -16,6 +16,8 @@ def main(rest: bytes) -> tuple[bytes, bool]:
 
     with lookups.reported(), misses.reported():
         outcome: tuple[bytes, bool] = runner.main(rest)
+        if not outcome[1]:
+            lookups.note_failure()
     return outcome
 
 

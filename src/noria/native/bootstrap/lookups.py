@@ -1,231 +1,94 @@
-"""Report the files that a call looks for. The client warns if the script would have found one.
+"""Report what `lookup_guest` observes in a jail.
 
 The report is a line of the log, because replicas compare their outputs, and a warm jail looks for less.
 """
 
 from __future__ import annotations
 
-import builtins
-import glob
-import io
+import base64
 import json
 import os
-import pathlib
-import re
 import sys
-from collections.abc import Callable, Iterator
+import zlib
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, update_wrapper, wraps
-from types import ModuleType
-from typing import Any, Final
+from functools import cache, partial
+from typing import Final
 
-from noria.native.bootstrap import modules
-from noria.native.bootstrap.references import moved
+from noria.native.bootstrap.references import OUTSIDE_VARIABLE, moved
 from noria.native.bootstrap.saves import CHECKPOINT, reporting
+from noria.work import lookup_guest
 
 SOUGHT: Final = "noria: looked for "
-"""Begins a line with a JSON list of glob patterns."""
+"""Begins a line with a JSON list of glob patterns, or with the whole report, compressed and in Base64."""
 PATTERNS_MAX: Final = 64
-"""The limit for the user's code, and again for libraries."""
-PATTERN_LENGTH_MAX: Final = 250
+"""Number of patterns that a call may write at once, each in a line of its own."""
+REPORT_BYTES_MAX: Final = 24 << 10
+"""A long log keeps its last 32 KiB, which also hold the jail's other reports."""
 WORK: Final = "/job"
-HOME: Final = "/.home"
-_JAILS_OWN: Final = re.compile(
-    r"/(usr|s?bin|lib\d*|etc|opt|var|run|proc|sys|dev|packages|noria|\.noria|\.home/\.[^/]*)(/|\Z)"
-)
-_WITHHELD: Final = "/.noria/withheld-folder"
-"""The start of the file names of the user's code."""
-_PASSING: Final = ("os", "genericpath", "posixpath", "pathlib", "glob", __name__)
-"""Modules that look on behalf of their caller."""
-_UNRELATED: Final = ("importlib", "_frozen_importlib", "_frozen_importlib_external", "zipimport", "linecache")
-_UNRELATED_FUNCTIONS: Final = ("realpath", "_joinrealpath", "resolve", "makedirs", "mkdir", "rmtree", "which")
-_GLOBBING: Final = re.compile(r"(?i)\w*glob\w*|_select_from|_iterate_directories|select_\w+")
-
-
-class _Record:
-    """What the running call has looked for: the patterns of the user's code, and those of libraries."""
-
-    def __init__(self) -> None:
-        self.process = os.getpid()
-        self.own: dict[str, None] = {}
-        self.libraries: dict[str, None] = {}
-        self.link = ""
-        self.is_linked = False
-
-
-_records: Final[list[_Record]] = []
-_lstat: Final = os.lstat
+FILES: Final = "/noria/files"
 
 
 @contextmanager
 def reported() -> Iterator[None]:
     """Watch a call, and write its report."""
     _install()
-    _records.append(record := _Record())
+    lookup_guest.notes.clear()
+    lookup_guest.hooks.update(opened=reporting, sought=partial(_write_early, os.getpid(), []))
     try:
         yield
     finally:
-        _records.clear()
-        # A library often examines a file before it writes it.
-        unwritten = [one for one in record.libraries if not _exists(os.path.join(WORK, one))]  # noqa: PTH118
-        _report([*record.own, *unwritten])
+        notes = lookup_guest.finished(WORK)
+        while len(line := base64.b64encode(zlib.compress(b"\0".join(notes)))) > REPORT_BYTES_MAX:
+            notes[len(notes) // 2 :] = [lookup_guest.CUT.encode()]
+        with suppress(OSError):
+            if notes or os.listdir(WORK):
+                _write(line.decode())
 
 
-def note_link(hints: list[bytes]) -> None:
-    """Learn which name shall lead to the working folder, and whether it does so in this jail."""
-    for record in _records if hints else ():
-        name = hints[0].split(b"\0")[1].decode()
-        record.is_linked = os.path.realpath(name) == WORK
-        record.link = f"{name}/"
+@cache
+def check_links() -> None:
+    """Fail if a path outside the current folder leads nowhere here. A listing would silently be empty."""
+    links = dict(line.split("\t") for line in os.environ.get(OUTSIDE_VARIABLE, "").splitlines())
+    for name in sorted(links.keys() - set(map(os.path.dirname, links))):
+        if os.path.realpath(name) != os.path.realpath(f"{WORK}/{links[name]}"):
+            raise RuntimeError(
+                f"the miner uses the name {name!r} itself, or is older than release 0.7.0: make a link to "
+                "that path in the current folder, and use the link's name"
+            )
 
 
-class _Watched:
-    """Stands for a built-in function. Like that, it is pickled by name and never becomes a method.
-
-    An audit hook would be simpler, but it slows every use of `id`, and so `copy.deepcopy` by half.
-    """
-
-    def __init__(self, module: ModuleType, name: str, pattern: Callable[..., str]) -> None:
-        self._function = vars(module)[name]
-        self._pattern = pattern
-        update_wrapper(self, self._function)
-        self.__module__ = module.__name__
-
-    def __call__(self, *positional: Any, **named: Any) -> Any:
-        if self._pattern in (_opened, _listed, _globbed):
-            _note(self._pattern, positional, named)
-        try:
-            found = self._function(*positional, **named)
-        except Exception as error:
-            if self._pattern is _absent:
-                _note(_absent, positional, named)
-            # The user's traceback would end in this frame.
-            error.__traceback__ = None
-            raise
-        if found is False:
-            _note(_absent, positional, named)
-        return reporting(found, positional, named) if self._pattern is _opened else found
-
-    def __reduce__(self) -> str:
-        return str(self._function.__name__)
+def note_failure() -> None:
+    """Note the files of a call that has raised an exception. Compiled code may have written them."""
+    for folder, _, names in os.walk(WORK):
+        for name in names:
+            path = f"{folder}/{name}".removeprefix(WORK)
+            with suppress(OSError):
+                if os.stat(WORK + path).st_mtime_ns == os.stat(FILES + path).st_mtime_ns:
+                    continue
+            lookup_guest.note(lookup_guest.FAILED, path[1:])
 
 
 @cache
 def _install() -> None:
-    abilities = os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids
-    patterns: dict[str, Callable[..., str]] = dict.fromkeys(("stat", "lstat", "access", "open"), _absent)
-    for name, pattern in (patterns | dict.fromkeys(("listdir", "scandir"), _listed)).items():
-        watched = _Watched(os, name, pattern)
-        for able in abilities:
-            if vars(os)[name] in able:
-                able.add(watched)
-        vars(os)[name] = watched
-    vars(builtins)["open"] = vars(io)["open"] = _Watched(io, "open", _opened)
-    vars(glob)["iglob"] = _Watched(glob, "iglob", _globbed)
-    _watch_method("glob", "")
-    _watch_method("rglob", "**/")
-
-
-def _watch_method(name: str, prefix: str) -> None:
-    method = getattr(pathlib.Path, name)
-
-    @wraps(method)
-    def watched(self: Any, pattern: Any, **named: Any) -> Any:
-        _note(_globbed, (f"{prefix}{pattern}",), {"root_dir": self, "recursive": True})
-        return method(self, pattern, **named)
-
-    setattr(pathlib.Path, name, watched)
-
-
-def _note(describe: Callable[..., str], positional: tuple[Any, ...], named: dict[str, Any]) -> None:
-    # Nothing here may disturb the call.
-    with suppress(Exception):
-        record = _records[0]
-        if len(record.own) == PATTERNS_MAX or named.get("dir_fd") is not None:
-            return
-        if not 0 < len(pattern := describe(*positional, **named)) <= PATTERN_LENGTH_MAX:
-            return
-        is_own = _is_callers_own(is_listing=describe is _listed)
-        if not is_own and pattern.endswith(".py"):
-            # Libraries look for the source of the functions that call them.
-            return
-        known = record.own if is_own else record.libraries
-        if is_own is not None and pattern not in known and len(known) < PATTERNS_MAX:
-            known[pattern] = None
-            if is_own and (CHECKPOINT or os.getpid() != record.process):
-                # A forked process never reaches the end of the call, and an attempt may not.
-                _report([pattern])
-
-
-def _absent(path: Any, *_: object, **__: object) -> str:
-    name = os.fsdecode(path)
-    is_missed = name and not name.endswith(".pyc") and not _exists(name)
-    return glob.escape(_as_in_script(name)) if is_missed else ""
-
-
-def _opened(file: Any, mode: str = "r", *_: object, **__: object) -> str:
-    return "" if "w" in mode or "x" in mode else _absent(file)
-
-
-def _listed(path: Any = None) -> str:
-    return _globbed("*", root_dir=path)
-
-
-def _globbed(pathname: Any, *, root_dir: Any = None, recursive: bool = False, **_: object) -> str:
-    pattern = os.fsdecode(pathname)
-    folder = glob.escape(os.fsdecode("." if root_dir is None else root_dir))
-    return _as_in_script(os.path.join(folder, pattern if recursive else pattern.replace("**", "*")))  # noqa: PTH118
-
-
-def _as_in_script(path: str) -> str:
-    """Return a path as the script would name it; nothing if it belongs to the jail."""
-    path = os.path.abspath(path)  # noqa: PTH100
-    if path.startswith((moved("/"), _WITHHELD)):
-        # The client knows which files it has there, and which it has sent.
-        return path
-    record = _records[0]
-    if record.link and path.startswith(record.link) and not path.startswith(f"{sys.base_prefix}/"):
-        return path.removeprefix(record.link) if record.is_linked else path
-    if _JAILS_OWN.match(path) or path.startswith(f"{sys.base_prefix}/"):
-        return ""
-    if path.startswith(f"{HOME}/"):
-        return "~" + path.removeprefix(HOME)
-    return path.removeprefix(f"{WORK}/")
-
-
-def _is_callers_own(*, is_listing: bool) -> bool | None:
-    """Return whether the user's code looks, or a library; None if the lookup serves another purpose."""
-    frame: Any = sys._getframe()
-    while frame is not None:
-        package = str(frame.f_globals.get("__name__"))
-        file = frame.f_code.co_filename
-        is_passing = package in _PASSING or package.startswith("pathlib.")
-        is_own = not (is_passing or file.startswith(("<frozen", "/packages/", f"{sys.base_prefix}/lib")))
-        name = frame.f_code.co_name
-        if package == modules.__name__:
-            return None
-        if not is_own and (package.partition(".")[0] in _UNRELATED or name in _UNRELATED_FUNCTIONS):
-            return None
-        if is_passing and is_listing and (package == "glob" or _GLOBBING.fullmatch(name)):
-            # The pattern is noted already.
-            return None
-        if not is_passing:
-            return is_own
-        frame = frame.f_back
-    return None
-
-
-def _exists(path: str) -> bool:
+    lookup_guest.roots = {moved("/"): moved("/"), f"{WORK}/": "", f"{FILES}/": "", "/.home/": "~/", "/": "/"}
     try:
-        _lstat(path)
-    except OSError:
-        return False
-    return True
+        import _sqlite3
+    except ImportError:
+        lookup_guest.watch()
+    else:
+        # SQLite silently creates a database that is missing.
+        lookup_guest.watch((_sqlite3, "connect", lookup_guest.missing, None))
 
 
-def _report(patterns: list[str]) -> None:
-    if patterns:
-        with suppress(Exception):
-            sys.stderr.flush()
-        with suppress(OSError):
-            os.write(2, f"\n{SOUGHT}{json.dumps(patterns)}\n".encode())
+def _write_early(runner: int, written: list[str], pattern: str) -> None:
+    # A forked process never reaches the end of the call, and an attempt may not.
+    if (CHECKPOINT or os.getpid() != runner) and len(written) < PATTERNS_MAX:
+        written.append(pattern)
+        _write(json.dumps([pattern]))
+
+
+def _write(report: str) -> None:
+    with suppress(Exception):
+        sys.stderr.flush()
+    os.write(2, f"\n{SOUGHT}{report}\n".encode())

@@ -10,6 +10,8 @@ from typing import Any, Final, NamedTuple
 
 from noria.work.object_guest import is_lossy
 
+OUTSIDE_VARIABLE: Final = "NORIA_OUTSIDE_LINKS"
+"""A client sets this to `OutsideNames.links`. Miners before release 0.7.0 overlook it."""
 FOLDER: Final = "/.home/.noria-modules"
 """Holds the bootstrap's own files, and below ``files`` the folders of packages that bring their data."""
 SECTION: Final = struct.Struct("<BI")

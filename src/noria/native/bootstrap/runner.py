@@ -24,7 +24,6 @@ from noria.native.bootstrap.references import (
     FACTS,
     FOLDER,
     FUNCTION,
-    HINTS,
     INITIALIZER,
     KEPT,
     LINES,
@@ -124,7 +123,7 @@ class Runner:
 
     def _open(self, sections: Sections) -> tuple[Any, Any]:
         """Load the image, run the initializer if necessary, and return the function and its calls."""
-        lookups.note_link(sections[HINTS])
+        lookups.check_links()
         if sections[ZONE] != self._zone:
             self._zone = sections[ZONE]
             set_zone(self._zone)

@@ -38,6 +38,7 @@ from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
 from noria.native.bootstrap.calls import CHUNK_BYTES_MAX, call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
+from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, Call, check_env
 from noria.native.client.functions import NativeCall, NativeFunction, name_of
 from noria.native.client.future import NativeFuture
@@ -403,6 +404,8 @@ class NativeBackend:
         return ResumedUnit(files.record, sent, has_checkpoint=bool(self.native.limits.checkpoint))
 
     def _header(self, record: AttemptRecord, **what: Any) -> Call:
+        if links := self.native.files.outside.links:
+            what["env"] = tuple(sorted([*self.native.limits.env, (OUTSIDE_VARIABLE, links)]))
         return msgspec.structs.replace(self.native.limits, is_resumable=record.is_resumable, **what)
 
     def _zone_of(self, call: Call) -> tuple[str, ...]:

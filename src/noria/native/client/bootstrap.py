@@ -19,7 +19,8 @@ PACKAGES: Final = {
         "runner saves script_changes segments settings systems zone"
     ),
     "noria.work": (
-        "foreign_errors globals_guest object_guest restore_guest results_guest science_forms watch_guest"
+        "foreign_errors globals_guest lookup_guest object_guest restore_guest results_guest science_forms "
+        "watch_guest"
     ),
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (

@@ -28,8 +28,9 @@ from noria.client.dispatch.options import (
     refuse_in_view,
 )
 from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, units_per_process, worker_count
+from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.files.places import WrittenPlaces
+from noria.client.files.outside import OutsideNames
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
@@ -510,13 +511,13 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         self._detached.wait_to_leave(timeout)
         self._lifetime.shutdown(wait=True, cancel_futures=True, stop_running=True)
 
-    def use_folder(self, source: FolderSource) -> None:
+    def use_folder(self, source: FolderSource, outside: OutsideNames | None = None) -> None:
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
-        self._backend.calls.files.fix(source)
+        self._backend.calls.files.fix(source, outside)
 
-    def _use_places(self, places: WrittenPlaces) -> None:
+    def _use_writer(self, writer: PlaceWriter) -> None:
         """Write the calls' files to the places of a command's ``--writes``."""
-        self._backend.calls.files.use_places(places)
+        self._backend.calls.files.use_writer(writer)
 
     def _use_zone(self, zone: tuple[str, ...]) -> None:
         """Give commands the time zone in which their run began."""

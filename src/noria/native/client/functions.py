@@ -418,7 +418,7 @@ def _decode(
     /,
     **options: Any,
 ) -> Any:
-    check_lookups(reports.sought(log), left, builder)
+    check_lookups(reports.file_report(log).inputs([]) if left else [], left, builder)
     check_misses(reports.misses(log), builder, name, has_raised=has_raised(stdout))
     filters.check(name, log)
     warn_of_handlers(name, options["code"], reports.without_reports(log))

@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from noria.client.errors import failure
 from noria.client.files.errors import FileNotWritten, NeedsOwnUnit
 from noria.client.files.output import FilesOnDisk, OutputFolder, Streamed
-from noria.client.files.places import saved_paths
+from noria.client.files.outside import script_name
+from noria.client.files.places import CREATED, paths_of, saved_paths
+from noria.client.files.report import FileReport
 from noria.client.files.unit_files import UnitFiles
 from noria.client.job.warnings import ConnectionTrouble, warn_of_job, warn_without_raising
 from noria.client.maps.chunks import LongCallFailed
@@ -37,7 +39,7 @@ from noria.native.notes import REFUSED, ZONED
 from noria.native.outputs import has_folder, split_output, split_result
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Wei
-from noria.work.files.manifest import EMPTY_FOLDER, Entry
+from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.guest.kinds import UnencodableValue
 from noria.work.results.decode import MalformedResult, printable
@@ -315,16 +317,18 @@ class NativeFuture(NetworkFuture[T]):
             raise NeedsOwnUnit
         result = self._known()
         assert isinstance(result, NativeResult)
+        files.report = _report_of(call, files, folder, outcome.log)
         try:
             usual = partial(decode, stdout, outcome.log, files=result.files)
             with files.decoding(files.source):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
+            files.discard(map(_name_of, entries))
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):
                 raise
             raise LongCallFailed(last[0], error.with_traceback(None)) from None
-        self._save(entries, call, files, reports.sought(outcome.log, call.command))
+        self._save(entries, call, files)
         if self.resumed is not None:
             self._is_kept = True
             self.resumed.save(result, value)
@@ -342,22 +346,35 @@ class NativeFuture(NetworkFuture[T]):
                 warn_of_job(message, FileNotWritten)
         return value
 
-    def _save(self, entries: list[Entry], call: Call, files: UnitFiles, sought: list[str]) -> None:
+    def _save(self, entries: list[Entry], call: Call, files: UnitFiles) -> None:
         result = self._known()
         assert isinstance(result, NativeResult)
         read = (result.files or FolderSource(EMPTY_FOLDER, {})).read
-        streams = {
-            ESCAPED.sub("", each.path): Streamed(each.size, partial(map, read, each.chunks))
-            for each in entries
-        }
+        streams = {_name_of(each): Streamed(each.size, partial(map, read, each.chunks)) for each in entries}
         if files.deliver is not None:
             self._saved = saved_paths(streams, self._output, files.places)
         try:
-            files.hand_over(streams, result.unit_id, sought)
+            files.hand_over(streams, result.unit_id)
         except (OSError, MalformedResult, OperationError) as error:
             self._saved = {}
             self._is_kept = call.is_resumable and not isinstance(error, FileExistsError)
             raise
+
+
+def _name_of(entry: Entry) -> str:
+    return script_name(ESCAPED.sub("", entry.path)).removesuffix("/")
+
+
+def _report_of(call: Call, files: UnitFiles, returned: Folder, log: bytes) -> FileReport:
+    """Return a call's report, with the empty folders that its result lists."""
+    report = reports.file_report(log, call.command)
+    given = paths_of(files.source.folder) if files.source else frozenset[str]()
+    empty = (_name_of(entry) for entry in returned.entries if entry.path.endswith("/"))
+    made = [name for name in empty if f"{CREATED}/{name}" not in given]
+    # A call without any files writes no report.
+    return replace(
+        report, made=[*report.made, *made], is_cut=report.is_cut and bool(given or returned.entries)
+    )
 
 
 def _warn_of_miners_repeat(series: AttemptSeries, log: bytes) -> None:

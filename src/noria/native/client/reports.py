@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
+import zlib
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, NamedTuple
 
+from noria.client.files.outside import script_name
+from noria.client.files.report import NOTES_BYTES_MAX, UNOBSERVED, FileReport
 from noria.native.bootstrap.chunks import LAST
 from noria.native.bootstrap.lookups import PATTERNS_MAX, SOUGHT
 from noria.native.bootstrap.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
-from noria.native.jail.worker import IN_PLACE, LOST
+from noria.native.jail.worker import GONE, IN_PLACE, LOST
 from noria.native.notes import DROPPED, REFUSED, SIGNALLED, UNDELIVERED
 from noria.work.results.decode import printable
 
@@ -19,6 +24,8 @@ LOSSES_MAX: Final = 4
 KEPT_BYTES_MAX: Final = 32 << 10
 _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
 _SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
+_NOTES: Final = re.compile(rf"\n{SOUGHT}([\w+/=]+)\n".encode())
+_GONE: Final = re.compile(rf"\n{GONE}([\w+/=]+)\n".encode())
 _MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
 _LAST: Final = re.compile(rf"\n{LAST}([0-9]{{1,9}}) ([0-9]{{1,9}})\n".encode())
 _REPORT: Final = re.compile(rf"(?:\A|\n)(?:{SOUGHT}|{MISSED}|{LAST}|{IN_PLACE}).*\n".encode())
@@ -59,7 +66,9 @@ def undelivered(log: bytes) -> list[Miss]:
 
 def only_reports(log: bytes) -> bytes:
     """Return the distinct lines that say what a call has missed or looked for, up to a limit."""
-    lines = [found[0] for pattern in (_MISSED, _SOUGHT) for found in pattern.finditer(log)]
+    lines = [found[0] for found in _MISSED.finditer(log)]
+    if patterns := list(dict.fromkeys(file_report(log).sought))[:PATTERNS_MAX]:
+        lines.append(f"\n{SOUGHT}{json.dumps(patterns)}\n".encode())
     kept = b""
     for line in dict.fromkeys(lines):
         if len(kept) + len(line) <= KEPT_BYTES_MAX:
@@ -92,15 +101,28 @@ def losses(log: bytes) -> list[str]:
     return [one.decode(errors="replace") for one in _LOSS.findall(log)[-LOSSES_MAX:]]
 
 
-def sought(log: bytes, command: Sequence[str] = ()) -> list[str]:
-    """Return the patterns of the files that a call has looked for. Of a shell, only its text is known."""
+def file_report(log: bytes, command: Sequence[str] = ()) -> FileReport:
+    """Return what a call has done to files. Of a shell, only its text is known."""
     patterns: list[str] = []
     if len(command) > 2 and command[0].endswith("sh") and command[1].endswith("c"):
         patterns += _SHELL_LOOKUP.findall(command[2]) + _SHELL_PATTERN.findall(command[2])
     for line in _SOUGHT.findall(log):
         with suppress(ValueError, RecursionError):
             patterns += [one for one in json.loads(line) if type(one) is str and one.isprintable()]
-    return patterns[-2 * PATTERNS_MAX :]
+    report = UNOBSERVED if command else FileReport.parse(_notes(_NOTES, log))
+    sought = [*report.sought, *map(script_name, patterns[-2 * PATTERNS_MAX :])]
+    return replace(
+        report, sought=sought, removed=[*report.removed, *FileReport.parse(_notes(_GONE, log)).removed]
+    )
+
+
+def _notes(line: re.Pattern[bytes], log: bytes) -> bytes | None:
+    """Return the notes in the last such line, or None unless they are whole."""
+    decompressor = zlib.decompressobj()
+    with suppress(IndexError, ValueError, zlib.error):
+        notes = decompressor.decompress(base64.b64decode(line.findall(log)[-1]), NOTES_BYTES_MAX)
+        return notes if decompressor.eof else None
+    return None
 
 
 def last_call(log: bytes) -> tuple[int, float] | None:

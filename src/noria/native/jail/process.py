@@ -16,6 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import Call
 from noria.native.gpus.devices import Gpu
 from noria.native.hints import LINK_VARIABLE
@@ -343,7 +344,10 @@ class Jail:
             (self.folder / "command").open("w+b") as command_file,
         ):
             link = "" if data else dict(call.env).get(LINK_VARIABLE, "")
-            options = view.options(self.folder, python, packages, call.cores, memory, gpus, data, link)
+            outside = "" if data else dict(call.env).get(OUTSIDE_VARIABLE, "")
+            options = view.options(
+                self.folder, python, packages, call.cores, memory, gpus, data, link, outside
+            )
             launch = [
                 *(_scope(*limits) if has_scopes() else ()),
                 *(str(view.own.program), "-I", "-S", launcher.__file__, str(self._niceness)),

@@ -45,6 +45,8 @@ RESERVED: Final = (WORK, HOME, OWN, LIBRARIES, "/packages", "/proc", "/dev", "/s
 """The jail has its own, or must not see the machine's."""
 PLAIN_PATH: Final = re.compile(rb"(?!/\.)(?=.{,1024}\Z)(/(?!\.\.?(/|\Z))[^/]{1,255}){1,32}")
 """An absolute path within the system's limits, without ``.``, ``..`` or a hidden top-level folder."""
+LINKS_MAX: Final = 64
+"""As many as a client asks for."""
 THREAD_COUNTS: Final = (
     *(
         f"{library}_NUM_THREADS"
@@ -169,11 +171,13 @@ class View:
         gpus: Sequence[Gpu] = (),
         data: Path | None = None,
         link: str = "",
+        outside: str = "",
     ) -> list[str]:
         """Return the options for the jail in `folder`. Its packages appear as ``/packages/0`` and so on.
 
         A service has `data` as its working folder, and each folder of packages at its `site_folder`.
-        `link` is a client's name for the working folder, which the jail gets if that name is free.
+        `link` is a client's name for the working folder, which the jail gets if that name is free. Each line
+        of `outside` has a further such name, a tab, and a path in that folder.
         """
         words: list[object] = ["--unshare-all", "--unshare-user", "--disable-userns", "--cap-drop", "ALL"]
         words += "--uid", 1000, "--gid", 1000, "--hostname", "noria", "--as-pid-1"
@@ -183,7 +187,7 @@ class View:
             words += "--bind", folder / name, path
         # A call must not move or fill the folders that lead to a mount below /tmp.
         covers = {Path(*path.parts[:3]) for path in self._added if path.is_relative_to("/tmp")}
-        links = [Path(link)] if self._is_free(link, gpus) else []
+        links = self._links([f"{link}\t", *outside.split("\n")[:LINKS_MAX]], gpus)
         covers |= {Path(*path.parts[:3]) for path in links if Path("/tmp") in path.parents[1:]}
         for cover in covers:
             words += "--tmpfs", cover
@@ -208,8 +212,8 @@ class View:
         # Blender prints an error in each call without it.
         words += "--symlink", "/proc/self/mounts", "/etc/mtab"
         words += "--symlink", f"{OWN}/files/.noria", "/.noria", "--chdir", DATA if data else WORK
-        for free in links:
-            words += "--symlink", WORK, free
+        for free, target in links.items():
+            words += "--symlink", target, free
         for fixed in (*covers, "/dev", "/"):
             words += "--remount-ro", fixed
         search = [f"{VENV}/bin"] if data else []
@@ -224,6 +228,22 @@ class View:
         for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
             words += "--setenv", name, value
         return [str(word) for word in words]
+
+    def _links(self, lines: Sequence[str], gpus: Sequence[Gpu]) -> dict[Path, Path]:
+        """Return the target of each free name. None lies in another, so bubblewrap follows none of them."""
+        links: dict[Path, Path] = {}
+        for line in lines:
+            name, _, below = line.rpartition("\t")
+            target = f"{WORK}/{below}".removesuffix("/")
+            is_apart = not any(link.is_relative_to(name) or Path(name).is_relative_to(link) for link in links)
+            if (
+                is_apart
+                and self._is_free(name, gpus)
+                and below.isprintable()
+                and PLAIN_PATH.fullmatch(target.encode())
+            ):
+                links[Path(name)] = Path(target)
+        return links
 
     def _is_free(self, name: str, gpus: Sequence[Gpu]) -> bool:
         """Return whether a stranger's path is plain, and neither holds nor enters a mount or a link.

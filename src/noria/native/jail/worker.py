@@ -62,6 +62,11 @@ DETAILS_BYTES_MAX = 16 << 20
 IN_PLACE = "noria: checkpoint written in place"
 LOST = "noria: incomplete files: "
 """Begins a line at the end of a log if a file does not return, or something was ended before its time."""
+GONE = "noria: looked for inputs "
+"""Begins a line with notes of the sent files that are gone, in the form of `bootstrap.lookups`. Only the
+worker sees what other programs remove. Clients of all releases hide a line that begins in this way."""
+GONE_BYTES_MAX = 6 << 10
+"""The end of a long log must also hold the call's own report."""
 RUNNER = "--runner"
 GRACE_SECONDS = 1.0
 """How long a call's last tasks and processes may take to end. Helpers of libraries end with their pipes."""
@@ -125,18 +130,21 @@ def receive(channel: socket.socket, length: int) -> bytes:
     return data
 
 
-def link_files(checkpoint: str, folder: str = "") -> None:
-    """Give the working folder a link to each of the call's files of which it has no copy."""
+def link_files(checkpoint: str, folder: str = "") -> list[str]:
+    """Link each of the call's files of which the working folder has no copy, and return all their paths."""
+    paths = []
     for entry in os.scandir(f"{FILES}/{folder}"):
         path = folder + entry.name
         if not entry.is_dir():
+            paths.append(path)
             with suppress(FileExistsError):
                 os.symlink(entry.path, path)
         elif path == checkpoint:
             restore_folder(path)
         elif path != ".noria":
             os.makedirs(path, exist_ok=True)
-            link_files(checkpoint, path + "/")
+            paths += link_files(checkpoint, path + "/")
+    return paths
 
 
 def create_folders() -> None:
@@ -201,6 +209,19 @@ def new_files(writable: copies.WritableCopies, lost: list[str]) -> Iterator[str]
                 yield path
             elif os.path.isdir(path) and not os.path.realpath(path).startswith((WORK, FILES)):
                 lost.append(f"{path!r} is only a link to a folder")
+
+
+def gone_line(inputs: Collection[str]) -> bytes:
+    """Return the line that lists those of the call's files that it has removed, if there are any."""
+    notes = [os.fsencode(f"r{path}") for path in inputs if not os.path.lexists(path)]
+    if not notes:
+        return b""
+    import base64
+    import zlib
+
+    while len(line := base64.b64encode(zlib.compress(b"\0".join(notes)))) > GONE_BYTES_MAX:
+        del notes[len(notes) // 2 :]
+    return f"\n{GONE}{line.decode()}\n".encode()
 
 
 def escaped(path: str) -> bytes:
@@ -398,7 +419,7 @@ class Worker:
         """Run calls until the node closes its socket."""
         while True:
             order = json.loads(receive(self.node, FRAME.unpack(receive(self.node, FRAME.size))[1]))
-            self.fill_work(order["checkpoint"], order["outdated"])
+            inputs = self.fill_work(order["checkpoint"], order["outdated"])
             self.pin(order["cores"])
             if self.child and self.reap() is not None:  # The kernel has killed the idle runner.
                 self.halt(may_keep_runner=False, has_succeeded=False)
@@ -423,6 +444,8 @@ class Worker:
             if self.lost and code == SUCCEEDED:
                 send(self.node, LOG, f"\n{LOST}{min(self.lost)[:300]}\n".encode())
             self.lost.clear()
+            if gone := gone_line(inputs):
+                send(self.node, LOG, gone)
             send(self.node, ENDED, str(code).encode())
             for path in paths:
                 self.send_file(path)
@@ -436,14 +459,15 @@ class Worker:
                 empty("/dev/shm")
             send(self.node, DONE)
 
-    def fill_work(self, checkpoint: str, outdated: list[str]) -> None:
-        """Give the working folder a call's files. The `outdated` ones of the last call have changed since."""
+    def fill_work(self, checkpoint: str, outdated: list[str]) -> list[str]:
+        """Give the working folder a call's files, and list them. The last call's `outdated` ones differ."""
         wanted = self.copies.wanted(checkpoint)
         if self.copies.keep_only(set(wanted).difference(outdated)):
             self.clear_work()
         self.copies.make(wanted)
-        link_files(checkpoint)
+        inputs = link_files(checkpoint)
         create_folders()
+        return inputs
 
     def clear_work(self) -> None:
         """Leave only the intact copies in the working folder."""

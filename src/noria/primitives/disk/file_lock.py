@@ -63,7 +63,7 @@ def release_lock(file: IO[str] | int) -> None:
 
 
 def wait_for_lock(
-    file: IO[str],
+    file: IO[str] | int,
     limit_seconds: float,
     waiting: Callable[[], object] = lambda: None,
     pause_seconds: float = 0.2,

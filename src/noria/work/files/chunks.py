@@ -12,8 +12,23 @@ class UnreadableChunk(MachineFailure):
     """A file does not hold the expected chunk. The arguments are the chunk's id and the reason."""
 
 
-def read_chunk(chunk: bytes, path: bytes, offset: int, size: int) -> bytes:
-    """Return the bytes at a place in a regular file, or raise `UnreadableChunk` unless they are `chunk`."""
+def read_chunk(chunk: bytes, path: bytes, offset: int, size: int, *spares: tuple[bytes, int]) -> bytes:
+    """Return the bytes at a place in a regular file, or raise `UnreadableChunk` unless they are `chunk`.
+
+    `spares` are further paths and offsets to try.
+    """
+    try:
+        return _read(chunk, path, offset, size)
+    except UnreadableChunk:
+        for spare in spares:
+            try:
+                return _read(chunk, *spare, size)
+            except UnreadableChunk:
+                continue
+        raise
+
+
+def _read(chunk: bytes, path: bytes, offset: int, size: int) -> bytes:
     try:
         # Opening a pipe would otherwise wait for a writer.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)

@@ -12,7 +12,7 @@ from typing import Final
 
 from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import InvalidPath, check_paths
-from noria.work.results.decode import MalformedResult
+from noria.work.results.decode import MalformedResult, split_report
 
 RETURNED_FILES_MAX: Final = 2 * FILES_MAX
 """A unit may change every file of its folder, and create as many again."""
@@ -20,7 +20,7 @@ RETURNED_FILES_MAX: Final = 2 * FILES_MAX
 
 def stdout_of(output: bytes) -> bytes:
     """Return the standard output without checking anything. Use it only to describe a result."""
-    return output[4 : 4 + int.from_bytes(output[:4], "little")]
+    return split_report(output[4 : 4 + int.from_bytes(output[:4], "little")])[1]
 
 
 def split_output(output: bytes) -> tuple[bytes, dict[str, bytes]]:

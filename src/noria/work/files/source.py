@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import marshal
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
 from noria._core import MachineFailure
+from noria.primitives.hashes import blake3
 from noria.work.files.chunks import UnreadableChunk, read_chunk
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
@@ -50,6 +51,8 @@ class FolderSource:
     """References that keep the temporary files in `places` from being deleted."""
     in_memory: Mapping[BlobId, bytes] = field(default_factory=dict, repr=False, compare=False)
     """Checked chunks that have no place. The sandbox's workers cannot read them."""
+    kept: Path | None = field(default=None, repr=False, compare=False)
+    """The folder in which a file that a call's result has replaced lies under its `version_digest`."""
 
     def read(self, chunk: BlobId) -> bytes:
         """Return a chunk after checking its hash, or raise `ChunkUnavailable`."""
@@ -59,13 +62,15 @@ class FolderSource:
             raise ChunkUnavailable(chunk, None)
         path, offset = self.places[chunk]
         try:
-            return read_chunk(chunk, os.fsencode(path), offset, self.folder.chunks[chunk])
+            return read_chunk(
+                chunk, os.fsencode(path), offset, self.folder.chunks[chunk], *self._spares.get(chunk, ())
+            )
         except UnreadableChunk as error:
             raise ChunkUnavailable(chunk, path, error.args[1]) from error
 
     @cached_property
     def packed_places(self) -> bytes:
-        """The absolute path, offset and size of each chunk, marshalled for a worker of this interpreter."""
+        """The arguments of `read_chunk` for each chunk, marshalled for a worker of this interpreter."""
         paths: dict[Path, bytes] = {}
         table = {}
         for chunk, size in self.folder.chunks.items():
@@ -73,5 +78,19 @@ class FolderSource:
                 path, offset = place
                 if path not in paths:
                     paths[path] = os.fsencode(path.absolute())
-                table[bytes(chunk)] = paths[path], offset, size
+                table[bytes(chunk)] = paths[path], offset, size, *self._spares.get(chunk, ())
         return marshal.dumps(table)
+
+    @cached_property
+    def _spares(self) -> dict[BlobId, list[tuple[bytes, int]]]:
+        spares: dict[BlobId, list[tuple[bytes, int]]] = {}
+        for chunks in {entry.chunks for entry in self.folder.entries} if self.kept else ():
+            path = os.fsencode(f"{self.kept}/{version_digest(chunks)}")
+            for index, chunk in enumerate(chunks):
+                spares.setdefault(chunk, []).append((path, index * self.folder.chunk_bytes))
+        return spares
+
+
+def version_digest(chunks: Iterable[BlobId]) -> str:
+    """Return the name of a file's content, which a manifest gives without reading the file."""
+    return blake3(b"".join(chunks))[:20].hex()

@@ -16,8 +16,16 @@ from noria.work.guest import container
 from noria.work.guest.container import Step
 
 _HERE: Final = Path(__file__).parent
-_IN_PRELUDES: Final = ("folder_link", "gap_guest", "group_guest", "object_hook", "rebuild_guest", "tie_guest")
-_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "object", "results", "stream")
+_IN_PRELUDES: Final = (
+    "folder_link",
+    "gap_guest",
+    "group_guest",
+    "object_hook",
+    "outside_guest",
+    "rebuild_guest",
+    "tie_guest",
+)
+_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "lookup", "object", "results", "stream")
 _FOR_SCRIPTS: Final = ("script", "script_results")
 GUESTS: Final = {
     **{name: _HERE / f"{name}.py" for name in _IN_PRELUDES},

@@ -43,7 +43,7 @@ discarding: list[Any] = []
 
 
 def install(subjects: list[str]) -> None:
-    """Watch ``errors``, ``clocks`` or ``draws`` until the unit ends."""
+    """Watch ``errors``, ``clocks`` or ``draws`` until the unit ends. Only a ``pool`` tells of draws."""
     watched.update(subjects)
     monitoring.use_tool_id(TOOL, "noria")
     monitoring.register_callback(TOOL, monitoring.events.EXCEPTION_HANDLED, _on_handler)
@@ -69,6 +69,8 @@ def _tell(finding: str, frame: Any) -> None:
 
 
 def _is_own(frame: Any) -> bool:
+    if "script" in watched:
+        return bool(sys.modules["noria_lookups"].is_own(frame))
     # Only the modules that steps build have the module itself under this name, and not its dictionary.
     names = frame.f_globals
     return names.get("__builtins__") is builtins and not str(names.get("__name__")).startswith("noria_")
@@ -216,7 +218,10 @@ def _note_draw(frame: Any, function: Any, first: Any) -> bool:
         return False
     if has_drawn and not _is_importing():
         watched.remove("draws")
-        _tell("draw | ", frame)
+        if lookups := sys.modules.get("noria_lookups"):
+            lookups.note(lookups.DREW)
+        if "pool" in watched:
+            _tell("draw | ", frame)
     return True
 
 

@@ -1,6 +1,6 @@
-"""Add `gap_guest` and `tie_guest` to a unit's input, to observe what the sandbox's gaps do to the call.
+"""Add `gap_guest`, `tie_guest` and `lookup_guest` to a unit's input, to observe the sandbox's gaps.
 
-Code that cannot catch an error, read a clock or sort is not observed.
+Code that cannot catch an error, read a clock, look for a file or sort is not observed.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
-from noria.work.preludes.bytecode import call_steps, packed, pickled
+from noria.work.preludes.bytecode import call_steps, installing, module_steps, packed, pickled
 from noria.work.preludes.patch_code import FOLDER
 from noria.work.science_guest import layout
 
@@ -22,6 +22,10 @@ SIGNS: Final = {
     "clocks": re.compile(
         r"\b(time(?!\.)|time_ns|monotonic(_ns)?|perf_counter|process_time(_ns)?"
         r"|clock_gettime(_ns)?|default_timer|now|utcnow)\b"
+    ),
+    "files": re.compile(
+        r"exists|is_?(file|dir)|glob\b|(list|scan|iter)dir|\bf?walk\b|\baccess\b|\bl?stat\b|get(size|.time)"
+        r"|open\b|\b(im)?read|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
     ),
     "ties": re.compile(r"argsort|sort_values|sort_index"),
 }
@@ -39,11 +43,11 @@ class GapWatcher:
         self._subjects = frozenset(_subjects(steps, self._helpers))
         if has_packages:
             # Packages are compressed, so their code cannot be searched. Only the user's own ties count.
-            self._subjects |= {"errors", "clocks"}
+            self._subjects |= {"errors", "clocks", "files"}
 
-    def subjects(self, call: Call, *, watches_draws: bool) -> frozenset[str]:
-        """Return what must be observed in a call or a group."""
-        subjects = self._subjects | {"draws"} if watches_draws else self._subjects
+    def subjects(self, call: Call, draws: frozenset[str]) -> frozenset[str]:
+        """Return what must be observed in a call or a group, beside the subjects of its `draws`."""
+        subjects = self._subjects | draws
         if any(call.code.arguments):
             subjects = subjects | self._subjects_of_arguments(call)
         if "ties" in subjects and call.runtime == STANDARD.runtime:
@@ -87,9 +91,16 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
 def installation(first: int, subjects: str) -> tuple[Step, ...]:
     """Return the steps that observe these subjects, numbered from `first`."""
     names = subjects.split()
-    gaps = " ".join(name for name in names if name != "ties")
-    steps = _gap_installation(first, gaps) if gaps else ()
+    gaps = " ".join(name for name in names if name not in ("ties", "files"))
+    steps = lookup_installation(first) if "files" in names else ()
+    if gaps:
+        steps += _gap_installation(first + len(steps), gaps)
     return (*steps, *_tie_installation(first + len(steps))) if "ties" in names else steps
+
+
+def lookup_installation(first: int) -> tuple[Step, ...]:
+    """Return the steps that run `lookup_guest`, numbered from `first`."""
+    return module_steps(first, "noria_lookups", installing("noria_lookups", "lookup_guest"))
 
 
 def _gap_installation(first: int, subjects: str) -> tuple[Step, ...]:

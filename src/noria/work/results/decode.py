@@ -14,6 +14,7 @@ from pathlib import Path, PosixPath
 from typing import Any, Final
 
 from noria.primitives.errors import Error
+from noria.work import lookup_guest
 from noria.work.capture.analysis.error_numbers import has_foreign_text
 from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.large.refusals import name_native_tier
@@ -124,6 +125,7 @@ def decode_result(
     """
     # The next call would upload a `Path`, and so a file of the miner's choice.
     classes = {name: kind for name, kind in classes.items() if kind not in (Path, PosixPath)}
+    output = split_report(output)[1]
     kind = output[8:9]
     body = output[9:]
     if output[:8] != OUTPUT_MAGIC or kind not in (b"V", b"X", b"G"):
@@ -158,6 +160,15 @@ def decode_result(
     if advice := file_advice(exception):
         exception.add_note(advice)
     raise exception from RemoteTraceback(unsent.with_cell_names(raised.traceback))
+
+
+def split_report(output: bytes) -> tuple[bytes | None, bytes]:
+    """Return the report of `lookup_guest` before an untrusted output, if there is one, and the rest."""
+    if not output.startswith(lookup_guest.MARK):
+        return None, output
+    start = len(lookup_guest.MARK) + 4
+    end = start + int.from_bytes(output[start - 4 : start])
+    return output[start:end], output[end:]
 
 
 def has_raised(output: bytes) -> bool:

@@ -112,6 +112,7 @@ class _StoredInputFolder(msgspec.Struct, frozen=True):
 
     manifest: bytes
     places: list[tuple[BlobId, bytes, int]]
+    kept: bytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,7 +297,8 @@ class OrderBook:
     def _load_folder(self, name: bytes) -> FolderSource:
         stored = self._unpack(self._input(name), _StoredInputFolder)
         places = {chunk: (Path(os.fsdecode(path)), offset) for chunk, path, offset in stored.places}
-        return FolderSource(Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX), places)
+        kept = Path(os.fsdecode(stored.kept)) if stored.kept else None
+        return FolderSource(Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX), places, kept=kept)
 
     def save_order(self, attempt: Attempt) -> None:
         """Store an order with its number and its exact input. The user's files stay where they are."""
@@ -342,7 +344,7 @@ class OrderBook:
                         file.writelines(map(source.read, entry.chunks))
             except (OSError, ChunkUnavailable) as error:
                 raise self._failure(error) from error
-        return FolderSource(source.folder, places)
+        return FolderSource(source.folder, places, kept=source.kept)
 
     def withdraw(self, nonce: bytes) -> None:
         """Note that nobody wants a call any more. Its order stays until the miner confirms that."""
@@ -419,4 +421,4 @@ def _pack_folder(source: FolderSource) -> bytes:
         if chunk in source.places:
             path, offset = source.places[chunk]
             places.append((chunk, os.fsencode(path.absolute()), offset))
-    return pack(_StoredInputFolder(source.folder.manifest, places))
+    return pack(_StoredInputFolder(source.folder.manifest, places, os.fsencode(source.kept or "")))

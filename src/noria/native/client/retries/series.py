@@ -162,7 +162,7 @@ class AttemptSeries:
             return checkpoint
         others = [each for each in own.folder.entries if not _overlaps(each.path, name)]
         folder = Folder([*others, *checkpoint.folder.entries], bytes_max=FOLDER_BYTES_MAX)
-        return FolderSource(folder, {**own.places, **checkpoint.places})
+        return FolderSource(folder, {**own.places, **checkpoint.places}, kept=own.kept)
 
 
 def _overlaps(path: str, checkpoint: str) -> bool:

@@ -56,4 +56,6 @@ def with_values(files: FolderSource | None, values: Sequence[StoredValue]) -> Fo
         places |= files.places
     for value in values:
         places |= value.places
-    return FolderSource(Folder(entries, bytes_max=FOLDER_BYTES_MAX), places)
+    return FolderSource(
+        Folder(entries, bytes_max=FOLDER_BYTES_MAX), places, kept=files.kept if files else None
+    )

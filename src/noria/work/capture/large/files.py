@@ -55,7 +55,7 @@ def with_values(source: FolderSource, values: Mapping[str, StoredValue]) -> Fold
         entries.append(replace(value.entry, path=name))
         places |= value.places
     try:
-        return FolderSource(Folder(entries), places, tuple(values.values()))
+        return FolderSource(Folder(entries), places, tuple(values.values()), kept=source.kept)
     except InvalidFolder as error:
         raise ArchiveTooLarge(
             f"the call's large values travel with its files, and {error}; send less, or use NativeExecutor"

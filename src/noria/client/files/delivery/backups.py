@@ -1,0 +1,199 @@
+"""The folder ``.noria-replaced``: the replaced versions of files, and the journal of all writes.
+
+``.kept/DIGEST`` holds each version. ``PATH`` is a further name for the latest one of that file. The journal
+has one JSON object on each line. The folder is hidden, so no call gets it or can write to it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from shutil import copyfileobj
+from typing import Final
+
+import msgspec
+
+from noria.client.files.output import DIRECTORY
+from noria.primitives.disk.file_lock import LocksUnsupported, release_lock, wait_for_lock
+from noria.primitives.disk.files import atomic_file, write_atomically
+from noria.work.files.manifest import CHUNK_BYTES
+from noria.work.files.source import version_digest
+from noria.work.lookup_guest import sent_name
+from noria.work.units.ids import blob_id
+
+REPLACED: Final = ".noria-replaced"
+KEPT: Final = f"{REPLACED}/.kept"
+JOURNAL: Final = f"{REPLACED}/.journal"
+KEPT_BYTES_MAX: Final = 1 << 30
+LOCK_SECONDS: Final = 600
+"""Another client holds a lock while it keeps one file, which may mean copying gigabytes."""
+
+
+class JournalEntry(msgspec.Struct, omit_defaults=True):
+    """One line of the journal.
+
+    Attributes
+    ----------
+    wrote, kept
+        The digests of the file's new version, and of the one that it had before.
+    is_first
+        Whether that version was not yet among the kept ones.
+    backup
+        The digest of a former backup of the file, which need not have come through this journal.
+    differs
+        Why the file may differ from a process pool's.
+    """
+
+    file: str
+    time: str = ""
+    wrote: str = ""
+    kept: str = ""
+    is_first: bool = False
+    backup: str = ""
+    differs: str = ""
+
+
+class Backups:
+    """The backups below a current folder. Several processes may use them at once."""
+
+    def __init__(self, base: Path) -> None:
+        self._folder = base / REPLACED
+        self._journal = base / JOURNAL
+        self.kept = base / KEPT
+        self._has_grown = False
+
+    def keep(self, name: str, path: Path, digest: str, successor: str) -> None:
+        """Keep a file that is about to be replaced, or raise `OSError`. It stays, so no reader misses it."""
+        self._create()
+        self._has_grown = True
+        latest = self._folder / sent_name(name)
+        with locked(self._folder):
+            backup = digest_of(latest)
+            if backup:
+                self._store(latest, backup)
+            is_first = self._store(path, digest)
+            self._append(JournalEntry(name, wrote=successor, kept=digest, is_first=is_first, backup=backup))
+            # A file may have become a folder, or the reverse. The journal still leads to its versions.
+            with suppress(NotADirectoryError, IsADirectoryError, FileExistsError):
+                latest.parent.mkdir(parents=True, exist_ok=True)
+                latest.unlink(missing_ok=True)
+                _link_or_copy(self.kept / digest, latest)
+
+    def note(self, *entries: JournalEntry) -> bool:
+        """Add entries to the journal, and return whether that worked. A current folder may be read-only."""
+        try:
+            self._create()
+            with locked(self._folder):
+                self._append(*entries)
+        except OSError:
+            return False
+        return True
+
+    def prune(self) -> None:
+        """Drop the oldest versions that may go, until the others fit in `KEPT_BYTES_MAX`."""
+        if not self._has_grown:
+            return
+        self._has_grown = False
+        with suppress(OSError), locked(self._folder):
+            sizes = {path.name: path.stat().st_size for path in self.kept.iterdir()}
+            excess = sum(sizes.values()) - KEPT_BYTES_MAX
+            for digest in self._dispensable() if excess > 0 else ():
+                # An edit through another link of the file makes it the user's.
+                if excess > 0 and digest in sizes and digest_of(self.kept / digest) == digest:
+                    (self.kept / digest).unlink()
+                    excess -= sizes[digest]
+
+    def _dispensable(self) -> list[str]:
+        """Return the versions that Noria wrote and replaced without naming them, the oldest first."""
+        written: dict[str, str] = {}
+        latest: dict[str, str] = {}
+        candidates: dict[str, None] = {}
+        protected: set[str] = set()
+        with self._journal.open("rb") as lines:
+            for line in lines:
+                try:
+                    entry = msgspec.json.decode(line, type=JournalEntry)
+                except (msgspec.MsgspecError, UnicodeDecodeError):
+                    # The lost entry may have protected any of them.
+                    protected.update(candidates)
+                    continue
+                if entry.differs or entry.kept != written.get(entry.file):
+                    protected.add(entry.kept)
+                elif entry.is_first:
+                    candidates[entry.kept] = None
+                if entry.backup != latest.get(entry.file):
+                    protected.add(entry.backup)
+                if entry.wrote:
+                    written[entry.file] = entry.wrote
+                if entry.wrote and entry.kept:
+                    latest[entry.file] = entry.kept
+        protected.update(latest.values())
+        return [digest for digest in candidates if digest not in protected]
+
+    def _create(self) -> None:
+        if not self.kept.is_dir():
+            self._folder.mkdir(0o700, exist_ok=True)
+            write_atomically(self._folder / ".gitignore", b"*\n", sync="nothing", shared=True)
+            self.kept.mkdir(exist_ok=True)
+
+    def _store(self, path: Path, digest: str) -> bool:
+        """Put a file among the kept ones, and return whether it is new there."""
+        target = self.kept / digest
+        found = digest_of(target)
+        if found == digest:
+            return False
+        if found:
+            # The user has taken this version back by a link or a move, and has edited it.
+            target.rename(self.kept / f"{found}-edited")
+        # A write through another link of the file would change the kept version.
+        _link_or_copy(path, target, may_link=path.lstat().st_nlink == 1)
+        return True
+
+    def _append(self, *entries: JournalEntry) -> None:
+        for entry in entries:
+            entry.time = time.strftime("%Y-%m-%dT%H:%M:%S%z")
+        with self._journal.open("a+b") as file:
+            file.seek(max(0, file.tell() - 1))
+            # A full disk may have cut the last line.
+            gap = b"" if file.read(1) in (b"", b"\n") else b"\n"
+            file.write(gap + msgspec.json.Encoder().encode_lines(entries))
+
+
+def digest_of(path: Path) -> str:
+    """Return a regular file's `version_digest`, and nothing for any other path."""
+    with suppress(FileNotFoundError, NotADirectoryError):
+        if stat.S_ISREG(path.lstat().st_mode):
+            with path.open("rb") as file:
+                return version_digest(map(blob_id, iter(partial(file.read, CHUNK_BYTES), b"")))
+    return ""
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Keep other clients out of a folder, if its disk has locks. This leaves no file in it."""
+    descriptor = os.open(folder, DIRECTORY)
+    try:
+        with suppress(LocksUnsupported):
+            if not wait_for_lock(descriptor, LOCK_SECONDS, pause_seconds=0.005):
+                raise TimeoutError(errno.ETIMEDOUT, f"another program keeps {folder} locked: end it")
+        yield
+    finally:
+        with suppress(OSError):
+            release_lock(descriptor)
+        os.close(descriptor)
+
+
+def _link_or_copy(source: Path, target: Path, *, may_link: bool = True) -> None:
+    if may_link:
+        # The disk may have no hard links, or the file may lie on another one.
+        with suppress(OSError):
+            os.link(source, target, follow_symlinks=False)
+            return
+    with source.open("rb") as old, atomic_file(target, sync="folder", shared=True) as new:
+        copyfileobj(old, new)

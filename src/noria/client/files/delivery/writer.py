@@ -1,0 +1,174 @@
+"""Write the files that calls return to the places of ``writes=``. A miner chooses their names."""
+
+from __future__ import annotations
+
+import fnmatch
+import os
+import threading
+import time
+import weakref
+from collections.abc import Iterable, Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of, locked
+from noria.client.files.delivery.differences import (
+    CLASHED,
+    EXECUTABLE,
+    READ_ONLY,
+    Arrival,
+    Differences,
+    doubts,
+)
+from noria.client.files.output import (
+    Content,
+    DiskRoom,
+    Streamed,
+    has_content,
+    staged,
+    streamed,
+    warn_of_unsafe_names,
+)
+from noria.client.files.outside import without_levels
+from noria.client.files.places import WrittenPlaces, versions_in
+from noria.client.files.report import FileReport
+from noria.client.files.spellings import DiskSpellings
+from noria.work.files.manifest import Folder
+from noria.work.functions import MalformedResult
+
+ABANDONED_SECONDS: Final = 3600
+"""A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
+
+
+class PlaceWriter:
+    """Delivers the files of one executor's calls. Thread-safe.
+
+    Attributes
+    ----------
+    steady
+        No file is replaced while a thread holds this lock, as it must to list and hash a call's files.
+    """
+
+    def __init__(self, places: WrittenPlaces, room: DiskRoom) -> None:
+        self.places = places
+        self.room = room
+        self.backups = Backups(places.base)
+        self.steady = threading.RLock()
+        self._differences = Differences(places, self.backups)
+        self._lock = threading.Lock()
+        self._spellings = DiskSpellings()
+        self._writers: dict[Path, object] = {}
+        """The call that has written each file, by the disk's spelling."""
+        self._swept: set[Path] = set()
+        self.close = partial(_close, os.getpid(), self._differences, self.backups)
+        # A script need not shut its executor down.
+        weakref.finalize(self, self.close)
+
+    def write(self, call: object, sent: Folder, files: Mapping[str, Content], report: FileReport) -> None:
+        """Write the files of a call that was `sent` this folder. Their paths must come from a manifest.
+
+        Raises
+        ------
+        MalformedResult
+            If a path crosses a link. Nothing is written then.
+        FileExistsError
+            If another call has written a file, and this one has not seen it. The other files are written.
+        OSError
+            If the disk stays full, or fails otherwise.
+        """
+        wanted = self.places.saved(files)
+        arrivals: dict[str, Arrival] = {}
+        with self._lock:
+            for name in wanted.values():
+                if link := self.places.link_in(name):
+                    raise MalformedResult(
+                        f"the returned file {name!r} would cross the link {link!r}, so no file of this call "
+                        "is written; remove the link, or name it in writes="
+                    )
+            missed = self._differences.missed(report, sent)
+            try:
+                for name, saved in wanted.items():
+                    seen = versions_in(sent).get(saved, "")
+                    replace = partial(self._replace, (call, name), saved, streamed(files[name]), seen)
+                    arrivals[saved] = self.room.retry(replace, saved, self.places.base)
+            finally:
+                reasons = doubts(arrivals, missed, report, sent)
+                self._differences.name(reasons | self._differences.dropped(report, sent, files), arrivals)
+        if clashes := [name for name, arrival in arrivals.items() if arrival.problem == CLASHED]:
+            more = f" and {len(clashes) - 1:,} more files" if len(clashes) > 1 else ""
+            raise FileExistsError(
+                f"two calls wrote {clashes[0]!r}{more}, and only the first one's version is saved, because "
+                "each call has its own copy: give each call its own file names, or return the data and write "
+                "it in the script. To change an earlier call's file, wait for that call and send the file"
+            )
+        warn_of_unsafe_names({without_levels(name): file for name, file in files.items()}, self.places.base)
+
+    def reserve(self, names: Iterable[str], seen: Iterable[str] = ()) -> bool:
+        """Reserve a reused call's files. Return False if one is missing, or another call's and not `seen`."""
+        with self._lock:
+            paths = {saved: self._on_disk(saved) for saved in self.places.saved(names).values()}
+            taken = {name for name, path in paths.items() if path in self._writers}
+            is_intact = all(map(Path.is_file, paths.values())) and taken.issubset(seen)
+            if is_intact:
+                self._writers.update(dict.fromkeys(paths.values()))
+        return is_intact
+
+    def _on_disk(self, name: str) -> Path:
+        path, parts = self.places.locate(name)
+        for part in parts:
+            path /= self._spellings.listed(path, part)
+        return path
+
+    def _replace(self, writer: object, name: str, data: Streamed, seen: str) -> Arrival:
+        path = self.places.path(name)
+        with self.places.parent_of(name) as folder, ExitStack() as stack:
+            if path.parent not in self._swept:
+                self._swept.add(path.parent)
+                _remove_abandoned(folder)
+            # The transfer may be slow, so it comes before the locks.
+            new = "" if has_content(folder, path.name, data) else stack.enter_context(staged(folder, data))
+            with self.steady, locked(path.parent):
+                old = digest_of(path)
+                # Equal contents clash too, because both calls may have appended the same row.
+                if self._writers.get(self._on_disk(name), writer) != writer and old and old != seen:
+                    return Arrival(old, problem=CLASHED)
+                was_empty = bool(old) and not path.stat().st_size
+                problem = self._commit(name, folder, new, old) if new else ""
+        self._writers[self._on_disk(name)] = writer
+        return Arrival(old, old if new else "", was_empty, problem)
+
+    def _commit(self, name: str, folder: int, new: str, old: str) -> str:
+        """Rename the staged file `new` over the version `old`. Return what the user must know of its mode."""
+        path = self.places.path(name)
+        digest = digest_of(path.with_name(new))
+        problem = ""
+        if old:
+            mode = path.stat().st_mode
+            # A private file stays private, but a miner's bytes never become a program.
+            os.chmod(new, mode & 0o666, dir_fd=folder)
+            # Some disks show every file as executable.
+            if mode & 0o111 & ~os.lstat(new, dir_fd=folder).st_mode:
+                problem = EXECUTABLE
+            if not mode & 0o222 or not os.access(path, os.W_OK):
+                problem = READ_ONLY
+            self.backups.keep(name, path, old, digest)
+        else:
+            self.backups.note(JournalEntry(name, wrote=digest))
+        os.rename(new, path.name, src_dir_fd=folder, dst_dir_fd=folder)
+        return problem
+
+
+def _close(owner: int, differences: Differences, backups: Backups) -> None:
+    if os.getpid() == owner:
+        differences.conclude()
+        backups.prune()
+
+
+def _remove_abandoned(folder: int) -> None:
+    """Remove the beginnings of files that killed runs have left in an open folder."""
+    for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):
+        with suppress(OSError):
+            if time.time() - os.lstat(name, dir_fd=folder).st_mtime > ABANDONED_SECONDS:
+                os.unlink(name, dir_fd=folder)

@@ -1,0 +1,119 @@
+"""The paths of ``files=`` and ``writes=`` that lie outside the current folder.
+
+The client knows each by its relative name, such as ``../store``, however the user spells it. In a manifest it
+lies in a folder for its *level*, the number of its ``..``, as ``.noria-up-1/store``. Links lead there from
+the user's spelling, so no value changes, and compiled code follows them too. Miners learn only that spelling.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from noria.client.files.spellings import relative_name
+from noria.work.lookup_guest import sent_name
+
+LEVEL: Final = re.compile(r"\.noria-up-([1-9][0-9]?)(?=/|\Z)")
+TAKEN: Final = re.compile(r"/(usr|dev)(/|\Z)|/tmp\Z")
+TAKEN_IN_JAIL: Final = re.compile(r"/(s?bin|lib(32|64)?|etc|proc|sys|run|job|noria|packages)(/|\Z)")
+LINKS_MAX: Final = 64
+"""A call gets the first free one of a path's folders as a link, so this is ample for a dozen disks."""
+LINK_IT: Final = "make a link to it in the current folder, and use the link's name"
+UNREACHED: Final = "a call must spell an outside path as files= or writes= does, and cannot expand your ~"
+
+
+class OutsideNames:
+    """Names the paths of one executor's options, and lists the links that its calls need.
+
+    Attributes
+    ----------
+    named
+        The absolute form of each path and of its folders. The user has chosen the links among these.
+    """
+
+    def __init__(self, base: Path, *, is_native: bool) -> None:
+        self.base = base
+        self.named: set[Path] = set()
+        self._is_native = is_native
+        self._spellings: set[Path] = set()
+        self._tops: set[str] = set()
+        self._links: dict[str, str] = {}
+
+    def add(self, text: str) -> str:
+        """Return the relative name of an option's path, or raise `ValueError` with the rest of a sentence."""
+        spelled = Path(os.path.normpath(text))
+        name = relative_name(self.base / spelled, self.base) or os.path.relpath(
+            self.base / spelled, self.base
+        )
+        whole = Path(os.path.normpath(self.base / name))
+        self.named.update([whole, *whole.parents])
+        if sent_name(name) == name:
+            return name
+        if self.base.is_relative_to(whole):
+            raise ValueError("holds the current folder: name the files or folders in it that the calls need")
+        if not spelled.is_absolute() and str(spelled) != name:
+            raise ValueError(f"leads up and down the same folder: spell it as {name!r}, also in the calls")
+        if spelled.is_absolute() or self._is_native:
+            # The folder above a jail's working folder is its root.
+            self._add_links(Path(os.path.normpath("/" / spelled)), Path(sent_name(name)))
+        self._spellings.add(spelled)
+        self._tops.add(_top(name))
+        return name
+
+    @property
+    def working_folder(self) -> str:
+        """Where a call starts in the sandbox, with one folder above it for each level; empty for its root."""
+        levels = [_level(top) for top in self._tops]
+        return "/.noria-work" * (max(levels) + 1) if levels else ""
+
+    @property
+    def links(self) -> str:
+        """One line for each link, with its name, a tab and its target. A call skips those that are taken."""
+        upper = sorted(self._links.items(), key=lambda link: link[1].count("/"))[:LINKS_MAX]
+        # A link to a folder of a higher level would hide the lower ones.
+        return "\n".join(map("\t".join, sorted(upper, key=lambda link: _level(link[1]))))
+
+    def refuse_for_programs(self) -> None:
+        """Raise `ValueError` if a WASI program would need links, which only Python's guest code can make."""
+        if self._spellings and not self._is_native:
+            raise ValueError(f"a WebAssembly program cannot reach {str(min(self._spellings))!r}: {LINK_IT}")
+
+    def keeps(self, path: Path) -> bool:
+        """Return whether a path is spelled like an outside one, or lies in one, and so works in a call."""
+        is_below = bool(self._spellings) and not self._spellings.isdisjoint([path, *path.parents])
+        return is_below and str(path) == os.path.normpath(path) and Path.cwd() == self.base
+
+    def sent_as(self, path: Path) -> str:
+        """Return the name in a manifest of a path in or near an outside one, and nothing for any other."""
+        name = os.path.relpath(self.base / path, self.base) if self._tops else ""
+        return sent_name(name) if _top(name) in self._tops else ""
+
+    def _add_links(self, link: Path, target: Path) -> None:
+        is_taken = TAKEN.match(str(link)) or (self._is_native and TAKEN_IN_JAIL.match(str(link)))
+        if is_taken or not str(link).isprintable():
+            raise ValueError(f"cannot have that name where a call runs: {LINK_IT}")
+        for name, folder in zip([link, *link.parents[:-1]], [target, *target.parents[:-1]], strict=False):
+            known = self._links.setdefault(str(name), str(folder))
+            if known != str(folder):
+                raise ValueError(f"a call could not tell from {script_name(known)!r}: {LINK_IT}")
+
+
+def script_name(name: str) -> str:
+    """Return the relative name of a path in a manifest."""
+    found = LEVEL.match(name)
+    return "/".join([".."] * int(found[1])) + name[found.end() :] if found else name
+
+
+def without_levels(name: str) -> str:
+    """Return a relative name without the ``../`` at its start."""
+    return re.sub(r"\A(\.\./)+", "", name)
+
+
+def _top(name: str) -> str:
+    return "/".join(sent_name(name).split("/")[:2])
+
+
+def _level(sent: str) -> int:
+    return script_name(sent).split("/").count("..")

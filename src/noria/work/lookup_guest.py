@@ -1,0 +1,300 @@
+"""Observe what a call does to files, in the sandbox and in a jail. `noria.client.files.report` reads it.
+
+A *note* is one letter for its kind, and a path as the script would name it. Units for the sandbox carry this
+module in compiled form. After a change, run ``python -m noria.work.preludes.patch_code``.
+"""
+
+import builtins
+import gc
+import io
+import os
+import pathlib
+import sys
+from typing import Any
+
+SOUGHT, PROBED, ROOTED = "spa"
+"""Patterns that the user's code or a library looks for, and the absolute form of one in the sandbox."""
+FRESH, REMOVED, MADE, FAILED, READ = "frmwt"
+"""Paths that are written anew, removed, new folders, written by a failed call, or read in ``/tmp``."""
+DREW, CUT = "dc"
+"""These have no path. The call has drawn random numbers, or notes are missing."""
+NOTES_MAX = 50_000
+"""Enough to write each of a call's 16,384 files under a temporary name, and to rename it."""
+MARK = b"noria/files/1"
+"""Begins the output of a unit in the sandbox that has a report. Its length and the report follow."""
+
+_SYSTEM = ("usr", "bin", "sbin", "lib", "lib64", "etc", "opt", "var", "run", "proc", "sys", "dev", "packages")
+_LIBRARIES = ("<frozen", "<noria", "/packages/", "/noria/", "/usr/", f"{sys.base_prefix}/lib")
+_PASSING = ("os", "genericpath", "posixpath", "pathlib", "glob", "noria_files")
+"""Modules that look on behalf of their caller."""
+_UNRELATED = ("importlib.", "_frozen_", "zipimport.", "linecache.", "shutil._access_check")
+_BOOTSTRAP = ("noria.native.bootstrap.modules.", "noria.native.bootstrap.lookups.")
+_UNRELATED_FUNCTIONS = ("realpath", "_joinrealpath", "resolve", "makedirs", "mkdir")
+_ESCAPES = str.maketrans({"*": "[*]", "?": "[?]", "[": "[[]"})
+_OVERWRITERS = ("PIL.Image.save", "shutil.copy", "shutil.copy2", "shutil._samefile", "shutil._stat")
+"""These examine a file, and replace it whatever they find."""
+
+notes: dict[str, None] = {}
+roots: dict[str, str] = {"/": ""}
+"""The script's name for each folder of the call. The first that fits counts."""
+hooks: dict[str, Any] = {}
+"""A jail's functions: ``sought`` gets each new pattern of the user's code, and ``opened`` each file."""
+_stat = os.stat
+
+
+class Watched:
+    """Stands for a built-in function. Like that, it is pickled by name and never becomes a method.
+
+    `before` gets the arguments of each use, and `on_miss` those of one that fails. An audit hook would be
+    simpler, but it slows every use of `id`, and so `copy.deepcopy` by half.
+    """
+
+    def __init__(self, module: Any, name: str, before: Any, on_miss: Any) -> None:
+        self.__wrapped__ = vars(module)[name]
+        self.__module__ = module.__name__
+        self.__name__ = self.__qualname__ = name
+        self._before = before
+        self._on_miss = on_miss
+
+    def __call__(self, /, *positional: Any, **named: Any) -> Any:  # noqa: D102
+        if self._before:
+            _quietly(self._before, positional, named)
+        try:
+            found = self.__wrapped__(*positional, **named)
+        except Exception as error:
+            _quietly(self._on_miss, positional, named)
+            # The user's traceback would end in this frame.
+            error.__traceback__ = None
+            raise
+        if found is False:
+            _quietly(self._on_miss, positional, named)
+        return hooks["opened"](found, positional, named) if hooks and self._before is _opening else found
+
+    def __reduce__(self) -> str:
+        return self.__name__
+
+
+def watch(*further: tuple[Any, str, Any, Any]) -> None:
+    """Replace the functions that reach files. `further` has the arguments of `Watched` for other ones."""
+    watchers = {}
+    for module, names, before, on_miss in (
+        (os, "stat lstat access", None, missing),
+        (os, "open", _creating, missing),
+        (os, "listdir scandir", _listing, None),
+        (os, "remove unlink rmdir", _removing, missing),
+        (os, "rename replace", _renaming, missing),
+        (os, "mkdir", _making, None),
+        (io, "open", _opening, missing),
+        *further,
+    ):
+        for name in names.split():
+            plain = vars(module)[name]
+            watchers[plain] = vars(module)[name] = Watched(module, name, before, on_miss)
+    vars(builtins)["open"] = io.open
+    for able in os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids:
+        able.update([watchers[plain] for plain in watchers if plain in able])
+    # Modules that are loaded already have their own names for these, as after ``from os import listdir``.
+    # The collector does not know those of the runtime's snapshot.
+    archivers = [vars(sys.modules[name]) for name in ("tarfile", "bz2") if name in sys.modules]
+    by_id = {id(plain): watcher for plain, watcher in watchers.items()}
+    for held in (*gc.get_referrers(*watchers), *archivers):
+        if type(held) is dict and "__builtins__" in held and held is not globals():
+            held.update({name: by_id[id(value)] for name, value in held.items() if id(value) in by_id})
+    _watch_method("glob", "")
+    _watch_method("rglob", "**/")
+
+
+def install() -> None:
+    """Watch a unit in the sandbox, and put its report before its output."""
+    harness: Any = sys.modules["noria_guest.harness"]
+    write = harness.write_all
+
+    def write_all(descriptor: int, output: bytes) -> None:
+        report = b"\0".join(finished())
+        # An exception must stay recognisable in a unit without a folder, which may be repeated with one.
+        if "noria_files" in sys.modules or (report and output[8:9] != b"X"):
+            write(descriptor, MARK + len(report).to_bytes(4) + report)
+        write(descriptor, output)
+
+    harness.write_all = write_all
+    watch()
+
+
+def finished(folder: str = "/") -> list[bytes]:
+    """Return the notes that still hold, given the folder with the call's files."""
+
+    def holds(note: str) -> bool:
+        kind = note[0]
+        if kind not in (FRESH, MADE, REMOVED) or note.endswith("/"):
+            return True
+        return _exists(os.path.join(folder, sent_name(note[1:]))) != (kind == REMOVED)
+
+    return [note.encode(errors="replace") for note in list(notes) if holds(note)]
+
+
+def sent_name(name: str) -> str:
+    """Return the name in a manifest for a normal, relative path: ``../../a`` is ``.noria-up-2/a``."""
+    parts = name.split("/")
+    levels = parts.count("..")
+    return "/".join([f".noria-up-{levels}", *parts[levels:]]) if levels else name
+
+
+def note(kind: str, name: str = "") -> None:
+    """Add a note, or say that there are too many."""
+    notes[kind + name if len(notes) < NOTES_MAX else CUT] = None
+
+
+def is_own(frame: Any) -> bool:
+    """Return whether a frame runs the user's code."""
+    return not frame.f_code.co_filename.startswith(_LIBRARIES)
+
+
+def _watch_method(name: str, prefix: str) -> None:
+    method = getattr(pathlib.Path, name)
+
+    def watched(self: Any, pattern: Any, **named: Any) -> Any:
+        _quietly(_globbing, (self, f"{prefix}{pattern}"), {})
+        return method(self, pattern, **named)
+
+    watched.__name__ = name
+    watched.__qualname__ = method.__qualname__
+    watched.__module__ = method.__module__
+    setattr(pathlib.Path, name, watched)
+
+
+def _quietly(observe: Any, positional: Any, named: dict[str, Any]) -> None:
+    try:
+        if observe and CUT not in notes and named.get("dir_fd", named.get("dst_dir_fd")) is None:
+            observe(*positional, **named)
+    except Exception:
+        # Nothing here may disturb the call. A descriptor, for example, has no name.
+        return
+
+
+def missing(path: Any = "", *_: object, file: Any = "", **__: object) -> None:
+    """Note a path that the call looks for, if it is absent although the call has not removed it."""
+    path = os.fsdecode(path or file)
+    if not path or path.endswith(".pyc") or not (kind := _seeker(path)) or _exists(path):
+        return
+    name = folder = _name(path)
+    while folder := folder.rpartition("/")[0]:
+        if f"{REMOVED}{folder}/" in notes:
+            return
+    if notes.keys().isdisjoint((REMOVED + name, f"{REMOVED}{name}/", FRESH + name)):
+        _seek(kind, name.translate(_ESCAPES), path.translate(_ESCAPES))
+
+
+def _opening(file: Any, mode: str = "r", *_: object, opener: object = None, **__: object) -> None:
+    if opener is not None:
+        return
+    if "w" in mode:
+        _overwriting(file)
+    elif "r" not in mode:
+        missing(file)
+    elif not hooks and os.fspath(file).startswith("/tmp/"):
+        note(READ, _name(file))
+
+
+def _creating(path: Any, flags: int, *_: object, **__: object) -> None:
+    if flags & (os.O_EXCL | os.O_APPEND):
+        missing(path)
+    elif flags & os.O_TRUNC and flags & os.O_CREAT:
+        _overwriting(path)
+
+
+def _overwriting(path: Any) -> None:
+    if _exists(os.path.dirname(path) or ".") and not _exists(path):
+        note(FRESH, _name(path))
+
+
+def _removing(path: Any, **_: object) -> None:
+    if _exists(path):
+        note(REMOVED, _name(path) + "/" * os.path.isdir(path))
+
+
+def _renaming(src: Any, dst: Any, **_: object) -> None:
+    if _exists(src):
+        _removing(src)
+        (_making if os.path.isdir(src) else _overwriting)(dst)
+
+
+def _making(path: Any, *_: object, **__: object) -> None:
+    if not _exists(path):
+        note(MADE, _name(path))
+
+
+def _listing(path: Any = None) -> None:
+    """Note a listing, or the whole pattern that `glob` expands. To import and wrap that costs much fuel."""
+    pattern = "*"
+    frame: Any = sys._getframe()
+    while frame is not None and _is_passing(frame):
+        function = frame.f_code.co_name
+        if function.startswith(("select_", "_select_", "_iterate_directories")):
+            # `Path.glob` has noted its pattern already.
+            return
+        if function == "_iglob":
+            path = frame.f_locals["root_dir"]
+            pattern = os.fsdecode(frame.f_locals["pathname"])
+            pattern = pattern if frame.f_locals["recursive"] else pattern.replace("**", "*")
+        frame = frame.f_back
+    _globbing(path or ".", pattern)
+
+
+def _globbing(folder: Any, pattern: str) -> None:
+    whole = os.path.join(os.fsdecode(folder).translate(_ESCAPES), pattern)
+    if pattern.translate(_ESCAPES) == pattern:
+        missing(os.path.join(folder, pattern))
+    elif kind := _seeker(whole):
+        _seek(kind, _name(whole), whole)
+
+
+def _seek(kind: str, pattern: str, given: str) -> None:
+    if kind == SOUGHT and hooks and kind + pattern not in notes:
+        hooks["sought"](pattern)
+    if kind == SOUGHT or not pattern.startswith("~/."):
+        note(kind, pattern)
+    # The sandbox's root is also its working folder and its home.
+    if kind == SOUGHT and os.path.normpath(given) == f"/{pattern}":
+        note(ROOTED, pattern)
+
+
+def _name(path: Any) -> str:
+    path = os.fsdecode(path)
+    # A relative path keeps its ``..``, which leads elsewhere in a call.
+    whole = os.path.realpath(path) + "/" if os.path.isabs(path) else os.path.join(os.getcwd(), path)
+    root = next(filter(whole.startswith, roots))
+    return os.path.normpath(roots[root] + whole.removeprefix(root))
+
+
+def _is_passing(frame: Any) -> bool:
+    return frame.f_globals is globals() or str(frame.f_globals.get("__name__")).partition(".")[0] in _PASSING
+
+
+def _seeker(path: str) -> str:
+    """Return the kind of note for a lookup, or nothing if the lookup serves another purpose."""
+    frame: Any = sys._getframe()
+    inner = ""
+    while _is_passing(frame):
+        inner = frame.f_code.co_name
+        if inner in _UNRELATED_FUNCTIONS:
+            return ""
+        frame = frame.f_back
+    if is_own(frame):
+        return SOUGHT
+    caller = f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}"
+    if caller.startswith(_UNRELATED + _BOOTSTRAP):
+        return ""
+    if caller in _OVERWRITERS or (caller, inner) == ("shutil.move", "isdir"):
+        return ""
+    # Libraries look for the source of the functions that call them.
+    if path.endswith(".py") or path.startswith(_LIBRARIES):
+        return ""
+    return "" if path.startswith("/") and os.path.realpath(path).split("/")[1] in _SYSTEM else PROBED
+
+
+def _exists(path: Any) -> bool:
+    try:
+        _stat(path)
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,281 @@
+"""The places hold what a process pool would have left, or Noria names the file and keeps the old."""
+
+import errno
+import os
+import random
+import signal
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from noria import FileNotSent, NativeExecutor
+from noria.client.files.delivery import backups
+from noria.client.files.executor_files import ExecutorFiles
+from noria.client.files.report import FileReport
+from tests.cases import CASES
+from tests.cli.command import noria
+from tests.client.files.differential import compare, contents, named
+from tests.native.jails import require_jail
+
+KEPT = ".noria-replaced/.kept"
+
+
+def finish(unit, returned, notes=None):
+    """End a call. By default, it reports that it has simply overwritten its files."""
+    unit.report = FileReport.parse(
+        "\0".join([f"f{name}" for name in returned] if notes is None else notes).encode()
+    )
+    unit.hand_over(returned, bytes(32))
+
+
+def run(returned, notes=None, **options):
+    files = ExecutorFiles(writes=["data"], **options)
+    try:
+        finish(files.call(None)[2], returned, notes)
+    finally:
+        files.close()
+
+
+@pytest.mark.filterwarnings("ignore::noria.FileNotSent")
+def test_generated_programs_leave_a_pools_files_or_the_difference_is_named(tier):
+    totals = compare(tier, random.SystemRandom().getrandbits(32), 24 * CASES, "out")
+    assert totals["differ"] > 20
+    assert totals["plain"] >= 6
+
+
+def save_in_all_ways(text):
+    import csv
+    import gzip
+    import shutil
+    import tarfile
+    import tempfile
+    import zipfile
+
+    Path("out/inner").mkdir(exist_ok=True)
+    Path("out/inner/text").write_text(text)
+    Path("out/done").touch()
+    with Path("out/table.csv").open("w", newline="") as table, gzip.open("out/text.gz", "wt") as packed:
+        csv.writer(table).writerow([text])
+        packed.write(text)
+    with zipfile.ZipFile("out/all.zip", "w") as zipped, tarfile.open("out/all.tar", "w") as tarred:
+        zipped.writestr(zipfile.ZipInfo("text"), text)
+        tarred.add("out/table.csv")
+    shutil.copy2("out/table.csv", "out/copy")
+    for move, name in (os.replace, "out/replaced"), (shutil.move, "out/moved"):
+        with tempfile.NamedTemporaryFile("w", dir="out", delete=False) as partial:
+            partial.write(text)
+        move(partial.name, name)
+    for number in range(100):
+        Path(f"out/frame-{number}").write_text("the same")
+
+
+def test_a_second_run_of_pythons_own_writers_is_quiet(tier, capsys):
+    for text in "first", "second":
+        with tier(writes=["out/"]) as executor:
+            executor.submit(save_in_all_ways, text).result()
+    assert capsys.readouterr().err == ""
+    assert Path("out/moved").read_text() == "second"
+    assert b"first" in contents(KEPT)
+
+
+def append(name, text="+"):
+    with Path(name).open("a") as file:
+        file.write(text)
+
+
+def test_an_append_is_named_with_its_backup_and_the_advice_works(tier, capsys):
+    with tier(writes=["data"]) as executor, pytest.warns(FileNotSent, match="writes= sends no files"):
+        executor.submit(append, "data/a.txt").result()
+    line, closing = capsys.readouterr().err.splitlines()
+    assert "'data/a.txt' may differ" in line
+    assert "1 file may differ" in closing
+    Path(line.split()[-1]).rename("data/a.txt")
+    with tier(files=["data"], writes=["data"]) as executor:
+        for _ in range(2):
+            list(executor.map(append, ["data/a.txt"]))
+    assert Path("data/a.txt").read_text() == "one++"
+    assert "may differ" not in capsys.readouterr().err
+
+
+def test_a_map_edits_in_place_while_its_results_replace_the_inputs(tier):
+    def edit(extra):
+        append(f"data/{extra.name}", Path("data/0").read_text())
+
+    for number in range(8):
+        Path(str(number)).write_text(f"extra {number}")
+        Path(f"data/{number}").write_text(str(number))
+    with tier(files=["data"], writes=["data"]) as executor:
+        list(executor.map(edit, [Path(str(number)) for number in range(8)]))
+    assert [Path(f"data/{number}").read_text() for number in range(8)] == [
+        f"{number}0" for number in range(8)
+    ]
+    assert not named()
+
+
+def test_a_removed_input_is_named_also_without_places(tier, capsys):
+    with tier() as executor:
+        executor.submit(lambda path: path.unlink(), Path("data/a.txt")).result()
+    assert "'data/a.txt' stays on this machine" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_a_script_names_its_appends_and_its_repeated_names():
+    Path("a.py").write_text("def main():\n open('data/a.txt', 'a').write('+')")
+    Path("b.py").write_text("import uuid\ndef main():\n open(f'data/{uuid.uuid4()}', 'w').write('+')")
+    said = [noria("run", script, "--writes", "data").stderr for script in ("a.py", "b.py", "b.py")]
+    assert ["1 file may differ" in text for text in said] == [True, False, True], said
+    assert "name it in --files too" in said[0]
+    assert "--seed" in said[2]
+
+
+@pytest.mark.long
+def test_a_commands_removal_and_empty_folder_are_named():
+    require_jail()
+    with NativeExecutor.local(1, files=["data"], writes=["data"]) as executor:
+        future = executor.submit_command(["sh", "-c", "mv data/a.txt data/done; mkdir data/new"])
+        future.result()
+    assert (sorted(named()), future.log) == (["data/a.txt", "data/new"], "")
+
+
+def test_clients_that_append_at_once_lose_no_row():
+    units = [ExecutorFiles(["data"], writes=["data"]).call(None)[2] for _ in range(4)]
+    start = threading.Barrier(len(units))
+
+    def deliver(number):
+        start.wait(60)
+        finish(units[number], {"data/a.txt": b"one %d" % number})
+
+    with ThreadPoolExecutor(len(units)) as threads:
+        list(threads.map(deliver, range(len(units))))
+    assert contents(".") >= {b"one", b"one 0", b"one 1", b"one 2", b"one 3"}
+    assert "changed after it was sent" in named()["data/a.txt"]
+
+
+def test_a_folder_that_stays_locked_fails_the_call(monkeypatch):
+    monkeypatch.setattr(backups, "LOCK_SECONDS", 0)
+    with backups.locked(Path("data")), pytest.raises(TimeoutError, match="locked"):
+        run({"data/a.txt": b"new"})
+    assert Path("data/a.txt").read_text() == "one"
+
+
+@pytest.mark.parametrize(("mode", "word"), [(0o444, "read-only"), (0o755, "executable")])
+def test_a_protected_or_executable_file_is_named(mode, word):
+    Path("data/a.txt").chmod(mode)
+    run({"data/a.txt": b"new"})
+    assert word in named()["data/a.txt"]
+
+
+def test_without_a_whole_report_nothing_is_fresh():
+    run({"data/a.txt": b"one"}, ["fdata/a.txt", "c"])
+    assert "cannot tell" in named()["data/a.txt"]
+
+
+def test_only_a_few_files_are_printed_and_all_are_counted(capsys):
+    for _ in range(2):
+        run({f"data/{number}": b"row" for number in range(30)}, [])
+    *lines, closing = capsys.readouterr().err.splitlines()
+    assert (len(lines), len(named())) == (5, 30)
+    assert closing.startswith("noria: 30 files may differ")
+
+
+def test_a_file_that_cannot_be_kept_is_not_replaced(monkeypatch):
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EXDEV, "another disk")))
+    monkeypatch.setattr(backups, "copyfileobj", Mock(side_effect=OSError(errno.EIO, "broken disk")))
+    with pytest.raises(OSError, match="broken disk"):
+        run({"data/a.txt": b"new"})
+    assert contents("data") == {b"one", b"two"}
+
+
+def test_a_write_through_another_link_does_not_change_a_kept_version():
+    os.link("data/a.txt", "twin")
+    run({"data/a.txt": b"new"})
+    Path("twin").write_text("later")
+    assert contents(KEPT) == {b"one"}
+
+
+def test_pruning_drops_only_what_noria_wrote_and_replaced_quietly(monkeypatch):
+    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", 0)
+    Path(".noria-replaced/data").mkdir(parents=True)
+    Path(".noria-replaced/data/a.txt").write_text("an older release's")
+    for text in b"quiet", b"named":
+        run({"data/a.txt": text})
+    run({"data/a.txt": b"appended"}, [])
+    for text in b"latest", b"present":
+        run({"data/a.txt": text})
+    assert contents(KEPT) == {b"an older release's", b"one", b"named", b"latest"}
+    assert Path(".noria-replaced/data/a.txt").read_text() == "latest"
+
+
+@pytest.mark.long
+def test_no_forged_report_and_no_lost_journal_costs_the_user_a_version(monkeypatch, tmp_path_factory):
+    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", 0)
+    paths = st.sampled_from(["data/a", "data/", "**/*", "../", "/", "data/../mine", "~"]) | st.text(
+        max_size=5
+    )
+    notes = st.lists(st.builds(str.__add__, st.sampled_from("spafrmwtdc"), paths), max_size=4)
+    actors = st.sampled_from(["user", "miner", "miner", "miner", "damage"])
+    steps = st.tuples(actors, st.sampled_from(["data/a", "data/b"]), st.integers(0, 3), st.none() | notes)
+
+    @given(st.lists(steps, min_size=4, max_size=12))
+    def check(history):
+        os.chdir(tmp_path_factory.mktemp("forged"))
+        Path("data").mkdir()
+        Path("mine").write_text("mine")
+        owned = {b"mine"}
+        for at, (actor, name, number, forged) in enumerate(history):
+            if actor == "user":
+                with suppress(FileNotFoundError):
+                    Path(name).rename(f"moved-{at}")
+                Path(name).write_bytes(b"user %d" % at)
+                owned.add(b"user %d" % at)
+            elif actor == "damage":
+                with suppress(FileNotFoundError):
+                    os.truncate(backups.JOURNAL, 100 * number)
+            else:
+                # A miner may know the user's versions, and return them as its own.
+                run({name: [*sorted(owned), b"x", b"y", b"z"][number]}, forged)
+            assert owned <= contents(".")
+
+    check()
+
+
+KILLED = """
+import os, signal, sys
+from noria.client.files.executor_files import ExecutorFiles
+
+for last in range(100):
+    os.makedirs(f"{last}/data")
+    with open(f"{last}/data/a", "w") as file:
+        file.write("old")
+    if not os.fork():
+        os.chdir(str(last))
+        unit = ExecutorFiles(writes=["data"]).call(None)[2]
+        steps = iter(range(last))
+        sys.addaudithook(lambda *_: next(steps, None) is None and signal.raise_signal(signal.SIGKILL))
+        unit.hand_over({"data/a": b"new"}, b"")
+        os._exit(0)
+    print(code := os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
+    if code >= 0:
+        break
+"""
+
+
+@pytest.mark.long
+def test_a_kill_at_any_step_of_a_delivery_loses_nothing(monkeypatch, project):
+    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", 0)
+    codes = list(map(int, subprocess.check_output([sys.executable, "-c", KILLED], timeout=200).split()))
+    assert set(codes) == {-signal.SIGKILL, 0}
+    for last in range(len(codes)):
+        os.chdir(project / str(last))
+        assert Path("data/a").read_text() in ("old", "new")
+        for text in b"second", b"third":
+            run({"data/a": text})
+        assert b"old" in contents(KEPT)
