@@ -88,7 +88,8 @@ def test_a_call_that_opens_a_file_learns_that_it_has_none(tmp_path, mode):
     path = str(file_with(tmp_path / "returns.csv", "1\n"))
     with LocalExecutor(1) as local:
         error = local.submit(lambda: open(path, mode).name).exception()  # noqa: SIM115, PTH123
-    [note] = error.__notes__
+    note, outside = error.__notes__
+    assert "its folder in writes=" in outside
     assert "files that travel" in note
     assert f"{path!r}, pass it as a Path argument or name it in files=" in note
 

@@ -10,6 +10,7 @@ import pytest
 from noria import _core
 
 COMMIT_5 = "0d8796d8"
+COMMIT_6 = "7db0d9d2"
 
 
 def unpack_release(commit, folder):

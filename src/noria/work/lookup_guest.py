@@ -20,6 +20,8 @@ DREW, CUT = "dc"
 """These have no path. The call has drawn random numbers, or notes are missing."""
 NOTES_MAX = 50_000
 """Enough to write each of a call's 16,384 files under a temporary name, and to rename it."""
+LOOKUPS_MAX = 2_000
+"""The limit for a unit in the sandbox that cannot write. Each note costs it about 400,000 fuel."""
 MARK = b"noria/files/1"
 """Begins the output of a unit in the sandbox that has a report. Its length and the report follow."""
 
@@ -53,6 +55,7 @@ class Watched:
         self.__wrapped__ = vars(module)[name]
         self.__module__ = module.__name__
         self.__name__ = self.__qualname__ = name
+        self.__doc__ = self.__wrapped__.__doc__
         self._before = before
         self._on_miss = on_miss
 
@@ -111,8 +114,7 @@ def install() -> None:
 
     def write_all(descriptor: int, output: bytes) -> None:
         report = b"\0".join(finished())
-        # An exception must stay recognisable in a unit without a folder, which may be repeated with one.
-        if "noria_files" in sys.modules or (report and output[8:9] != b"X"):
+        if report or "noria_files" in sys.modules:
             write(descriptor, MARK + len(report).to_bytes(4) + report)
         write(descriptor, output)
 
@@ -141,7 +143,8 @@ def sent_name(name: str) -> str:
 
 def note(kind: str, name: str = "") -> None:
     """Add a note, or say that there are too many."""
-    notes[kind + name if len(notes) < NOTES_MAX else CUT] = None
+    limit = NOTES_MAX if hooks or "noria_files" in sys.modules else LOOKUPS_MAX
+    notes[kind + name if len(notes) < limit else CUT] = None
 
 
 def is_own(frame: Any) -> bool:
@@ -174,6 +177,9 @@ def _quietly(observe: Any, positional: Any, named: dict[str, Any]) -> None:
 def missing(path: Any = "", *_: object, file: Any = "", **__: object) -> None:
     """Note a path that the call looks for, if it is absent although the call has not removed it."""
     path = os.fsdecode(path or file)
+    if SOUGHT + path in notes and roots.get(os.getcwd().rstrip("/") + "/") == "":
+        # A loop may look for one path by the million.
+        return
     if not path or path.endswith(".pyc") or not (kind := _seeker(path)) or _exists(path):
         return
     name = folder = _name(path)

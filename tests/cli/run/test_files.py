@@ -14,7 +14,8 @@ import pytest
 from noria import ProgramExecutor
 from noria.batch.folder import UnitFolder
 from noria.batch.job.batch_job import stage_of
-from noria.batch.map import LineMap
+from noria.batch.map import LineMap, ScriptMap, run_map
+from noria.batch.units import UnitLimits
 from noria.cli.run.display import TERMINAL
 from noria.market.requester.status import TransferView
 from noria.work.capture.scripts import read_script
@@ -225,12 +226,11 @@ def test_a_script_that_exits_keeps_its_files_only_if_it_reports_success(here):
 )
 def test_a_script_that_looks_for_files_which_stay_here_gets_a_warning(capsys, noria, code, argument, missing):
     script = Path("code/find.py")
-    put({script: f"def main(name):\n    {code}\n", "code/tables/a": ""})
+    head = "import glob, os\nfrom pathlib import Path\ndef main(name):"
+    put({script: f"{head}\n    {code}\n", "code/tables/a": "", "lines.jsonl": f'"{argument}"\n' * 2})
     for names, expected in (((), missing), (("my dätä", "code/tables"), None)):
         folder = UnitFolder(names, script=script, reporter=TERMINAL)
-        folder.function(read_script(script), "main")
-        for _ in range(2):
-            folder.lookups.check(([argument], {}))
+        run_map(ScriptMap(script, "lines.jsonl", print), folder, UnitLimits(10**10, 200), 1)
         found = re.findall("will not find '(.*)': name it with --files", capsys.readouterr().err)
         assert found == ([expected] if expected else [])
 
@@ -302,7 +302,7 @@ def test_a_file_that_changes_during_the_run_is_named(run, monkeypatch):
     [
         ("--files missing", "--files names 'missing', which does not exist"),
         ("--files=", "--files names '', which does not exist"),
-        ("--files ../wallet", "outside the current folder"),
+        ("--files ..", "holds the current folder"),
         ("--files tmp", "--files holds 'tmp'"),
         ("--files huge", "'huge'"),
         ("--files key", "key' cannot be sent"),
@@ -351,4 +351,4 @@ def test_a_program_executor_replaces_a_named_file(noria, monkeypatch, tmp_path):
     ):
         assert made.submit_input(b"new").result() == b"sent"
         assert isinstance(made.submit_input(b"other").exception(), FileExistsError)
-    assert (Path("one.out").read_text(), saved(".noria-replaced")) == ("new", {"one.out": "old"})
+    assert (Path("one.out").read_text(), saved(".noria-replaced")["one.out"]) == ("new", "old")

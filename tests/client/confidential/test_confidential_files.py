@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from noria import NoEnclave, ProgramExecutor
+from noria import FileNotSent, NoEnclave, ProgramExecutor
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.receipt_files import verify_receipt
@@ -85,7 +85,8 @@ def test_each_call_gets_only_its_own_path(world):
         path.write_text(f"record {path}\n")
     with confidential(BONDED) as executor:
         assert executor.submit(len, "no folder").result(WAIT_SECONDS) == 9
-        found = list(executor.map(read_record, paths, timeout=WAIT_SECONDS))
+        with pytest.warns(FileNotSent):
+            found = list(executor.map(read_record, paths, timeout=WAIT_SECONDS))
         assert found == [(f"record {name}\n", [name]) for name in "abc"]
 
 

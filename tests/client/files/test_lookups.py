@@ -291,3 +291,16 @@ def test_a_miners_report_is_bounded():
     assert reports.file_report(b"\nnoria: looked for %s\n" % bomb) == FileReport(
         sought=[], removed=[], is_observed=True, is_cut=True
     )
+    for note in "s{}" + "*[a-b]" * 100, "m{}" + "/a" * 100, "w{}":
+        report = FileReport.parse(
+            "\0".join(map(note.format, range(10_000 + 10_000 * (note == "w{}")))).encode()
+        )
+        assert report.is_cut
+        assert (len(report.sought) < 30, report.made, len(report.failed) <= 16_384) == (True, [], True)
+
+
+@pytest.mark.long
+def test_a_miss_that_ends_in_another_error_is_explained(make, define):
+    with make() as executor, warnings.catch_warnings(record=True, action="always") as caught:
+        error = executor.submit(define("return 1 / len(glob.glob('data/*'))"), 1).exception()
+    assert (type(error), [one.category for one in caught]) == (ZeroDivisionError, [FileNotSent])

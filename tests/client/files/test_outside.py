@@ -152,3 +152,13 @@ def test_a_requesters_links_enter_neither_a_mount_nor_each_other(tmp_path):
     words = View([], [], []).options(tmp_path, None, [], 1, 1, outside="\n".join(lines))
     links = [words[at + 1] for at, word in enumerate(words) if word.startswith("/job/")]
     assert links == ["/a", *(f"/many/{number}" for number in range(64 - len(hostile)))]
+
+
+def test_outside_files_lie_above_the_working_folder_and_not_in_it(tier):
+    def work(path):
+        return [*map(str, Path().rglob("a*"))], [each.name for each in path.parent.glob("../../store/raw/*")]
+
+    Path("linked").unlink()
+    path = Path("data/a.txt").absolute()
+    with tier(files=["../store/raw", "data"]) as made:
+        assert made.submit(work, path).result() == work(path) == (["data/a.txt"], ["a"])

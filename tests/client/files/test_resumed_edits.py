@@ -1,16 +1,20 @@
 """A resumed run never applies a finished edit again, and never takes an old result for a new input."""
 
 import os
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
+from noria import FileNotSent, LocalExecutor
+from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from tests.client.files.differential import named
 
-pytestmark = pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
+pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")]
 
+SANDBOX = partial(LocalExecutor, 1)
 A = Path("data/a.txt")
 
 
@@ -20,8 +24,13 @@ def append(path, text=""):
     return path.read_text()
 
 
+def write(path, text):
+    path.write_text(text)
+
+
 def run(tier, *calls, **options):
     """Make the calls one after another, and return each one's value and whether it was reused."""
+    current_script_run().id = os.urandom(8)
     with tier(writes=["data"], resume="run", **options) as executor:
         futures = (executor.submit(*call) for call in calls)
         return [(future.result(), future.is_reused) for future in futures]
@@ -57,17 +66,39 @@ def test_a_map_whose_calls_share_their_files_edits_each_once(tier):
             assert list(executor.map(lambda name: append(Path(name), "+"), names)) == ["one+", "two+"]
 
 
-def test_the_users_new_input_makes_a_new_call(tier, capsys):
+def test_the_users_new_input_makes_a_new_call(capsys):
     for day in "12":
         Path("data/today").write_text(day)
-        run(tier, (append, A, Path("data/today")))
+        run(SANDBOX, (append, A, Path("data/today")))
     assert A.read_text() == "one12"
-    assert "their calls are new" in capsys.readouterr().err
+    assert "count as new" in capsys.readouterr().err
 
 
-def test_an_earlier_calls_new_file_makes_a_new_call(tier):
-    def write(path, text):
-        path.write_text(text)
-
+def test_an_earlier_calls_new_file_makes_a_new_call():
     for text in "xy":
-        assert run(tier, (write, A, text), (append, A, "+"))[1] == (f"{text}+", False)
+        assert run(SANDBOX, (write, A, text), (append, A, "+"))[1] == (f"{text}+", False)
+
+
+def test_going_back_to_an_earlier_argument_brings_its_file_back():
+    for text in "xyx":
+        run(SANDBOX, (write, A, text))
+        assert A.read_text() == text
+
+
+def test_a_table_grows_by_each_days_rows():
+    today = Path("data/today")
+    for day in "123":
+        run(SANDBOX, (write, today, day), (append, A, today))
+    assert A.read_text() == "one123"
+
+
+def test_a_rerun_that_undoes_a_later_edit_is_named():
+    run(SANDBOX, (append, A, "1"), (append, A, "2"))
+    run(SANDBOX, (append, A, "1"), env={"MORE": "!"}, changed="rerun")
+    assert (A.read_text(), list(named())) == ("one1!", [str(A)])
+
+
+def test_a_reused_result_warns_again_of_its_missed_file(tier):
+    for is_reused in False, True:
+        with pytest.warns(FileNotSent, match="data/a.txt"):
+            assert run(tier, (os.path.exists, str(A))) == [(False, is_reused)]

@@ -54,7 +54,7 @@ def advise(
         _correct(error, f"{given!r} or its folder does not exist, or else: {UNREACHED}")
     elif is_outside:
         if not given.startswith(f"/{RENAMED}") and os.path.isdir(base / folder):  # noqa: PTH112
-            error.add_note(f"To read {given!r}, name it in files=; to write it, name its folder in writes=")
+            error.add_note(f"If the call writes to {given!r}, name its folder in writes=")
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
         _correct(error, f"{name!r} was sent, but {cause}")

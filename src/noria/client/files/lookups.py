@@ -130,7 +130,7 @@ class Lookups:
         """Learn of code that uses ``__file__``. The sandbox gives it only the last `depth` of its folders."""
         for root in () if self._is_native else file.parents[depth : depth + 1]:
             if root != self._current.path:
-                self._code_roots[glob.escape(str(root))] = None
+                self._code_roots[glob.escape(self._relative(str(root)))] = None
 
     def review_of(self, name: str, kind: Hashable, source: FolderSource | None, renaming: Renaming) -> Review:
         """Return the check for the end of a call. Its warnings begin with `name`."""
@@ -184,6 +184,9 @@ class Lookups:
         patterns += [f"{root}/{one}" for one in rooted for root in ("", "~")]
         for root in list(self._code_roots):
             patterns += [f"{root}/{one.removeprefix(ELSEWHERE)}" for one in report.sought]
+        if self._is_native:
+            # The folder above a jail's working folder is its root.
+            patterns += [f"..{one}" for one in report.sought if one.startswith("/") and not SYSTEM.match(one)]
         if not report.is_observed:
             # A command's patterns come from its words, and not from its jail.
             patterns = [self._relative(one) if source and source.folder.entries else one for one in patterns]

@@ -106,6 +106,9 @@ class PathNames:
             alias = aliases[root]
             if self._is_native and alias == CURRENT and (path in outputs or self.is_written(str(rest))):
                 alias = JAIL_FOLDER
+            if alias == CURRENT and self.outside.working_folder and is_plain(rest):
+                # Only the working folder has the outside paths above it.
+                alias = JAIL_FOLDER if self._is_native else Path(self.outside.working_folder)
             if level := self.outside.sent_as(root / rest).partition("/")[0]:
                 # The path joins its neighbours, so that the call can reach them from it.
                 alias = Path(JAIL_FOLDER if self._is_native else "/", level)

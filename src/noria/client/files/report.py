@@ -9,13 +9,17 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from noria.client.files.missing import PARTS_MAX, WILD
 from noria.client.files.outside import script_name
 from noria.client.files.renaming import unaliased
 from noria.work import lookup_guest
+from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import PATH_BYTES_MAX
 
 NOTES_BYTES_MAX: Final = 8 << 20
 """As much as a manifest may have."""
+WILDCARD_LENGTH_MAX: Final = 16 << 10
+"""The length of all distinct parts with wildcards. To compile so many takes about a tenth of a second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,9 +64,24 @@ class FileReport:
         if data is None or len(data) >= NOTES_BYTES_MAX or data.count(0) > 2 * lookup_guest.NOTES_MAX:
             return cls(is_observed=True, is_cut=True)
         notes = defaultdict[str, list[str]](list)
+        wildcards: set[str] = set()
+        room = WILDCARD_LENGTH_MAX
         for note in data.decode(errors="replace").split("\0"):
-            if len(note) <= PATH_BYTES_MAX:
-                notes[note[:1]].append(script_name(posixpath.normpath(note[1:])) + "/" * note.endswith("/"))
+            kind = note[:1]
+            parts = note[1:].split("/")
+            # The client escapes a removed name, which then becomes a pattern too.
+            new = set() if kind == lookup_guest.FRESH else set(filter(WILD.search, parts)) - wildcards
+            wildcards |= new
+            room -= sum(map(len, new))
+            if (
+                room < 0
+                or len(parts) > PARTS_MAX
+                or len(note) > PATH_BYTES_MAX
+                or len(notes[kind]) >= FILES_MAX
+            ):
+                notes[lookup_guest.CUT].append("")
+            else:
+                notes[kind].append(script_name(posixpath.normpath(note[1:])) + "/" * note.endswith("/"))
 
         def paths(kind: str) -> list[str]:
             return list(map(unaliased, notes[kind]))

@@ -89,7 +89,11 @@ class Snapshot:
         """Return a call's `existing` trees by their places in its folder."""
         current = Path.cwd()
         named = {self._name_of(path, renaming): tree for path, tree in trees.items()}
-        mounts = {name.removeprefix(f"{JAIL_FOLDER}/").lstrip("/"): tree for name, tree in named.items()}
+        nested = self._outside.working_folder
+        mounts = {
+            name.removeprefix(f"{JAIL_FOLDER}/").removeprefix(nested).lstrip("/"): tree
+            for name, tree in named.items()
+        }
         own = self._own_files(mounts)
         if own and len(mounts) + len(self.shared) > 1:
             self._refuse_respelled(mounts, _by_folded(own), current)

@@ -17,7 +17,7 @@ from noria.client.files.outside import OutsideNames, script_name
 from noria.client.files.places import Deliver, WrittenPlaces
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
 from noria.client.files.report import UNOBSERVED, FileReport
-from noria.client.job.warnings import warn_of_job
+from noria.client.job.warnings import warn_of_job, warn_without_raising
 from noria.work.capture.large.files import with_values
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.output import split_output
@@ -161,7 +161,7 @@ class UnitFiles:
         """Return whether the same input must run again, with the folder that `source` then holds."""
         if self.source is not None or self.on_scratch is None or outcome.status != Status.OK:
             return False
-        self.first_error = file_error(outcome.output, self.classes)
+        self.first_error = file_error(self.stdout(outcome).output, self.classes)
         if self.first_error and self.calls == 1:
             self.source = SCRATCH
         return self.source is not None
@@ -176,27 +176,21 @@ class UnitFiles:
         MalformedResult, OSError
             If the files are invalid or cannot be written.
         """
-        if self.source is None:
-            if self.first_error:
-                raise NeedsOwnUnit
-            outcome, _, self.report = self.split(outcome)
-            with self.renaming.restoring():
-                result = decode(outcome)
-            self.hand_over({}, unit)
-            return result
-        # The future may live long, and a folder's list of chunks is large.
         source = self.source
-        self.source = SCRATCH
+        if source is None and self.first_error:
+            raise NeedsOwnUnit
+        # The future may live long, and a folder's list of chunks is large.
+        self.source = source and SCRATCH
         self.inputs = None
         outcome, files, self.report = self.split(outcome)
         if self.first_error and self.first_error != file_error(outcome.output, self.classes):
             assert self.on_scratch is not None
             self.on_scratch()
         try:
-            with self.decoding(source):
+            with self.decoding(source) if source else self.renaming.restoring():
                 result = decode(outcome)
-        except Exception:
-            self.discard(files)
+        except Exception as error:
+            self.discard(files, error)
             raise
         if self.is_kept:
             self.returned = files
@@ -220,8 +214,12 @@ class UnitFiles:
         for category, warning in warnings.items():
             warn_of_job(warning, category)
 
-    def discard(self, files: Iterable[str]) -> None:
-        """Name what a call without a result has done in the places. It has returned these files in vain."""
+    def discard(self, files: Iterable[str], error: Exception) -> None:
+        """Say what a call that ends with an error has missed and written. It has returned `files` in vain."""
+        # An error about a file has its own advice, but an empty listing may end in any other.
+        if self.review is not None and not isinstance(error, OSError):
+            for category, warning in self.review((), replace(self.report, fresh=frozenset())).items():
+                warn_without_raising(warning, category)
         place = self.place
         self.review = self.place = None
         if place is not None and self.deliver is not None:

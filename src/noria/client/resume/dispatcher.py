@@ -49,7 +49,7 @@ class ResumingDispatcher(CallDispatcher[F]):
         record = ResultRecord(self._run, function.reader, [call], "one", _values(known))
         if found.futures:
             future = self._schedule_dependant(function, record, fn, arguments, files)
-        elif reused := function.reused(call, record.values, self._backend.future_type):
+        elif reused := function.reused(call, record.values, self._backend.future_type, files):
             future = self.calls.start(lambda: cast("F", reused))
         else:
             record.attach(files)
@@ -83,7 +83,7 @@ class ResumingDispatcher(CallDispatcher[F]):
                 call.numbered_key = blake3(call.numbered_key + former)
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]
-            reused = function.reused(call, record.values, self._backend.future_type)
+            reused = function.reused(call, record.values, self._backend.future_type, files)
             return reused or plan.start(prepared, arrived)
 
         return self._follow(replace(plan, start=start), arguments)

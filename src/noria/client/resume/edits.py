@@ -9,33 +9,43 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.output import Content, streamed
 from noria.client.files.places import WrittenPlaces, name_of, versions_in, with_folders
+from noria.client.resume.folder import ResumeFolder
+from noria.client.resume.released_edits import ReleasedEdits
+from noria.client.resume.report import ReuseReport
 from noria.client.resume.stored import pack, unpack
+from noria.client.resume.tables import Change, ResumeTables, call_key
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import CHUNK_BYTES, Folder
 from noria.work.files.source import FolderSource, version_digest
 from noria.work.units.ids import blob_id
 
-if TYPE_CHECKING:
-    from noria.client.resume.folder import ResumeFolder
-    from noria.client.resume.report import ReuseReport
-    from noria.client.resume.tables import ResumeTables
-
 ANY_SIZE: Final = 1 << 62
 ONCE: Final = (
-    "an earlier run's calls have changed files such as {!r}, and no edit is applied twice: to repeat the "
-    "edits, use another resume folder"
+    "files such as {!r} hold an earlier run's edit, which is not applied twice: to repeat it, use another "
+    "resume folder"
 )
 ANEW: Final = (
-    "files such as {!r} hold an earlier run's edit, but their calls are new, because other input files have "
-    "changed: they now get the edited files, and .noria-replaced has the former ones"
+    "files such as {!r} were written by an earlier run, but their calls count as new, because other files or "
+    "calls have changed: they now get the present files, and .noria-replaced has the former ones"
 )
+LATER: Final = (
+    "files such as {!r} keep the version of a later call: if the script no longer makes that call, use "
+    "another resume folder"
+)
+SUCCESSORS: Final = """
+select new, call from changes where name = ? and old = ? and exists (
+    select 1 from editors one join editors other using (run) where one.call = ? and other.call = changes.call
+)
+"""
+"""The changes of a version by the calls that some run has made together with a given one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,18 +57,24 @@ class CallInputs:
     call
         Identifies the call by its function, its arguments and its count, but not by its files.
     present, original
-        Its files as they are now, and without its own earlier edit.
+        Its files in the places as they are now, and without its own earlier edit.
+    others
+        A digest of its other files.
     id
-        What stands for `original` in its key.
+        What stands for all its files in its key.
     superseded
         Its files that later calls have edited further.
+    doubtful
+        Its files whose present versions a new run of the call need not reproduce.
     """
 
     call: bytes
     present: Folder
     original: Folder
+    others: bytes
     id: bytes
     superseded: frozenset[str] = frozenset()
+    doubtful: frozenset[str] = frozenset()
 
     def rewound(self, source: FolderSource) -> FolderSource:
         """Return the folder of the call's unit with the original files."""
@@ -70,102 +86,156 @@ class CallInputs:
             for index, chunk in enumerate(entry.chunks):
                 if chunk not in places:
                     places[chunk] = source.kept / version_digest(entry.chunks), index * CHUNK_BYTES
+        files = {entry for entry in source.folder.entries if entry.path[-1] != "/"}
+        folder = Folder(
+            files.difference(self.present.entries).union(self.original.entries), bytes_max=ANY_SIZE
+        )
         folders = frozenset(entry.path.rpartition("/")[0] for entry in source.folder.entries) - {""}
-        return with_folders(replace(source, folder=self.original, places=places), folders)
+        return with_folders(replace(source, folder=folder, places=places), folders)
 
 
 class EditHistory:
-    """The changes that a resume folder's calls have made in the places of ``writes=``. Thread-safe."""
+    """The changes that a resume folder's calls have made in the places of ``writes=``. Thread-safe.
+
+    `run` is the id of the present `ScriptRun`.
+    """
 
     def __init__(
-        self, folder: ResumeFolder, tables: ResumeTables, places: WrittenPlaces, report: ReuseReport
+        self, folder: ResumeFolder, tables: ResumeTables, writer: PlaceWriter, report: ReuseReport, run: bytes
     ) -> None:
         self._folder = folder
         self._tables = tables
-        self._places = places
+        self._writer = writer
         self._report = report
+        self._run = run
+        self._released = ReleasedEdits(tables, writer)
         self._lock = threading.Lock()
         self._counts: Counter[bytes] = Counter()
         self._earlier: set[bytes] = set()
         self._examples: dict[str, str] = {}
-        self._split = lru_cache(4)(self._split_anew)
 
-    def inputs(self, digest: bytes, present: Folder) -> CallInputs:
-        """Count a call with this digest of its function and arguments, and rewind its files."""
+    def inputs(self, function: bytes, arguments: bytes, folder: Folder) -> CallInputs:
+        """Count a call with these digests, and rewind its files."""
         with self._lock:
-            self._counts[digest] += 1
-            call = blake3(b"%b %d" % (digest, self._counts[digest]))
+            self._counts[function + arguments] += 1
+            call = function + call_key(arguments, self._counts[function + arguments])
             self._earlier.add(call)
-        as_they_are = CallInputs(call, present, present, present.id if present.entries else b"")
+        placed, others = _split(folder, self._writer.places)
+        inputs = CallInputs(call, placed, placed, others, folder.id if folder.entries else b"")
         query = "select folder, others, value from edits join shared on digest = placed where call = ?"
         rows = self._tables.query(query, call)
-        if not rows or (manifest := unpack(rows[0][2], bytes)) is None:
-            return as_they_are
-        former_id, former_others, _ = rows[0]
-        former = Folder.parse(manifest, bytes_max=ANY_SIZE)
-        placed, others = self._split(present)
-        before = versions_in(former)
-        now = versions_in(placed)
-        changed = {name for name in {*before, *now} if before.get(name) != now.get(name)}
+        if not rows and placed.entries and self._tables.has_unrecorded_edits:
+            self._adopt(function + arguments, inputs, self._released.before(function, folder))
+            rows = self._tables.query(query, call)
+        if not rows or (former := _stored_folder(rows[0][2])) is None:
+            return inputs
+        return self._rewound(function, inputs, CallInputs(call, former, former, rows[0][1], rows[0][0]))
+
+    def _adopt(self, digests: bytes, inputs: CallInputs, former: Folder) -> None:
+        """Record the edit that release 0.6.0 has made, if it has run the call on the `former` files."""
+        original = _split(former, self._writer.places)[0]
+        after = dict(versions_in(inputs.present).items() - versions_in(original).items())
+        former_id = former.id if former.entries else b""
+        if (
+            after
+            and self._tables.rows(call_key(blake3(digests + former_id), 1))
+            and self._counts[digests] == 1
+        ):
+            self._record(replace(inputs, original=original, id=former_id), after)
+        else:
+            self._announce(ANEW, after)
+
+    def _rewound(self, function: bytes, inputs: CallInputs, former: CallInputs) -> CallInputs:
+        call = inputs.call
+        before = versions_in(former.original)
+        now = versions_in(inputs.present)
+        changed = {name for name, _ in before.items() ^ now.items()}
         results: dict[str, set[str]] = {}
         for name, old, new in self._tables.query("select name, old, new from changes where call = ?", call):
             if name in changed and old == before.get(name, ""):
                 results.setdefault(name, set()).add(new)
-        edited = {name for name in results if now.get(name) in self._successors(name, results[name])}
-        if not edited:
-            return as_they_are
-        # What the user changes makes a new call, such as the one that appends the next day's rows.
-        is_same = others == former_others and all(
-            self._is_result(one, now.get(one)) for one in changed - edited
+        if not results:
+            return inputs
+        self._tables.write(self._editing(call))
+        # What the user or an earlier call changes makes a new call, such as the one that appends the next
+        # day's rows. Only the calls of one function may have got each other's files, as those of a map do.
+        is_same = (
+            inputs.others == former.others
+            and all(self._leads_to(call, one, results[one], now.get(one)) for one in results)
+            and all(
+                self._leads_to(call, one, {before.get(one, "")}, now.get(one), function)
+                for one in changed - results.keys()
+            )
         )
-        if name := min(edited.intersection(before), default=""):
-            sentence = ONCE if is_same else ANEW
-            self._report.announce(sentence.format(self._examples.setdefault(sentence, name)))
+        self._announce(ONCE if is_same else ANEW, results.keys() & before.keys())
         if not is_same:
-            return as_they_are
-        entries = [entry for entry in present.entries if name_of(entry) not in edited]
-        entries += [entry for entry in former.entries if name_of(entry) in edited]
-        original = Folder(entries, bytes_max=ANY_SIZE)
-        superseded = frozenset(name for name in edited if now[name] not in results[name])
-        return CallInputs(
-            call, present, original, former_id if changed == edited else original.id, superseded
-        )
+            return inputs
+        superseded = frozenset(name for name in results if now[name] not in results[name])
+        self._announce(LATER, superseded)
+        entries = [entry for entry in inputs.present.entries if name_of(entry) not in results]
+        entries += [entry for entry in former.original.entries if name_of(entry) in results]
+        inputs = replace(inputs, original=Folder(entries, bytes_max=ANY_SIZE), superseded=superseded)
+        if changed == results.keys():
+            return replace(inputs, id=former.id, doubtful=superseded)
+        # Its other files stay as they are, so that no result is stale. The call runs again on them.
+        return replace(inputs, id=blake3(inputs.original.id + inputs.others), doubtful=frozenset(results))
 
     def note(self, inputs: CallInputs, files: Mapping[str, Content]) -> None:
         """Record a call's files. This precedes their delivery, because the script may die after that."""
-        if not files:
-            return
-        placed, others = self._split(inputs.original)
+        after = {name: _digest(file) for name, file in files.items()}
+        for name in inputs.doubtful.intersection(after):
+            if after[name] != (present := versions_in(inputs.present)[name]):
+                self._writer.name_rewound(name, present)
+        self._record(inputs, after)
+
+    def _record(self, inputs: CallInputs, after: Mapping[str, str]) -> None:
+        placed = inputs.original
         before = versions_in(placed)
-        changes = [(name, before.get(name, ""), _digest(file), inputs.call) for name, file in files.items()]
+        changes = [(name, before.get(name, ""), new, inputs.call) for name, new in after.items()]
         self._tables.write(
             ("insert or ignore into shared values (?, ?)", [(placed.id, pack(placed.manifest))]),
-            ("replace into edits values (?, ?, ?, ?)", [(inputs.call, inputs.id, placed.id, others)]),
+            ("replace into edits values (?, ?, ?, ?)", [(inputs.call, inputs.id, placed.id, inputs.others)]),
             ("insert or ignore into changes values (?, ?, ?, ?)", changes),
+            self._editing(inputs.call),
         )
-        if any(name in before for name in files):
+        if any(name in before for name in after):
             self._folder.flush()
 
-    def _split_anew(self, folder: Folder) -> tuple[Folder, bytes]:
-        """Return a folder's files in the places, and a digest of the others."""
-        covers = self._places.covers
-        placed = (entry for entry in folder.entries if covers(name_of(entry)))
-        others = sorted(pair for pair in versions_in(folder).items() if not covers(pair[0]))
-        return Folder(placed, bytes_max=ANY_SIZE), blake3(pack(others))
+    def _editing(self, call: bytes) -> Change:
+        return "insert or ignore into editors values (?, ?)", [(call, self._run)]
 
-    def _successors(self, name: str, versions: set[str]) -> set[str]:
-        """Add what later calls have made of these versions. What an earlier one makes is a new input."""
+    def _leads_to(
+        self, call: bytes, name: str, versions: set[str], goal: str | None, function: bytes | None = None
+    ) -> bool:
+        """Return whether later calls, or those of a `function`, have made `goal` of one of these versions."""
         found = set(versions)
         pending = list(versions)
-        for old in pending:
-            rows = self._tables.query("select new, call from changes where name = ? and old = ?", name, old)
-            further = {new for new, call in rows if call not in self._earlier} - found
-            found |= further
-            pending += further
-        return found
+        while pending and goal not in found:
+            for new, editor in self._tables.query(SUCCESSORS, name, pending.pop(), call):
+                if new not in found and (
+                    editor not in self._earlier or (function and editor.startswith(function))
+                ):
+                    found.add(new)
+                    pending.append(new)
+        return goal in found
 
-    def _is_result(self, name: str, version: str | None) -> bool:
-        return bool(self._tables.query("select 1 from changes where name = ? and new = ?", name, version))
+    def _announce(self, sentence: str, names: Collection[str]) -> None:
+        if names:
+            self._report.announce(sentence.format(self._examples.setdefault(sentence, min(names))))
+
+
+@lru_cache(4)
+def _split(folder: Folder, places: WrittenPlaces) -> tuple[Folder, bytes]:
+    """Return a folder's files in the places, and a digest of the others."""
+    placed = (entry for entry in folder.entries if entry.path[-1] != "/" and places.covers(name_of(entry)))
+    others = sorted(pair for pair in versions_in(folder).items() if not places.covers(pair[0]))
+    return Folder(placed, bytes_max=ANY_SIZE), blake3(pack(others))
+
+
+@lru_cache(4)
+def _stored_folder(packed: bytes) -> Folder | None:
+    manifest = unpack(packed, bytes)
+    return None if manifest is None else Folder.parse(manifest, bytes_max=ANY_SIZE)
 
 
 def _digest(content: Content) -> str:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import glob
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Any
 
-from noria.client.files.renaming import Renaming
+from noria.client.files.renaming import Renaming, unaliased
+from noria.client.files.report import FileReport
+from noria.client.files.unit_files import UnitFiles
 from noria.client.graph.dependant import DependantFuture
+from noria.client.job.warnings import warn_without_raising
 from noria.client.resume.future import ReusedFuture
 from noria.client.resume.identity.fingerprint import NORIA, Fingerprint, FunctionIdentity
 from noria.client.resume.identity.released import BootstrapIdentity
 from noria.client.resume.numbered_paths import numbered_arguments, numbered_folder
 from noria.client.resume.reader import StoredResultDecoder
+from noria.client.resume.reuse import ReusedResult
 from noria.client.resume.run import ResumeSession
 from noria.client.resume.tables import KeyedCall, ResumeTables
 from noria.client.resume.tier import ResumeTier
@@ -48,7 +53,7 @@ class ResumedFunction:
         folder = files.folder.id if files is not None and files.folder.entries else b""
         inputs = None
         if self.run.edits is not None and files is not None:
-            inputs = self.run.edits.inputs(self._digest + digest, files.folder)
+            inputs = self.run.edits.inputs(self._digest, digest, files.folder)
             folder = inputs.id
         key = self.run.next_key(self._digest, blake3(self._digest + digest + folder), fingerprint)
         call = KeyedCall(self._digest, digest, key, fingerprint, folder, renaming, inputs=inputs)
@@ -74,7 +79,7 @@ class ResumedFunction:
         return KeyedCall(self._digest, b"", key, self._fingerprint)
 
     def reused(
-        self, call: KeyedCall, values: Sequence[object], kind: type[Future[Any]]
+        self, call: KeyedCall, values: Sequence[object], kind: type[Future[Any]], files: UnitFiles
     ) -> Future[Any] | None:
         """Return a finished future with the properties of `kind`, or None if the call must run."""
         self.run.look_up(self.name, call)
@@ -86,7 +91,20 @@ class ResumedFunction:
             return failed
         if reused is None:
             return None
+        self.review(reused, lambda: (files.inputs, files.renaming))
         return ReusedFuture(reused, self.reader.tier, self.name)
+
+    def review(self, reused: ReusedResult, files: Callable[[], tuple[FolderSource | None, Renaming]]) -> None:
+        """Warn if a reused call has missed a file that this machine has. Its own files have come later."""
+        own = set(map(glob.escape, reused.paths))
+        patterns = [one for one in reused.report.inputs([]) if unaliased(one) not in own]
+        if patterns:
+            review = self.run.lookups.review_of(self.name, self._digest, *files())
+            report = FileReport(
+                patterns, rooted=[one for one in reused.report.rooted if one not in own], is_observed=True
+            )
+            for category, text in review(reused.paths, report).items():
+                warn_without_raising(text, category)
 
 
 def _identity_in(tables: ResumeTables, tier: ResumeTier, fn: object) -> FunctionIdentity:

@@ -75,7 +75,7 @@ class ResumedMap:
         units = self._units
         calls = [self._calls.pop(position) for position in range(first, first + len(items))]
         try:
-            values = self._stored_values(calls, items)
+            values = self._stored_values(first, calls, items)
         except BaseException:
             units.skip(group)
             raise
@@ -100,12 +100,14 @@ class ResumedMap:
                 if call.earlier is not None and call.result is not None and not _is_scalar(item):
                     self._neighbours[call.result][call.earlier.position] = item
 
-    def _stored_values(self, calls: list[KeyedCall], items: Items) -> list[Any] | None:
+    def _stored_values(self, first: int, calls: list[KeyedCall], items: Items) -> list[Any] | None:
         if calls[0].result is None:
             return None
         neighbours = self._neighbours.get(calls[0].result, {})
         take = partial(self._run.values.take, self._function.reader)
         taken = [take(call, item, neighbours) for call, item in zip(calls, items, strict=True)]
+        if taken[0] is not None:
+            self._function.review(taken[0], partial(self._units.files.source, first))
         values = [reused.value for reused in taken if reused is not None]
         return values if len(values) == len(calls) else None
 

@@ -22,6 +22,8 @@ class ScriptRun:
     ----------
     name
         The script's file, or the id of the cell.
+    id
+        Tells this run from all others.
     functions
         The digests of the functions that it has used.
     keys
@@ -40,6 +42,7 @@ class ScriptRun:
 
     def __init__(self, name: str) -> None:
         self.name = name
+        self.id = os.urandom(8)
         self.functions: set[bytes] = set()
         self.keys: set[bytes] = set()
         self.waiting: set[bytes] = set()

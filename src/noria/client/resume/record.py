@@ -84,7 +84,8 @@ class ResultRecord:
 
         def note_and_place(placed: Mapping[str, Content], report: FileReport) -> None:
             digests.update({name: content_digest(content) for name, content in placed.items()})
-            edits.note(inputs, placed)
+            if placed:
+                edits.note(inputs, placed)
             place(placed, report)
 
         files.source = inputs.rewound(files.source)

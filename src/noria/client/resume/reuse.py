@@ -13,8 +13,6 @@ from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.output import saved_names
 from noria.client.files.places import saved_paths, versions_in
 from noria.client.files.report import FileReport
-from noria.client.files.unit_files import SCRATCH, UnitFiles
-from noria.client.network_futures import outcome_of
 from noria.client.resume.checks import ReuseChecks
 from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
@@ -46,6 +44,7 @@ class ReusedResult(NamedTuple):
     log: bytes
     files: dict[str, bytes] | None
     paths: dict[str, Path]
+    report: FileReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +57,7 @@ class _DecodedUnit:
     values: dict[int, Any]
     log: bytes
     files: dict[str, bytes] | None
+    report: FileReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +127,7 @@ class StoredValues:
             return self._refuse(DELETED)
         self._repeats.add(reader.name, call, may_repeat=unit.symbols.may_draw, is_kept=is_kept)
         self._report.add_reused(is_kept=is_kept)
-        return ReusedResult(value, unit.result, unit.log, unit.files, paths)
+        return ReusedResult(value, unit.result, unit.log, unit.files, paths, unit.report)
 
     def clear(self) -> None:
         """Free the values that no call has taken."""
@@ -168,7 +168,7 @@ class StoredValues:
             if not due:
                 return None
         if due:
-            report = UnitFiles(SCRATCH).split(outcome_of(unit.result))[2]
+            report = unit.report
             self._writer.write(key, sent, due, FileReport(fresh=report.fresh.difference(report.inputs([]))))
         return paths
 
@@ -194,7 +194,15 @@ class StoredValues:
         except ChunkUnavailable:
             return _ReuseRejection(DAMAGED)
         values = values_of(finished.shape, decoded.value, len(finished.calls))
-        return _DecodedUnit(finished, symbols, result, dict(enumerate(values)), decoded.log, decoded.files)
+        return _DecodedUnit(
+            finished,
+            symbols,
+            result,
+            dict(enumerate(values)),
+            decoded.log,
+            decoded.files,
+            reader.tier.file_report(result),
+        )
 
     def _pop(self, number: int) -> _DecodedUnit | None:
         if unit := self._open.pop(number, None):

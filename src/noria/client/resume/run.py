@@ -30,7 +30,7 @@ from noria.client.resume.program import current_script_run
 from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.reuse import StoredValues
 from noria.client.resume.samples import RepeatDetector
-from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables
+from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables, call_key
 from noria.market.requester.verification.policy import VerificationPolicy
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3
@@ -117,8 +117,11 @@ class ResumeSession:
             self.outputs.watch(self.folder.id)
         self.repeats = RepeatDetector(self.folder.id, is_seeded=streams.is_seeded)
         self.edits = (
-            EditHistory(self.folder, self.tables, files.places, self.report) if files.places else None
+            EditHistory(self.folder, self.tables, files.writer, self.report, self.script.id)
+            if files.writer
+            else None
         )
+        self.lookups = files.lookups
         self.values = StoredValues(
             self.tables, self.checks, self.outputs, files.writer, self.report, self.repeats
         )
@@ -180,13 +183,13 @@ class ResumeSession:
         # ``changed="keep"`` could swap their results, so `look_up` will refuse it.
         if first != fingerprint.digest:
             self.tables.add_variants(function)
-        return _key(call, count + 1)
+        return call_key(call, count + 1)
 
     def next_numbered_key(self, call: bytes) -> bytes:
         """Act like `next_key` for the digest that a call had with `numbered_paths`."""
         with self._lock:
             self._numbered_counts[call] += 1
-            return _key(call, self._numbered_counts[call])
+            return call_key(call, self._numbered_counts[call])
 
     def stream(self, call: KeyedCall) -> bytes:
         """Return the key of a call's random stream. It must not depend on which other calls run."""
@@ -289,7 +292,3 @@ class ResumeSession:
             f"{self.folder.path} has calls of {name} from before a change to "
             f'{", ".join(changes[:CHANGES_MAX])}{more}: pass changed="rerun" to run them again{keep}'
         )
-
-
-def _key(call: bytes, count: int) -> bytes:
-    return blake3(b"%b %d" % (call, count))

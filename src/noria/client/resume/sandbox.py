@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.files.report import FileReport
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.futures import local_receipt
 from noria.client.network_futures import outcome_of
@@ -137,6 +138,10 @@ class SandboxTier:
             widens_positions=symbols.widens_positions,
         )
         return DecodedResult(Conclusion(self._sandbox.objects, name, name, call)(outcome), result.log, files)
+
+    def file_report(self, result: VerifiedResult) -> FileReport:
+        """Read the report before the output."""
+        return UnitFiles(None if result.folder is None else SCRATCH).split(outcome_of(result))[2]
 
     def receipt(self, name: str, result: VerifiedResult) -> object:
         """Return the miners' receipts, or a local executor's own."""

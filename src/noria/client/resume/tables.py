@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -16,7 +16,6 @@ from noria.client.files.output import FULL_SECONDS, RETRY_SECONDS
 from noria.client.files.renaming import UNCHANGED, Renaming
 from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.client.resume.checks import VerificationRecord
-from noria.client.resume.edits import CallInputs
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import NORIA, PYTHON_VERSION, WORKER_IDS, Fingerprint
@@ -24,6 +23,10 @@ from noria.client.resume.stored import StoredResult, pack, unpack
 from noria.client.resume.symbols import SymbolTable
 from noria.primitives.disk.databases import run_script
 from noria.primitives.disk.storage_faults import write_problem
+from noria.primitives.hashes import blake3
+
+if TYPE_CHECKING:
+    from noria.client.resume.edits import CallInputs
 
 SCHEMA: Final = """
 create table if not exists calls (
@@ -40,6 +43,7 @@ create table if not exists outputs (name text primary key, key blob, digest blob
 create index if not exists outputs_of_call on outputs (key);
 create table if not exists edits (call blob primary key, folder blob, placed blob, others blob);
 create table if not exists changes (name text, old text, new text, call blob, unique (name, old, new, call));
+create table if not exists editors (call blob, run blob, primary key (call, run)) without rowid;
 create index if not exists changes_of_call on changes (call);
 create table if not exists prepaid (key blob primary key, call blob, folder blob);
 create index if not exists prepaid_of_call on prepaid (call);
@@ -63,7 +67,8 @@ end;
   run for equal calls.
 - ``shared`` holds fingerprints and symbol tables by their digests.
 - ``outputs`` says which call wrote each output file.
-- ``edits`` has the inputs of the calls with ``writes=``, and ``changes`` their files; see `edits.py`.
+- ``edits`` has the inputs of the calls with ``writes=``, ``changes`` their files, and ``editors`` the runs
+  of a script that have made them. See `edits.py`.
 - ``prepaid`` and ``mixed`` concern unfinished native units; see `with_other_files` and `is_mixed`.
 - ``sent`` lists those whose pickles hold sets. ``pieces`` has these pickles while ``sent_pieces`` uses them.
 """
@@ -167,9 +172,13 @@ class ResumeTables:
         self._abandoned = threading.Event()
         with folder.database.transaction() as database:
             run_script(database, SCHEMA)
-        # Only a folder that an older release has filled lacks this fact although it has calls.
-        names = b"numbered" if self.query("select 1 from calls limit 1") else b"aliases"
+        # Only a folder that an older release has filled lacks these facts although it has calls.
+        has_calls = bool(self.query("select 1 from calls limit 1"))
+        names = b"numbered" if has_calls else b"aliases"
         self.has_numbered_paths = folder.fact("paths", names) == b"numbered"
+        self.has_unrecorded_edits = (
+            folder.fact("edits", b"unknown" if has_calls else b"recorded") == b"unknown"
+        )
 
     def rows(self, key: bytes) -> list[CallRow]:
         """Return a call's row for each fingerprint, the latest first."""
@@ -314,6 +323,11 @@ class ResumeTables:
     def abandon(self) -> None:
         """Stop waiting for room on the disk."""
         self._abandoned.set()
+
+
+def call_key(call: bytes, count: int) -> bytes:
+    """Return the key of a call with this digest, which has now come `count` times."""
+    return blake3(b"%b %d" % (call, count))
 
 
 def _sharing(fingerprints: set[Fingerprint]) -> Change:

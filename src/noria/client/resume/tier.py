@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
+from noria.client.files.report import FileReport
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.market.requester.verification.verified_result import VerifiedResult
@@ -54,6 +55,9 @@ class ResumeTier(Protocol):
         self, name: str, sent: Any, symbols: SymbolTable, code: Code, result: VerifiedResult, /
     ) -> DecodedResult:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
+
+    def file_report(self, result: VerifiedResult, /) -> FileReport:
+        """Return what a stored unit has done to files."""
 
     def receipt(self, name: str, result: VerifiedResult, /) -> object:
         """Return what the executor's futures give as their receipt."""

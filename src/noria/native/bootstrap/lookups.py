@@ -6,8 +6,10 @@ The report is a line of the log, because replicas compare their outputs, and a w
 from __future__ import annotations
 
 import base64
+import glob
 import json
 import os
+import re
 import sys
 import zlib
 from collections.abc import Iterator
@@ -18,6 +20,7 @@ from typing import Final
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE, moved
 from noria.native.bootstrap.saves import CHECKPOINT, reporting
 from noria.work import lookup_guest
+from noria.work.preludes import folder_link
 
 SOUGHT: Final = "noria: looked for "
 """Begins a line with a JSON list of glob patterns, or with the whole report, compressed and in Base64."""
@@ -72,6 +75,12 @@ def note_failure() -> None:
 @cache
 def _install() -> None:
     lookup_guest.roots = {moved("/"): moved("/"), f"{WORK}/": "", f"{FILES}/": "", "/.home/": "~/", "/": "/"}
+    if OUTSIDE_VARIABLE in os.environ:
+        plain = os.scandir
+        folder_link.hide(WORK, set(re.findall(r"\t([^/\n]+)", os.environ[OUTSIDE_VARIABLE])))
+        # `Path.glob` of Python 3.13 has its own name for this function.
+        if getattr(globber := vars(glob).get("_StringGlobber"), "scandir", None) is plain:
+            setattr(globber, "scandir", staticmethod(os.scandir))  # noqa: B010
     try:
         import _sqlite3
     except ImportError:

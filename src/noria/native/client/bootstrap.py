@@ -23,6 +23,7 @@ PACKAGES: Final = {
         "watch_guest"
     ),
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
+    "noria.work.preludes": "folder_link",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"
     ),

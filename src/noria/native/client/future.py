@@ -323,7 +323,7 @@ class NativeFuture(NetworkFuture[T]):
             with files.decoding(files.source):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
-            files.discard(map(_name_of, entries))
+            files.discard(map(_name_of, entries), error)
             # Any call of the unit may have returned a value without an encoding.
             if last is None or isinstance(error, UnencodableValue):
                 raise

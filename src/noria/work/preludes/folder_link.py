@@ -12,11 +12,17 @@ def install(encoded_name: bytes) -> None:  # noqa: D103
     parent, last = os.path.split(name)
     os.makedirs(parent, exist_ok=True)
     os.symlink(os.path.relpath("/", parent), name)
-    holder = os.stat(parent).st_ino
+    hide(parent, {last})
+
+
+def hide(parent: str, names: set[str]) -> None:
+    """Leave entries out of a folder's listings, so that no recursive search counts the files behind them."""
+    import os
+
+    holder = os.stat(parent)
     scan = os.scandir
     list_names = os.listdir
 
-    # No listing shows the link, because a recursive search would find each file again behind it.
     class Entries(filter):  # type: ignore[type-arg]
         def __enter__(self) -> Any:
             return self
@@ -27,10 +33,10 @@ def install(encoded_name: bytes) -> None:  # noqa: D103
         __exit__ = close
 
     def is_shown(entry: Any) -> bool:
-        return os.fsdecode(getattr(entry, "name", entry)) != last
+        return os.fsdecode(getattr(entry, "name", entry)) not in names
 
     def holds_link(path: Any) -> bool:
-        return os.stat("." if path is None else path).st_ino == holder
+        return os.path.samestat(os.stat("." if path is None else path), holder)
 
     def scandir(path: Any = None) -> Any:
         return Entries(is_shown, list(scan(path))) if holds_link(path) else scan(path)

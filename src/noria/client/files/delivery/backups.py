@@ -25,7 +25,7 @@ from noria.primitives.disk.files import atomic_file, write_atomically
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.files.source import version_digest
 from noria.work.lookup_guest import sent_name
-from noria.work.units.ids import blob_id
+from noria.work.units.ids import BlobId, blob_id
 
 REPLACED: Final = ".noria-replaced"
 KEPT: Final = f"{REPLACED}/.kept"
@@ -85,6 +85,16 @@ class Backups:
                 latest.unlink(missing_ok=True)
                 _link_or_copy(self.kept / digest, latest)
 
+    def adopt(self, name: str) -> Path | None:
+        """Put a file's latest backup among the kept versions, and return it if there is one."""
+        latest = self._folder / sent_name(name)
+        if not (digest := digest_of(latest)):
+            return None
+        self._create()
+        with locked(self._folder):
+            self._store(latest, digest)
+        return latest
+
     def note(self, *entries: JournalEntry) -> bool:
         """Add entries to the journal, and return whether that worked. A current folder may be read-only."""
         try:
@@ -100,7 +110,8 @@ class Backups:
         if not self._has_grown:
             return
         self._has_grown = False
-        with suppress(OSError), locked(self._folder):
+        # The collector may call this in a thread that holds the lock. A later run can prune instead.
+        with suppress(OSError), locked(self._folder, waits=False):
             sizes = {path.name: path.stat().st_size for path in self.kept.iterdir()}
             excess = sum(sizes.values()) - KEPT_BYTES_MAX
             for digest in self._dispensable() if excess > 0 else ():
@@ -169,18 +180,23 @@ def digest_of(path: Path) -> str:
     """Return a regular file's `version_digest`, and nothing for any other path."""
     with suppress(FileNotFoundError, NotADirectoryError):
         if stat.S_ISREG(path.lstat().st_mode):
-            with path.open("rb") as file:
-                return version_digest(map(blob_id, iter(partial(file.read, CHUNK_BYTES), b"")))
+            return version_digest(chunks_of(path))
     return ""
 
 
+def chunks_of(path: Path) -> tuple[BlobId, ...]:
+    """Return the ids that a file's chunks have in a manifest."""
+    with path.open("rb") as file:
+        return tuple(map(blob_id, iter(partial(file.read, CHUNK_BYTES), b"")))
+
+
 @contextmanager
-def locked(folder: Path) -> Iterator[None]:
+def locked(folder: Path, *, waits: bool = True) -> Iterator[None]:
     """Keep other clients out of a folder, if its disk has locks. This leaves no file in it."""
     descriptor = os.open(folder, DIRECTORY)
     try:
         with suppress(LocksUnsupported):
-            if not wait_for_lock(descriptor, LOCK_SECONDS, pause_seconds=0.005):
+            if not wait_for_lock(descriptor, LOCK_SECONDS if waits else 0, pause_seconds=0.005):
                 raise TimeoutError(errno.ETIMEDOUT, f"another program keeps {folder} locked: end it")
         yield
     finally:

@@ -34,6 +34,9 @@ FAILED: Final = "a call wrote it and then failed, so it did not return; catch th
 CLASHED: Final = "two calls wrote it, and only the first one's version is saved; give each its own file"
 READ_ONLY: Final = "it was read-only, and a call has replaced it all the same; keep it out of writes="
 EXECUTABLE: Final = "a returned file is never executable; check it, and use chmod +x"
+REWOUND: Final = (
+    "resume= ran its call again on the version that it first had; for a new edit, use another folder"
+)
 DERIVED: Final = "its call did not have the present {!r}"
 
 

@@ -18,6 +18,7 @@ from noria.client.files.delivery.differences import (
     CLASHED,
     EXECUTABLE,
     READ_ONLY,
+    REWOUND,
     Arrival,
     Differences,
     doubts,
@@ -104,6 +105,11 @@ class PlaceWriter:
                 "it in the script. To change an earlier call's file, wait for that call and send the file"
             )
         warn_of_unsafe_names({without_levels(name): file for name, file in files.items()}, self.places.base)
+
+    def name_rewound(self, name: str, version: str) -> None:
+        """Name a file whose `version` is about to give way to a resumed call's edit of an earlier one."""
+        with self._lock:
+            self._differences.name({name: REWOUND}, {name: Arrival(version, version)})
 
     def reserve(self, names: Iterable[str], seen: Iterable[str] = ()) -> bool:
         """Reserve a reused call's files. Return False if one is missing, or another call's and not `seen`."""

@@ -24,7 +24,7 @@ def reused_command(
     paths = {str(name): name for name in files.renaming.names.values()}
     words = tuple(paths.get(word, word) for word in command)
     call = function.keyed((words, {}), files.inputs, files.renaming)
-    future = function.reused(call, (), NativeFuture)
+    future = function.reused(call, (), NativeFuture, files)
     if future is None:
         ResultRecord(run, function.reader, [call], "one", ()).attach(files)
     return cast("NativeFuture[bytes] | None", future)

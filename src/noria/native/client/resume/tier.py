@@ -9,6 +9,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from noria.client.files.report import FileReport
 from noria.client.resume.folder import ResumeFolder
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
@@ -18,7 +19,7 @@ from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.client.image.origins import PicklePurpose
 from noria.native.client.image.zone import zone_label
-from noria.native.client.reports import without_reports
+from noria.native.client.reports import file_report, without_reports
 from noria.native.client.result import NativeResult
 from noria.native.client.values.returned import saved_appendix
 from noria.native.outputs import split_output
@@ -106,6 +107,10 @@ class NativeTier:
             objects = [code.get(label) for label in symbols.names]
             value = sent.decode(value, result.log, code=objects, files=files)
         return DecodedResult(value, without_reports(result.log), None)
+
+    def file_report(self, result: VerifiedResult) -> FileReport:
+        """Read the report in the log."""
+        return file_report(result.log)
 
     def receipt(self, name: str, result: VerifiedResult) -> object:
         """Return the miners' receipts."""
