@@ -22,8 +22,8 @@ from hypothesis.internal.conjecture import providers
 
 from noria._core import Engine
 from noria.client.dispatch import unread_errors
-from noria.client.files.survey import is_own
 from noria.client.maps import starting_globals
+from noria.client.survey import is_own
 from noria.execution.accounts import DevAccount, dev_accounts
 from noria.execution.spec.chain_spec import ChainSpec, dev_spec
 from noria.inference.models.builtin import BUILT_IN, resolve_model

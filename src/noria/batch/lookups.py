@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from noria.batch.reporting import BatchReporter
 from noria.client.files.lookups import CALLS_MAX, Lookups, surprises
 from noria.client.files.renaming import UNCHANGED
-from noria.client.files.survey import survey
 from noria.client.files.unit_files import UnitFiles
+from noria.client.survey import survey
 from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script

@@ -14,6 +14,7 @@ A call passes through these parts:
 - `dispatch` implements ``submit`` and ``map``. It uses `files` for the call's files, `graph` for futures
   among its arguments, `maps` for chunks, and `resume` for results of earlier runs.
 - `calls.py` encodes it, with a runtime (`runtime_choice.py`) and a random stream (`random_streams.py`).
+  `survey.py` reads the code that was encoded, for the warnings about files and globals.
 - A local worker runs the unit, or `job` has miners run it. `providers` reaches the chain, `wallet.py` pays,
   and `logs` shows what the call prints.
 - Its future (`futures.py`, `network_futures.py`) decodes the result. An object that needs a pickle stays

@@ -13,7 +13,6 @@ from typing import Any, TypeVar
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.errors import failure
 from noria.client.files.errors import NeedsOwnUnit
-from noria.client.files.survey import CodeWatch
 from noria.client.idle_generators import idle_generators
 from noria.client.integrations.dask_graphs import refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
@@ -23,6 +22,7 @@ from noria.client.maps.item_state import ItemState
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.runtime_choice import RuntimeChoice
 from noria.client.set_order import warn_of_set_order
+from noria.client.survey import CodeWatch
 from noria.client.warning_filters import CallersFilters
 from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge

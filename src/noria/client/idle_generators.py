@@ -13,8 +13,8 @@ from functools import partial
 from types import FunctionType, MethodType, ModuleType
 from typing import Final
 
-from noria.client.files.survey import attributes, is_own, uses, variables_of
 from noria.client.random_streams import generator_states
+from noria.client.survey import attributes, is_own, uses, variables_of
 
 CODE: Final = (FunctionType, type)
 CONTAINERS: Final = (list, tuple, dict, set)

@@ -19,7 +19,7 @@ from itertools import islice, zip_longest
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, TypeGuard
 
-from noria.client.files.survey import attributes, closure, is_own, slots
+from noria.client.survey import attributes, closure, is_own, slots
 from noria.primitives.syntax import parse_quietly
 from noria.work.capture.analysis.edits import SET_MAKERS, ordered_expressions
 from noria.work.capture.analysis.warnings import callee, name_of

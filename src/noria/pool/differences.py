@@ -15,10 +15,10 @@ from functools import lru_cache, partial
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from noria.client.files.survey import FUNCTIONS_MAX, CodeCheck, attributes, is_own, slots, survey
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.contents import digest_of_value
 from noria.client.maps.item_search import definition_of
+from noria.client.survey import FUNCTIONS_MAX, CodeCheck, attributes, is_own, slots, survey
 from noria.work.capture.analysis.bytecode import scan
 from noria.work.capture.pickled import Pickled
 from noria.work.guest.encoder import SCALARS

@@ -89,6 +89,10 @@ def test_a_result_cannot_grow_without_bound_through_its_paths(project, monkeypat
         decode_result(output, {})
 
 
+def check_call(function, arguments, **options):
+    ExecutorFiles(**options).submitted(function, arguments, {})[1].note_code([function])
+
+
 def has_label(labels, path):
     return labels.get(path)
 
@@ -112,7 +116,7 @@ def has_label(labels, path):
 )
 @pytest.mark.parametrize("is_native", [False, True])
 def test_only_code_that_needs_a_hidden_folder_is_warned(function, path, words, is_native):
-    submit = partial(ExecutorFiles(keeps_tmp=is_native).submitted, function, (Path(path).absolute(),), {})
+    submit = partial(check_call, function, (Path(path).absolute(),), keeps_tmp=is_native)
     with pytest.warns(FileNotSent, match=words) if words else warnings.catch_warnings(action="error"):
         submit()
 
@@ -129,9 +133,9 @@ def test_a_call_that_misses_the_neighbour_of_an_absolute_path_is_warned(tier):
 
 def test_the_parameter_tells_which_path_loses_its_folder(project):
     arguments = project / A, project / "data"
-    ExecutorFiles().submitted(lambda file, folder: file.parent.name, arguments, {})
+    check_call(lambda file, folder: file.parent.name, arguments)
     with pytest.warns(FileNotSent, match="takes the name"):
-        ExecutorFiles().submitted(lambda file, folder: folder.parent.name, arguments, {})
+        check_call(lambda file, folder: folder.parent.name, arguments)
 
 
 def test_a_comparison_with_a_path_that_keeps_its_name_is_warned_of(project):
@@ -139,7 +143,7 @@ def test_a_comparison_with_a_path_that_keeps_its_name_is_warned_of(project):
     labels = {path: 1}
     for function in (lambda one: one == path, lambda one: project in one.parents, partial(has_label, labels)):
         with pytest.warns(FileNotSent, match="compares paths with"):
-            ExecutorFiles().submitted(function, (path,), {})
+            check_call(function, (path,))
 
 
 @dataclass

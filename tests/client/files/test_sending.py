@@ -315,7 +315,7 @@ def test_the_times_of_files_and_a_folder_named_tmp_warn_once(function, arguments
     files = ExecutorFiles(output="results")
     with warnings.catch_warnings(record=True, action="always") as caught:
         for _ in range(2):
-            files.submitted(function, arguments, {})
+            files.submitted(function, arguments, {})[1].note_code([function])
     assert [each.category for each in caught] == ([warning] if warning else [])
 
 

@@ -1,6 +1,7 @@
 """The warnings about a call's code cover all of it, in whatever way the call reaches a helper."""
 
 import warnings
+from pathlib import Path
 
 import pytest
 
@@ -21,7 +22,7 @@ SHAPES = {
     "method of a method": STEPS + "def work(n): return M().run(n)",
     "bound method": STEPS + "work = M().run",
     "__init__": STEPS + " def __init__(self): self.v = self.step()\ndef work(n): return M().v",
-    "__getitem__": "class D:\n def __getitem__(self, n): return leaf()\nX = D()\ndef work(n): return X[n]",
+    "__getitem__": "class D:\n def __getitem__(self, n): return leaf()\nX = D()\ndef work(n): return X[0]",
     "__post_init__": "@dataclasses.dataclass\nclass C:\n def __post_init__(self): self.v = leaf()\n"
     "def work(n): return C().v",
     "property": "class M:\n @property\n def v(self): return leaf()\ndef work(n): return M().v",
@@ -42,6 +43,16 @@ def test_a_pool_warns_of_a_changed_global(shape, executor, load):
         study.RATE = 5
         with pytest.warns(SandboxWarning, match=CHANGED):
             assert pool.map(study.work, [0]) == [5]
+
+
+@pytest.mark.parametrize(("line", "shape"), list(enumerate(SHAPES.values())), ids=SHAPES)
+def test_a_call_warns_of_the_times_of_files(line, shape, executor, load, tmp_path, monkeypatch):
+    # An executor warns only once of equal code on the same line.
+    study = load("\n" * 20 * line + HEAD + shape)
+    monkeypatch.chdir(tmp_path)
+    Path("data.txt").touch()
+    with pytest.warns(SandboxWarning, match="uses getmtime"):
+        assert executor.submit(study.work, Path("data.txt")).result() == 1
 
 
 @each_shape

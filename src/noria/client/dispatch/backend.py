@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
 from noria.client.dispatch.options import ExecutorKind
 from noria.client.dispatch.submissions import Submissions
-from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.maps.chunks import ChunkFuture
+from noria.client.survey import CodeWatch
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import Arguments
 

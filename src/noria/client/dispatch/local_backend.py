@@ -19,10 +19,10 @@ from noria.client.dispatch.options import (
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.submissions import Submissions
 from noria.client.dispatch.views import check_sandbox_options
-from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
+from noria.client.survey import CodeWatch
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments, Call
 from noria.work.preludes.call_setup import CallSetup

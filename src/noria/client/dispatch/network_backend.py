@@ -17,7 +17,6 @@ from noria.client.dispatch.options import (
 )
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.dispatch.views import check_sandbox_options
-from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.attempts import UnitOptions
@@ -28,6 +27,7 @@ from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.chunk_sizes import CHUNK_MAX, FUEL_PER_SECOND, WINDOW_UNKNOWN, ChunkSizer
 from noria.client.maps.input_meter import InputMeter, are_small
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
+from noria.client.survey import CodeWatch
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments
 from noria.work.workers import Outcome

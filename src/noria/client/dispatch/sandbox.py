@@ -9,10 +9,10 @@ from typing import Any, Self
 from noria.client.calls import PreparedFunction
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.files.survey import CodeWatch
 from noria.client.random_streams import RandomStreams
 from noria.client.returned_objects import ReturnedObjects
 from noria.client.runtime_choice import RuntimeChoice
+from noria.client.survey import CodeWatch
 from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
 from noria.work.preludes.call_setup import CallSetup
 from noria.work.runtimes import Runtime

@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.client.files.arguments import PATH
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, RELATIVE, RENAMED, Renaming
-from noria.client.files.survey import ReachableCode
+from noria.client.survey import ReachableCode
 
 RELATIONS: Final = frozenset({"relative_to", "is_relative_to", "relpath", "commonpath", "parents"})
 CURRENT_FOLDER: Final = frozenset({"cwd", "getcwd"})

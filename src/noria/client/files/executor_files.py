@@ -354,8 +354,10 @@ class ExecutorFiles:
         named: Mapping[str, object],
         unit: UnitFiles,
     ) -> None:
-        """Warn if a function with these arguments would silently behave differently with its unit's files."""
-        unit.review = self.lookups.check(function, kind, positional, named, unit.source, unit.renaming)
+        """Let a unit warn, once it is encoded, if its call would silently differ with the unit's files."""
+        unit.check = partial(
+            self.lookups.check, function, kind, positional, named, unit.source, unit.renaming
+        )
 
     def abandon(self) -> None:
         """Let no result wait for room on the disk."""

@@ -31,8 +31,8 @@ from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, versions_in
 from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.report import FileReport
-from noria.client.files.survey import is_own, survey
 from noria.client.files.unit_files import Review
+from noria.client.survey import is_own, survey
 from noria.work.files.source import FolderSource
 from noria.work.results.notices import SandboxWarning
 
@@ -98,19 +98,19 @@ class Lookups:
         named: Mapping[str, object],
         source: FolderSource | None,
         renaming: Renaming,
+        sent: Iterable[object],
     ) -> Review:
-        """Warn of what is known before a call of this `kind` runs, and return the check for its end."""
+        """Warn of what the code that is `sent` with a call shows, and return the check for its end."""
         name = getattr(function, "__qualname__", "the function")
         # A library's function, such as Dask's, may bring another function of the user in each call.
         is_carrier = type(function) is FunctionType and not is_own(function)
-        if self._checked[kind] >= CALLS_MAX and not is_carrier:
-            return self.review_of(name, kind, source, renaming)
-        found = survey(function, [*positional, *named.values()])
-        if is_carrier and (helpers := list(filter(is_own, found.functions))):
+        values = [*positional, *named.values()]
+        if is_carrier and (helpers := list(filter(is_own, survey(function, values).functions))):
             name = helpers[0].__qualname__
             kind = kind, *(one.__code__ for one in helpers)
         if self._checked[kind] < CALLS_MAX:
             self._checked[kind] += 1
+            found = survey(function, values, sent)
             for one in found.functions if "__file__" in found.names else ():
                 file = Path(one.__code__.co_filename).absolute()
                 self.note_code(file, str(one.__module__).count(".") + (file.name == "__init__.py"))

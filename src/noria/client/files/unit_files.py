@@ -68,6 +68,8 @@ class UnitFiles:
         The classes that were sent with the call.
     first_error
         The error of an attempt without a folder whose calls run again.
+    check
+        Warns of the call's code, and returns its `review`.
     review
         Says whether the call has missed a file.
     told
@@ -110,6 +112,7 @@ class UnitFiles:
     outside: OutsideNames | None = None
     place: Callable[[Mapping[str, Content], FileReport], None] | None = None
     report: FileReport = UNOBSERVED
+    check: Callable[[Iterable[object]], Review] | None = None
 
     @property
     def setup(self) -> FileSetup:
@@ -141,8 +144,16 @@ class UnitFiles:
         if link and self.current and self.source and self.current.fits_sandbox(self.source):
             self.link = link
 
+    def note_code(self, sent: Iterable[object]) -> None:
+        """Check the functions and classes that the unit sends."""
+        if self.check is not None:
+            self.review = self.check(sent)
+            # It holds the call's arguments, which the future must not keep alive.
+            self.check = None
+
     def note_call(self, call: Call) -> None:
         """Learn what a unit for the sandbox sends, and add its large values to the folder."""
+        self.note_code(call.code)
         self.note_input(call.pieces)
         if call.files:
             self.source = with_values(self.source or SCRATCH, call.files)

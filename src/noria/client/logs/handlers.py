@@ -14,8 +14,8 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any, Final
 
-from noria.client.files.survey import is_own, uses, variables_of
 from noria.client.job.warnings import warn_of_job
+from noria.client.survey import is_own, uses, variables_of
 from noria.work.results.notices import SandboxWarning
 
 LEVELS: Final = {

@@ -11,7 +11,7 @@ from itertools import filterfalse
 from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from noria.client.files.survey import CONTAINERS, attributes, is_own, slots, uses, variables_of
+from noria.client.survey import CONTAINERS, attributes, is_own, slots, uses, variables_of
 from noria.primitives.errors import Error
 from noria.work.guest.container import MAX_ARCHIVE_BYTES
 from noria.work.science_forms import shared_form

@@ -9,7 +9,7 @@ from itertools import chain
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.client.files.survey import is_own_module
+from noria.client.survey import is_own_module
 
 DEPTH_MAX: Final = 8
 PARTS_MAX: Final = 1 << 20

@@ -9,9 +9,9 @@ from contextlib import suppress
 from types import FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from noria.client.files.survey import is_own_module, uses
 from noria.client.maps.item_search import CODE, code_in, definition_of, is_users_code, strings_in
 from noria.client.maps.starting_globals import StartingGlobals
+from noria.client.survey import is_own_module, uses
 from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.state.computed_names import NamedGlobals

@@ -7,8 +7,8 @@ import warnings
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
-from noria.client.files.survey import survey
 from noria.client.maps.contents import digest_of_data
+from noria.client.survey import survey
 from noria.work.results.notices import SandboxWarning
 
 PLAIN_ITERABLES: Final = (list, tuple, range, dict, set, str, bytes)

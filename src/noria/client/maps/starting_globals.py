@@ -27,8 +27,8 @@ from pathlib import PurePath
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final, Generic, TypeAlias
 
-from noria.client.files.survey import attributes, closure, is_own, slots
 from noria.client.maps.item_search import CODE
+from noria.client.survey import attributes, closure, is_own, slots
 from noria.work.guest.encoder import SCALARS
 
 PARTS_MAX: Final = 1000

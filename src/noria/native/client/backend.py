@@ -22,7 +22,6 @@ from noria.client.dispatch.options import (
     ExecutorKind,
 )
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
-from noria.client.files.survey import CodeWatch
 from noria.client.files.unit_files import UnitFiles
 from noria.client.integrations.dask_graphs import is_dask_task
 from noria.client.job.lifetime import JobLifetime
@@ -33,6 +32,7 @@ from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER, GROWN_SECONDS_MAX, TARGET_SECONDS, ChunkSizer
 from noria.client.maps.input_meter import InputMeter
 from noria.client.random_streams import RandomStreams
+from noria.client.survey import CodeWatch
 from noria.client.trust import checked_trust
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.units import Part
@@ -434,6 +434,7 @@ class NativeBackend:
         on_parts: Callable[[tuple[Part, ...]], None] = lambda _: None,
         **how: bool,
     ) -> NativeFuture[Any]:
+        files.note_code(sent.needed)
         # Other packages need another jail, which imports everything again. Dask's tasks would alternate.
         needed = self._requirements.get(kind, sent.requirements) | sent.requirements
         self._requirements[kind] = needed

@@ -12,7 +12,6 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from noria.client.files.survey import CodeWatch
 from noria.client.integrations.dask_graphs import is_dask_task, refuse_disk_shuffle
 from noria.client.logs.handlers import warn_of_handlers
 from noria.client.maps.call_kinds import kind_of
@@ -20,6 +19,7 @@ from noria.client.maps.item_search import code_in
 from noria.client.maps.item_state import LateState, has_only_globals
 from noria.client.random_streams import RandomStreams, generator_states
 from noria.client.set_order import warn_of_set_order
+from noria.client.survey import CodeWatch
 from noria.client.trust import Trust
 from noria.client.warning_filters import CallersFilters
 from noria.native.bootstrap.calls import call_isolated, call_seeded
@@ -108,6 +108,8 @@ class NativeCall:
     """The size of the function and the arguments, of which each call of a chunk gets a copy."""
     outline: PayloadOutline | None = None
     """None unless the call may be resumed, and another process may pickle its sets in another order."""
+    needed: Sequence[object] = ()
+    """The functions and classes that the call may run."""
 
     @property
     def packages(self) -> tuple[str, ...]:
@@ -365,6 +367,7 @@ class NativeFunction:
             values,
             own_bytes,
             outline,
+            needed,
         )
 
 

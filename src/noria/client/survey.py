@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import dis
-import glob
-import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
@@ -12,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache, partial
 from gc import get_referents
-from itertools import chain, islice, pairwise
+from itertools import chain, islice
 from pathlib import PurePath
 from types import CodeType, FunctionType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any, Final, TypeAlias
@@ -31,14 +28,6 @@ ITEMS_MAX: Final = 16
 """Number of a container's items that are examined."""
 CONTAINERS: Final = (list, tuple, set, frozenset)
 WRAPPERS: Final = (partial, MethodType, staticmethod, classmethod, property)
-STANDARD_LOOKUPS: Final = {
-    id(function): function.__name__
-    for function in (
-        *(os.path.exists, os.path.lexists, os.path.isfile, os.path.isdir, os.access),
-        *(os.listdir, os.scandir, os.walk, glob.glob, glob.iglob),
-    )
-}
-"""The names of the functions that look for a path, by their ids, because code may rename or pass them."""
 
 
 @dataclass(slots=True)
@@ -76,8 +65,6 @@ def survey(function: object, arguments: Iterable[object], sent: Iterable[object]
         seen[id(value)] = value
         if issubclass(kind, str | PurePath):
             found.strings.append(str(value))
-        elif id(value) in STANDARD_LOOKUPS:
-            found.names.add(STANDARD_LOOKUPS[id(value)])
         elif type(value) is not FunctionType:
             values += _parts(value, found.names)
         elif value is function or is_own(value):
@@ -127,22 +114,11 @@ def closure(function: FunctionType) -> dict[str, Any]:
     return found
 
 
-def result_of(future: Future[Any]) -> object:
-    """Return a future's value, or None if it has none."""
-    has_value = future.done() and not future.cancelled() and future.exception() is None
-    return future.result() if has_value else None
-
-
 @lru_cache(FUNCTIONS_MAX)
 def uses(code: CodeType) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names and the string constants in a function and in those that it defines."""
     names = code.co_names
     texts = tuple(value for value in code.co_consts if type(value) is str)
-    if "parent" in names and "mkdir" in names:
-        # Creating the folder of an output does not depend on its name.
-        pairs = pairwise(step.argval for step in dis.get_instructions(code))
-        if all(after == "mkdir" for name, after in pairs if type(name) is str and name == "parent"):
-            names = tuple(name for name in names if name != "parent")
     for inner in map(uses, (value for value in code.co_consts if isinstance(value, CodeType))):
         names += inner[0]
         texts += inner[1]
@@ -178,7 +154,8 @@ def _parts(value: Any, names: set[str]) -> Iterable[object]:
     if base := next((one for one in CONTAINERS if issubclass(kind, one)), None):
         return list(islice(base.__iter__(value), ITEMS_MAX))
     if issubclass(kind, Future):
-        return [result_of(value)]
+        has_value = value.done() and not value.cancelled() and value.exception() is None
+        return [value.result()] if has_value else ()
     if issubclass(kind, type):
         members = (pair for one in value.__mro__ if is_own(one) for pair in vars(one).items())
         return [one for name, one in members if name in names or hasattr(type(one), "__get__")]
