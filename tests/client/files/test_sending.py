@@ -286,11 +286,12 @@ def _helper():
 )
 @pytest.mark.long
 def test_looking_for_a_file_that_stays_here_warns_once(function, arguments, files, warns, monkeypatch):
-    monkeypatch.setenv("HOME", str(Path.cwd().parent))
     with (
         LocalExecutor(1, files=files) as made,
         warnings.catch_warnings(record=True, action="always") as caught,
     ):
+        # An executor that starts in a new home would first build its runtime there.
+        monkeypatch.setenv("HOME", str(Path.cwd().parent))
         for _ in range(2):
             made.submit(function, *arguments).result()
     assert [each.category for each in caught].count(FileNotSent) == warns
