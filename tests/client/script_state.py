@@ -69,8 +69,8 @@ def quiet_state():
         "collector": gc.isenabled(),
         "filters": list(warnings.filters),
         "functions of random": dict(vars(random)),
-        # C code can change it without `os.environ`.
-        "children's environment": subprocess.check_output(["env"]),
+        # C code can change it without `os.environ`. A search of PATH would briefly change the filters.
+        "children's environment": subprocess.check_output(["/usr/bin/env"]),
     }
 
 

@@ -378,7 +378,8 @@ def test_too_little_money(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> No
         future = made.submit(tasks.multiply, 1, 1)
         with pytest.raises(NotFunded):
             future.result(PATIENCE)
-        assert made.job.state == "failed"
+    # The calls fail just before the job does.
+    assert made.job.state == "failed"
 
 
 def test_confidence_chooses_replicas(own: World) -> None:

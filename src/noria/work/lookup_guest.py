@@ -87,6 +87,7 @@ def watch(*further: tuple[Any, str, Any, Any]) -> None:
         (os, "remove unlink rmdir", _removing, missing),
         (os, "rename replace", _renaming, missing),
         (os, "mkdir", _making, None),
+        (os, "symlink", lambda src, dst, *_, **__: _making(dst), None),
         (io, "open", _opening, missing),
         *further,
     ):

@@ -199,6 +199,33 @@ def test_a_write_through_another_link_does_not_change_a_kept_version():
     run({"data/a.txt": b"new"})
     Path("twin").write_text("later")
     assert contents(KEPT) == {b"one"}
+    assert "hard links" in named()["data/a.txt"]
+
+
+def test_a_file_that_the_script_has_open_is_named_and_keeps_both_versions():
+    with Path("data/a.txt").open("r+") as file:
+        run({"data/a.txt": b"new"})
+        file.write("later")
+    assert contents(".noria-replaced") >= {b"one", b"later"}
+    assert "close it" in named()["data/a.txt"]
+
+
+def test_a_file_that_returns_with_equal_bytes_gets_a_new_time():
+    os.utime("data/a.txt", (0, 0))
+    run({"data/a.txt": b"one"})
+    assert Path("data/a.txt").stat().st_mtime > 0
+
+
+def test_a_folders_link_is_named_and_a_print_after_a_redirection_arrives(tier, capsys):
+    def work():
+        Path("data/latest").symlink_to("empty")
+        sys.stdout = sys.__stdout__
+        print("restored")
+
+    with tier(writes=["data"]) as executor:
+        executor.submit(work).result()
+    assert list(named()) == ["data/latest"]
+    assert "restored" in capsys.readouterr().err
 
 
 def test_pruning_drops_only_what_noria_wrote_and_replaced_quietly(monkeypatch):

@@ -102,3 +102,9 @@ def test_a_reused_result_warns_again_of_its_missed_file(tier):
     for is_reused in False, True:
         with pytest.warns(FileNotSent, match="data/a.txt"):
             assert run(tier, (os.path.exists, str(A))) == [(False, is_reused)]
+
+
+def test_items_may_be_added_and_reordered():
+    for items in "xz", "xyz", "wzyx":
+        run(SANDBOX, *((append, A, item) for item in items))
+    assert A.read_text() == "onexzyw"

@@ -45,7 +45,9 @@ FOLDER_MAKERS: Final = frozenset({"Path", "mkdir", "makedirs", "chdir", "path", 
 SCRATCH_PATH: Final = re.compile(r"(\./)?tmp/|\./tmp\Z")
 SCRATCH_NAME: Final = re.compile(r"(\./)?tmp(/|\Z)")
 CALLS_MAX: Final = 16
-"""Number of a function's units that get every check. Later ones are compared with known names only."""
+"""Number of a function's units that are checked before they run."""
+LISTED_MAX: Final = 1_000_000
+"""Number of names that one function's listings may read from the disk, which takes a few seconds."""
 WRITTEN_MAX: Final = 4096
 """Number of the latest written files whose names are kept."""
 ELSEWHERE: Final = ".noria/script"
@@ -82,7 +84,7 @@ class Lookups:
         self._is_native = is_native
         self._code_folders = CodeFolders(current_folders())
         self._checked: Counter[Hashable] = Counter()
-        self._reviewed: Counter[Hashable] = Counter()
+        self._listed: Counter[Hashable] = Counter()
         self._warned: set[tuple[Hashable, object]] = set()
         self._code_roots: dict[str, None] = {}
         self._written: dict[str, None] = {}
@@ -149,7 +151,9 @@ class Lookups:
         problems: dict[type[Warning], str] = {}
         with self._lock:
             if (report.sought or report.probed) and (kind, FileNotSent) not in self._warned:
-                problems[FileNotSent] = self._missed(kind, source, renaming, own, report)
+                search = MissingFileSearch(source, may_list=self._listed[kind] < LISTED_MAX)
+                problems[FileNotSent] = self._missed(search, source, renaming, own, report)
+                self._listed[kind] += search.entries_read
             self._written.update(dict.fromkeys(own))
             for oldest in list(islice(self._written, max(0, len(self._written) - WRITTEN_MAX))):
                 del self._written[oldest]
@@ -169,14 +173,12 @@ class Lookups:
 
     def _missed(
         self,
-        kind: Hashable,
+        search: MissingFileSearch,
         source: FolderSource | None,
         renaming: Renaming,
         own: Collection[str],
         report: FileReport,
     ) -> str:
-        self._reviewed[kind] += 1
-        search = MissingFileSearch(source, may_list=self._reviewed[kind] <= CALLS_MAX)
         patterns = [f"/{one}" if one.startswith(f"{RENAMED}/") else one for one in report.inputs(list(own))]
         # A library may look beside the file of the code that calls it.
         patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in patterns]

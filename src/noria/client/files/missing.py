@@ -66,6 +66,11 @@ class MissingFileSearch:
         return self._unsent([pattern], ())
 
     @property
+    def entries_read(self) -> int:
+        """The number of names that a search which may list has read from the disk."""
+        return ENTRIES_MAX - self._entries_left
+
+    @property
     def is_spent(self) -> bool:
         """Whether the search may have overlooked a file, because it has read its allowance of names."""
         return self._entries_left <= 0

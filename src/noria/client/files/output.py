@@ -69,7 +69,7 @@ class DiskRoom:
         """Stop waiting."""
         self._abandoned.set()
 
-    def retry(self, write: Callable[[], T], name: str, folder: Path) -> T:
+    def retry(self, write: Callable[[], T], name: str, folder: Path | str) -> T:
         """Repeat the write of a file for as long as the disk is full, up to `FULL_SECONDS`."""
         end = time.monotonic() + FULL_SECONDS
         try:

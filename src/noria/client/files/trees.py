@@ -159,7 +159,7 @@ def _refuse_log(database: str, log: str) -> None:
         raise refusal(
             database,
             f"its latest changes may be only in SQLite's {LOG_SUFFIX} file",
-            "run `pragma wal_checkpoint(truncate)` on it first",
+            "run `pragma wal_checkpoint(truncate)` on it first, and close it if a call changes it",
         )
 
 

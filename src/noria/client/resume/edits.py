@@ -37,7 +37,7 @@ ANEW: Final = (
     "calls have changed: they now get the present files, and .noria-replaced has the former ones"
 )
 LATER: Final = (
-    "files such as {!r} keep the version of a later call: if the script no longer makes that call, use "
+    "files such as {!r} keep the version of another call: if the script no longer makes that call, use "
     "another resume folder"
 )
 SUCCESSORS: Final = """
@@ -158,10 +158,10 @@ class EditHistory:
             return inputs
         self._tables.write(self._editing(call))
         # What the user or an earlier call changes makes a new call, such as the one that appends the next
-        # day's rows. Only the calls of one function may have got each other's files, as those of a map do.
+        # day's rows. Only the calls of one function may come in any order, as the items of a map do.
         is_same = (
             inputs.others == former.others
-            and all(self._leads_to(call, one, results[one], now.get(one)) for one in results)
+            and all(self._leads_to(call, one, results[one], now.get(one), function) for one in results)
             and all(
                 self._leads_to(call, one, {before.get(one, "")}, now.get(one), function)
                 for one in changed - results.keys()
@@ -205,16 +205,14 @@ class EditHistory:
         return "insert or ignore into editors values (?, ?)", [(call, self._run)]
 
     def _leads_to(
-        self, call: bytes, name: str, versions: set[str], goal: str | None, function: bytes | None = None
+        self, call: bytes, name: str, versions: set[str], goal: str | None, function: bytes
     ) -> bool:
         """Return whether later calls, or those of a `function`, have made `goal` of one of these versions."""
         found = set(versions)
         pending = list(versions)
         while pending and goal not in found:
             for new, editor in self._tables.query(SUCCESSORS, name, pending.pop(), call):
-                if new not in found and (
-                    editor not in self._earlier or (function and editor.startswith(function))
-                ):
+                if new not in found and (editor not in self._earlier or editor.startswith(function)):
                     found.add(new)
                     pending.append(new)
         return goal in found

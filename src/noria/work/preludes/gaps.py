@@ -13,7 +13,7 @@ from typing import Final
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
-from noria.work.preludes.bytecode import call_steps, installing, module_steps, packed, pickled
+from noria.work.preludes.bytecode import assigning, call_steps, installing, module_steps, packed, pickled
 from noria.work.preludes.patch_code import FOLDER
 from noria.work.science_guest import layout
 
@@ -27,6 +27,7 @@ SIGNS: Final = {
         r"exists|is_?(file|dir)|glob\b|(list|scan|iter)dir|\bf?walk\b|\baccess\b|\bl?stat\b|get(size|.time)"
         r"|open\b|\b(im)?read|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
     ),
+    "prints": re.compile("__stdout__"),
     "ties": re.compile(r"argsort|sort_values|sort_index"),
 }
 """The words without which code cannot do what is observed. A false alarm only costs some fuel."""
@@ -91,8 +92,11 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
 def installation(first: int, subjects: str) -> tuple[Step, ...]:
     """Return the steps that observe these subjects, numbered from `first`."""
     names = subjects.split()
-    gaps = " ".join(name for name in names if name not in ("ties", "files"))
+    gaps = " ".join(name for name in names if name not in ("ties", "files", "prints"))
     steps = lookup_installation(first) if "files" in names else ()
+    if "prints" in names:
+        # The real standard output carries the result, so lines that are printed to it would be lost.
+        steps += _loading(first + len(steps), assigning("sys", "__stdout__", b"csys\nstderr\n") + b".", ())
     if gaps:
         steps += _gap_installation(first + len(steps), gaps)
     return (*steps, *_tie_installation(first + len(steps))) if "ties" in names else steps

@@ -68,8 +68,11 @@ class Backups:
         self.kept = base / KEPT
         self._has_grown = False
 
-    def keep(self, name: str, path: Path, digest: str, successor: str) -> None:
-        """Keep a file that is about to be replaced, or raise `OSError`. It stays, so no reader misses it."""
+    def keep(self, name: str, path: Path, digest: str, successor: str, *, is_open: bool) -> None:
+        """Keep a file that is about to be replaced, or raise `OSError`. It stays, so no reader misses it.
+
+        Later writes to a file that `is_open` reach its latest backup, but not the kept version.
+        """
         self._create()
         self._has_grown = True
         latest = self._folder / sent_name(name)
@@ -77,13 +80,18 @@ class Backups:
             backup = digest_of(latest)
             if backup:
                 self._store(latest, backup)
-            is_first = self._store(path, digest)
+            is_first = self._store(path, digest, is_open=is_open)
             self._append(JournalEntry(name, wrote=successor, kept=digest, is_first=is_first, backup=backup))
             # A file may have become a folder, or the reverse. The journal still leads to its versions.
             with suppress(NotADirectoryError, IsADirectoryError, FileExistsError):
                 latest.parent.mkdir(parents=True, exist_ok=True)
                 latest.unlink(missing_ok=True)
-                _link_or_copy(self.kept / digest, latest)
+                _link_or_copy(path if is_open else self.kept / digest, latest)
+
+    def shares(self, name: str, digest: str, path: Path) -> bool:
+        """Return whether a file is a hard link of its backup, as it is once the user has moved one back."""
+        backups = self.kept / digest, self._folder / sent_name(name)
+        return any(backup.exists() and backup.samefile(path) for backup in backups)
 
     def adopt(self, name: str) -> Path | None:
         """Put a file's latest backup among the kept versions, and return it if there is one."""
@@ -153,7 +161,7 @@ class Backups:
             write_atomically(self._folder / ".gitignore", b"*\n", sync="nothing", shared=True)
             self.kept.mkdir(exist_ok=True)
 
-    def _store(self, path: Path, digest: str) -> bool:
+    def _store(self, path: Path, digest: str, *, is_open: bool = False) -> bool:
         """Put a file among the kept ones, and return whether it is new there."""
         target = self.kept / digest
         found = digest_of(target)
@@ -163,7 +171,7 @@ class Backups:
             # The user has taken this version back by a link or a move, and has edited it.
             target.rename(self.kept / f"{found}-edited")
         # A write through another link of the file would change the kept version.
-        _link_or_copy(path, target, may_link=path.lstat().st_nlink == 1)
+        _link_or_copy(path, target, may_link=path.lstat().st_nlink == 1 and not is_open)
         return True
 
     def _append(self, *entries: JournalEntry) -> None:

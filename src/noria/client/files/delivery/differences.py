@@ -29,7 +29,7 @@ DRAWN: Final = (
     "another seed=, such as the time"
 )
 REMOVED: Final = "a call removed or renamed it, but only in its own copy; remove it in the script"
-EMPTY: Final = "a call made this folder, but empty folders do not return; make it in the script"
+EMPTY: Final = "a call made it, but empty folders and links to folders do not return; make it in the script"
 FAILED: Final = "a call wrote it and then failed, so it did not return; catch the error in the call"
 CLASHED: Final = "two calls wrote it, and only the first one's version is saved; give each its own file"
 READ_ONLY: Final = "it was read-only, and a call has replaced it all the same; keep it out of writes="
@@ -37,6 +37,9 @@ EXECUTABLE: Final = "a returned file is never executable; check it, and use chmo
 REWOUND: Final = (
     "resume= ran its call again on the version that it first had; for a new edit, use another folder"
 )
+OPEN: Final = "the script still has its old version open, so later writes miss it; close it before the call"
+LINKED: Final = "its other hard links keep the old content; link them again if they should change too"
+UNSAFE: Final = "a hidden file does not return, and one that Python could run gets .txt; use another name"
 DERIVED: Final = "its call did not have the present {!r}"
 
 
@@ -103,6 +106,8 @@ class Differences:
         )
         reasons = {name: REMOVED for name in gone if name not in remaining}
         reasons |= {name: EMPTY for name in made if not os.path.lexists(places.path(name))}
+        saved = places.saved(returned)
+        reasons |= {name: UNSAFE for name in returned if saved.get(name) != name}
         return reasons | dict.fromkeys(places.saved(report.failed), FAILED)
 
     def name(self, reasons: Mapping[str, str], arrivals: Mapping[str, Arrival]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import fnmatch
 import os
 import threading
@@ -17,6 +18,8 @@ from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of
 from noria.client.files.delivery.differences import (
     CLASHED,
     EXECUTABLE,
+    LINKED,
+    OPEN,
     READ_ONLY,
     REWOUND,
     Arrival,
@@ -86,14 +89,14 @@ class PlaceWriter:
                 if link := self.places.link_in(name):
                     raise MalformedResult(
                         f"the returned file {name!r} would cross the link {link!r}, so no file of this call "
-                        "is written; remove the link, or name it in writes="
+                        "is written; remove the link"
                     )
             missed = self._differences.missed(report, sent)
             try:
                 for name, saved in wanted.items():
                     seen = versions_in(sent).get(saved, "")
                     replace = partial(self._replace, (call, name), saved, streamed(files[name]), seen)
-                    arrivals[saved] = self.room.retry(replace, saved, self.places.base)
+                    arrivals[saved] = self.room.retry(replace, saved, self._disks_of(saved))
             finally:
                 reasons = doubts(arrivals, missed, report, sent)
                 self._differences.name(reasons | self._differences.dropped(report, sent, files), arrivals)
@@ -121,6 +124,10 @@ class PlaceWriter:
                 self._writers.update(dict.fromkeys(paths.values()))
         return is_intact
 
+    def _disks_of(self, name: str) -> str:
+        """Name the folders that need room for a file and its backup."""
+        return " or ".join(map(str, dict.fromkeys([self.places.locate(name)[0], self.places.base])))
+
     def _on_disk(self, name: str) -> Path:
         path, parts = self.places.locate(name)
         for part in parts:
@@ -142,16 +149,23 @@ class PlaceWriter:
                     return Arrival(old, problem=CLASHED)
                 was_empty = bool(old) and not path.stat().st_size
                 problem = self._commit(name, folder, new, old) if new else ""
+                if not new:
+                    # Programs such as make take a file with its old time for one that was not written.
+                    with suppress(OSError):
+                        os.utime(path.name, dir_fd=folder, follow_symlinks=False)
         self._writers[self._on_disk(name)] = writer
         return Arrival(old, old if new else "", was_empty, problem)
 
     def _commit(self, name: str, folder: int, new: str, old: str) -> str:
-        """Rename the staged file `new` over the version `old`. Return what the user must know of its mode."""
+        """Rename the staged file `new` over the version `old`. Return what the user must know of it."""
         path = self.places.path(name)
         digest = digest_of(path.with_name(new))
         problem = ""
         if old:
-            mode = path.stat().st_mode
+            status = path.stat()
+            mode = status.st_mode
+            if status.st_nlink > 1 and not self.backups.shares(name, old, path):
+                problem = LINKED
             # A private file stays private, but a miner's bytes never become a program.
             os.chmod(new, mode & 0o666, dir_fd=folder)
             # Some disks show every file as executable.
@@ -159,11 +173,26 @@ class PlaceWriter:
                 problem = EXECUTABLE
             if not mode & 0o222 or not os.access(path, os.W_OK):
                 problem = READ_ONLY
-            self.backups.keep(name, path, old, digest)
+            if is_open := _is_open_for_writing(status):
+                problem = OPEN
+            self.backups.keep(name, path, old, digest, is_open=is_open)
         else:
             self.backups.note(JournalEntry(name, wrote=digest))
         os.rename(new, path.name, src_dir_fd=folder, dst_dir_fd=folder)
         return problem
+
+
+def _is_open_for_writing(status: os.stat_result) -> bool:
+    """Return whether this process could write to a file after it has been replaced."""
+    for entry in Path("/dev/fd").glob("*"):
+        with suppress(OSError):
+            number = int(entry.name)
+            if (
+                os.path.samestat(os.fstat(number), status)
+                and fcntl.fcntl(number, fcntl.F_GETFL) & os.O_ACCMODE
+            ):
+                return True
+    return False
 
 
 def _close(owner: int, differences: Differences, backups: Backups) -> None:
