@@ -181,7 +181,7 @@ def test_without_a_whole_report_nothing_is_fresh():
 def test_only_a_few_files_are_printed_and_all_are_counted(capsys):
     for _ in range(2):
         run({f"data/{number}": b"row" for number in range(30)}, [])
-    *lines, closing = capsys.readouterr().err.splitlines()
+    *lines, _, closing = capsys.readouterr().err.splitlines()
     assert (len(lines), len(named())) == (5, 30)
     assert closing.startswith("noria: 30 files may differ")
 

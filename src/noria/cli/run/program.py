@@ -52,4 +52,5 @@ def run_program(
             show_log(marked(outcome.log))
         print(summary(outcome.status, outcome.fuel, outcome.seconds), file=sys.stderr)
     folder.save(future.unit_files, future.receipt.unit_id, task.files)
+    folder.close()
     require_ok(path.name, outcome.status)

@@ -118,7 +118,7 @@ class Backups:
         if not self._has_grown:
             return
         self._has_grown = False
-        # The collector may call this in a thread that holds the lock. A later run can prune instead.
+        # A shutdown does not wait for another client, because a later run can prune instead.
         with suppress(OSError), locked(self._folder, waits=False):
             sizes = {path.name: path.stat().st_size for path in self.kept.iterdir()}
             excess = sum(sizes.values()) - KEPT_BYTES_MAX

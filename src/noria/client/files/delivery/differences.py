@@ -122,6 +122,8 @@ class Differences:
             if entry.file not in self._named and (len(self._named) < SHOWN_MAX or not is_listed):
                 backup = entry.kept and f". Its old content is in {KEPT}/{entry.kept}"
                 say(f"{entry.file!r} may differ from a process pool's: {self._spell(entry.differs)}{backup}")
+            elif entry.file not in self._named and len(self._named) == SHOWN_MAX:
+                say(f"further files may differ, and {JOURNAL} lists them")
             self._named.add(entry.file)
 
     def conclude(self) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import atexit
 import fcntl
 import fnmatch
 import os
 import threading
 import time
-import weakref
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -44,6 +44,8 @@ from noria.work.functions import MalformedResult
 
 ABANDONED_SECONDS: Final = 3600
 """A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
+_UNCLOSED: Final[set[PlaceWriter]] = set()
+os.register_at_fork(after_in_child=_UNCLOSED.clear)
 
 
 class PlaceWriter:
@@ -66,9 +68,12 @@ class PlaceWriter:
         self._writers: dict[Path, object] = {}
         """The call that has written each file, by the disk's spelling."""
         self._swept: set[Path] = set()
-        self.close = partial(_close, os.getpid(), self._differences, self.backups)
-        # A script need not shut its executor down.
-        weakref.finalize(self, self.close)
+
+    def close(self) -> None:
+        """Say how many files have been named, and drop old backups."""
+        _UNCLOSED.discard(self)
+        self._differences.conclude()
+        self.backups.prune()
 
     def write(self, call: object, sent: Folder, files: Mapping[str, Content], report: FileReport) -> None:
         """Write the files of a call that was `sent` this folder. Their paths must come from a manifest.
@@ -82,6 +87,7 @@ class PlaceWriter:
         OSError
             If the disk stays full, or fails otherwise.
         """
+        _UNCLOSED.add(self)
         wanted = self.places.saved(files)
         arrivals: dict[str, Arrival] = {}
         with self._lock:
@@ -195,10 +201,11 @@ def _is_open_for_writing(status: os.stat_result) -> bool:
     return False
 
 
-def _close(owner: int, differences: Differences, backups: Backups) -> None:
-    if os.getpid() == owner:
-        differences.conclude()
-        backups.prune()
+@atexit.register
+def _close_all() -> None:
+    """Close for a script that has not shut its executors down."""
+    for writer in list(_UNCLOSED):
+        writer.close()
 
 
 def _remove_abandoned(folder: int) -> None:
