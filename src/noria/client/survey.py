@@ -18,7 +18,7 @@ from noria.work.capture.origins import GuestModules, Origin, origin_of
 
 CodeCheck: TypeAlias = Callable[[Iterable[object]], None]
 """Gets the functions and classes that a sender has just copied for a call, and may warn of them."""
-CodeWatch: TypeAlias = Callable[[object], CodeCheck]
+CodeWatch: TypeAlias = Callable[[Callable[..., Any]], CodeCheck]
 """Returns the check for the calls of one function."""
 
 FUNCTIONS_MAX: Final = 1 << 12

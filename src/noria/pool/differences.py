@@ -45,11 +45,11 @@ class ForkedVariables:
         }
         self._initializer = initializer
 
-    def watch(self, function: object) -> CodeCheck:
+    def watch(self, function: Callable[..., Any]) -> CodeCheck:
         """Return a check that warns, once for each, of the changed globals that a function's calls read."""
         return partial(self._check, function, set())
 
-    def _check(self, function: object, checked: set[Hashable], sent: Iterable[object]) -> None:
+    def _check(self, function: Callable[..., Any], checked: set[Hashable], sent: Iterable[object]) -> None:
         code = {definition_of(one): one for one in (function, *sent)}
         if checked.issuperset(code):
             return
