@@ -154,6 +154,12 @@ def test_a_requesters_links_enter_neither_a_mount_nor_each_other(tmp_path):
     assert links == ["/a", *(f"/many/{number}" for number in range(64 - len(hostile)))]
 
 
+def test_a_call_that_only_reads_names_nothing(tier):
+    with tier(files=["../store/raw"], writes=["../store"]) as made:
+        assert made.submit(lambda: Path("../store/raw/a").read_text()).result() == "raw"
+    assert not named()
+
+
 def test_outside_files_lie_above_the_working_folder_and_not_in_it(tier):
     def work(path):
         return [*map(str, Path().rglob("a*"))], [each.name for each in path.parent.glob("../../store/raw/*")]

@@ -45,7 +45,7 @@ def reported() -> Iterator[None]:
         while len(line := base64.b64encode(zlib.compress(b"\0".join(notes)))) > REPORT_BYTES_MAX:
             notes[len(notes) // 2 :] = [lookup_guest.CUT.encode()]
         with suppress(OSError):
-            if notes or os.listdir(WORK):
+            if notes or os.listdir(FILES) or os.listdir(WORK):
                 _write(line.decode())
 
 
