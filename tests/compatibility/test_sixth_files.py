@@ -62,7 +62,7 @@ def test_generated_programs_keep_the_promises_on_the_releases_miners(release, tm
     for name in ("NORIA_WALLET", "NORIA_JOBS", "XDG_STATE_HOME", "XDG_DATA_HOME", "NORIA_NODE"):
         monkeypatch.setenv(name, str(tmp_path / name))
     place = "--dir", tmp_path / "NORIA_NODE"
-    native = partial(noria.NativeExecutor, "60 NOR", time_limit="2m", memory="512 MiB", linger=0)
+    native = partial(noria.NativeExecutor, "60 NOR", time_limit="2m", memory="512 MiB")
     try:
         run(release, *NORIA, "network", "up", "--native", "--nodes", "2", "--units", "1", *place)
         assert compare(partial(noria.Executor, "20 NOR", linger=0), 1, 46, "../store/out")["differ"]

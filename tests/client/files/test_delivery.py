@@ -22,7 +22,7 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.report import FileReport
 from tests.cases import CASES
 from tests.cli.command import noria
-from tests.client.files.differential import compare, contents, named
+from tests.client.files.differential import PLACES, compare, contents, named
 from tests.native.jails import require_jail
 
 KEPT = ".noria-replaced/.kept"
@@ -45,9 +45,10 @@ def run(returned, notes=None, **options):
 
 
 @pytest.mark.filterwarnings("ignore::noria.FileNotSent")
-def test_generated_programs_leave_a_pools_files_or_the_difference_is_named(tier):
-    totals = compare(tier, random.SystemRandom().getrandbits(32), 24 * CASES, "out")
-    assert totals["differ"] > 20
+@pytest.mark.parametrize("place", PLACES)
+def test_generated_programs_leave_a_pools_files_or_the_difference_is_named(tier, place):
+    totals = compare(tier, random.SystemRandom().getrandbits(32), 16 * CASES, place)
+    assert totals["differ"] > 5
     assert totals["plain"] >= 6
 
 

@@ -154,10 +154,12 @@ def test_a_requesters_links_enter_neither_a_mount_nor_each_other(tmp_path):
     assert links == ["/a", *(f"/many/{number}" for number in range(64 - len(hostile)))]
 
 
-def test_a_call_that_only_reads_names_nothing(tier):
+def test_a_call_that_only_reads_names_nothing_and_a_failed_one_its_file(tier):
     with tier(files=["../store/raw"], writes=["../store"]) as made:
         assert made.submit(lambda: Path("../store/raw/a").read_text()).result() == "raw"
-    assert not named()
+        assert not named()
+        assert made.submit(lambda: 1 / Path("../store/new").write_text("")).exception()
+    assert list(named()) == ["../store/new"]
 
 
 def test_outside_files_lie_above_the_working_folder_and_not_in_it(tier):

@@ -15,6 +15,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
+from itertools import chain
 from typing import Final
 
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE, moved
@@ -63,7 +64,8 @@ def check_links() -> None:
 
 def note_failure() -> None:
     """Note the files of a call that has raised an exception. Compiled code may have written them."""
-    for folder, _, names in os.walk(WORK):
+    tops = [WORK, *(f"{WORK}/{level}" for level in _levels())]
+    for folder, _, names in chain.from_iterable(map(os.walk, tops)):
         for name in names:
             path = f"{folder}/{name}".removeprefix(WORK)
             with suppress(OSError):
@@ -73,11 +75,17 @@ def note_failure() -> None:
 
 
 @cache
+def _levels() -> set[str]:
+    """Return the folders in `WORK` that hold the outside files. Its listings omit them."""
+    return set(re.findall(r"\t([^/\n]+)", os.environ.get(OUTSIDE_VARIABLE, "")))
+
+
+@cache
 def _install() -> None:
     lookup_guest.roots = {moved("/"): moved("/"), f"{WORK}/": "", f"{FILES}/": "", "/.home/": "~/", "/": "/"}
-    if OUTSIDE_VARIABLE in os.environ:
+    if _levels():
         plain = os.scandir
-        folder_link.hide(WORK, set(re.findall(r"\t([^/\n]+)", os.environ[OUTSIDE_VARIABLE])))
+        folder_link.hide(WORK, _levels())
         # `Path.glob` of Python 3.13 has its own name for this function.
         if getattr(globber := vars(glob).get("_StringGlobber"), "scandir", None) is plain:
             setattr(globber, "scandir", staticmethod(os.scandir))  # noqa: B010
