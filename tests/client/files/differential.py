@@ -144,7 +144,7 @@ def main(tier, calls, *flags):
     import noria
 
     kind = {"sandbox": noria.Executor, "native": noria.NativeExecutor}[tier]
-    make = partial(kind, budget="20 NOR") if "--network" in flags else partial(kind.local, 2)
+    make = kind if "--network" in flags else partial(kind.local, 2)
     warnings.simplefilter("ignore", noria.FileNotSent)
     totals = Counter()
     while totals["calls"] < int(calls):

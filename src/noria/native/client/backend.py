@@ -196,6 +196,7 @@ class NativeCalls:
         key = streams.next_key(b"map " + name_of(fn).encode()) if streams.is_seeded else b""
 
         def encode(unit: MapUnit, seconds: float) -> NativeCall:
+            function.is_at_start = unit.first == 0
             calls = unit.calls
             if key:
                 keys = unit.files.streams or [streams.key(key, unit.first + at) for at in range(len(calls))]

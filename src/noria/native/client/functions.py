@@ -182,6 +182,8 @@ class NativeFunction:
         """The values whose code is in the image."""
         self._shared: _ImagePayload | None = None
         self._late: LateState | None = None
+        self.is_at_start = False
+        """Whether the next unit has a map's first items, which are encoded before ``map`` returns."""
 
     @property
     def objects(self) -> list[object]:
@@ -236,7 +238,7 @@ class NativeFunction:
 
     def _extended(self, first: ModuleImage, arguments: Parcel) -> _ImagePayload:
         image = self._builder.extend(first, self._parcels, arguments)
-        if self._late is not None:
+        if self._late is not None and not self.is_at_start:
             code = [one for one in image.reach.code if id(one) not in first.reach.numbers]
             added = set(image.reach.variables).difference(first.reach.variables)
             bound = {(one.module, one.name): namespace(sys.modules.get(one.module)) for one in added}
