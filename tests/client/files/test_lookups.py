@@ -139,9 +139,11 @@ def test_a_late_call_of_a_chunk_reports_its_miss(define, runtime, request):
     if runtime != "python":
         request.getfixturevalue("science")
     write_part()
+    # The larger chunk has more misses than a unit can note.
+    count = 2100 if runtime == "python" else 20
     work = define("return int(os.path.exists(f'parts/part-{number}.txt'))")
     with LocalExecutor(1, runtime=runtime) as executor, pytest.warns(FileNotSent, match="part-1"):
-        assert list(executor.map(work, range(200, 0, -1), chunksize=100)) == [0] * 200
+        assert list(executor.map(work, range(count, 0, -1), chunksize=count)) == [0] * count
 
 
 @pytest.mark.long

@@ -78,6 +78,18 @@ def test_the_advice_for_a_write_above_the_current_folder_works(tier, store):
     assert (store / "out/new").read_text() == "new"
 
 
+def test_a_new_folder_beside_the_project_gets_advice_that_works(tier):
+    def work():
+        Path("../results").mkdir(exist_ok=True)
+        Path("../results/a").write_text("new")
+
+    with tier() as made:
+        assert "'../results', name it in writes=" in made.submit(work).exception().__notes__[-1]
+    with tier(writes=["../results"]) as made:
+        made.submit(work).result()
+    assert contents("../results") == {b"new"}
+
+
 def test_an_initializer_reads_outside_and_absolute_names_together(tier, project):
     def load(*names):
         os.environ["TEXT"] = " ".join(Path(name).read_text() for name in names)

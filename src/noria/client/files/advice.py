@@ -50,11 +50,17 @@ def advise(
         _correct(error, assumed[folder])
     elif is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
         _correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
+    elif is_outside and is_covered and error.errno == errno.EROFS:
+        _correct(
+            error, f"a native call cannot rename or remove {given!r}: put it into a folder, and name that"
+        )
     elif is_outside and is_covered:
         _correct(error, f"{given!r} or its folder does not exist, or else: {UNREACHED}")
     elif is_outside:
         if not given.startswith(f"/{RENAMED}") and os.path.isdir(base / folder):  # noqa: PTH112
-            error.add_note(f"If the call writes to {given!r}, name its folder in writes=")
+            # A folder that holds the current one cannot be named.
+            place = "it" if folder.endswith("..") else "its folder"
+            error.add_note(f"If the call writes to {given!r}, name {place} in writes=")
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
         _correct(error, f"{name!r} was sent, but {cause}")

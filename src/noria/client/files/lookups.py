@@ -33,6 +33,7 @@ from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.report import FileReport
 from noria.client.files.unit_files import Review
 from noria.client.survey import is_own, survey
+from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource
 from noria.work.results.notices import SandboxWarning
 
@@ -161,15 +162,15 @@ class Lookups:
         unread = () if self._is_native else report.fresh.difference(report.read)
         if left := [path for path in unread if re.match(r"tmp/(?!tmp\w{8})", path)]:
             problems[FileNotWritten] = IN_SCRATCH.format(f"/{min(left)[:200]}")
-        if source is not None and self._places is None and (kind, REMOVED) not in self._warned:
-            sent = (path.rstrip("/") for path in report.removed)
-            if path := next(
-                (one for one in sent if one in paths_of(source.folder) or one in versions_in(source.folder)),
-                "",
-            ):
+        if source is not None and self._places is None:
+            self._tell_of_removal(kind, source.folder, report)
+        return self._news(name, kind, problems)
+
+    def _tell_of_removal(self, kind: Hashable, sent: Folder, report: FileReport) -> None:
+        for path in (one.rstrip("/") for one in report.removed):
+            if (kind, REMOVED) not in self._warned and (path in paths_of(sent) or path in versions_in(sent)):
                 self._warned.add((kind, REMOVED))
                 say(f"{path!r} stays on this machine: {REMOVED}")
-        return self._news(name, kind, problems)
 
     def _missed(
         self,
@@ -182,6 +183,9 @@ class Lookups:
         patterns = [f"/{one}" if one.startswith(f"{RENAMED}/") else one for one in report.inputs(list(own))]
         # A library may look beside the file of the code that calls it.
         patterns = [self._code_folders.original(one) if one.startswith(WITHHELD) else one for one in patterns]
+        if report.is_cut:
+            # The lost names most likely differ from the noted ones in their numbers.
+            patterns += [re.sub(r"\d+", "*", one) for one in report.sought]
         rooted = (one for one in report.rooted if not search.is_sent(one.partition("/")[0]))
         patterns += [f"{root}/{one}" for one in rooted for root in ("", "~")]
         for root in list(self._code_roots):
@@ -215,11 +219,8 @@ class Lookups:
         return (ONLY_WRITES if self._places and self._places.covers(name) else STAYS).format(path)
 
     def _relative(self, path: str) -> str:
-        return (
-            path
-            if not path.startswith("/") or SYSTEM.match(path)
-            else posixpath.relpath(path, self._current.path)
-        )
+        is_users = path.startswith("/") and not SYSTEM.match(path)
+        return posixpath.relpath(path, self._current.path) if is_users else path
 
     def _news(
         self, name: str, kind: Hashable, problems: Mapping[type[Warning], str]

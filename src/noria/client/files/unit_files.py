@@ -12,7 +12,7 @@ from noria.client.files.advice import advise
 from noria.client.files.errors import FileChanged, FileNotSent, NeedsOwnUnit
 from noria.client.files.hashing import forget_chunk
 from noria.client.files.missing import spelling_noted
-from noria.client.files.output import Content, streamed
+from noria.client.files.output import Content, say, streamed
 from noria.client.files.outside import OutsideNames, script_name
 from noria.client.files.places import Deliver, WrittenPlaces
 from noria.client.files.renaming import UNCHANGED, Renaming, without_alias
@@ -36,6 +36,9 @@ Review: TypeAlias = Callable[[Collection[str], FileReport], Mapping[type[Warning
 """Gets the names of a call's new files and its report, and returns the warnings."""
 
 SCRATCH: Final = FolderSource(EMPTY_FOLDER, {})
+UNREPORTED: Final = (
+    "a call has failed, so its files do not return, and Noria cannot tell which it has written"
+)
 WRITTEN_ALIAS: Final = (
     "the written file {!r} has {!r} in place of your own name for that path: pass a relative path below the "
     "current folder, or return the rows and write them in the script"
@@ -234,6 +237,9 @@ class UnitFiles:
         place = self.place
         self.review = self.place = None
         if place is not None and self.deliver is not None:
+            if not self.report.is_observed and UNREPORTED not in self.told:
+                self.told.add(UNREPORTED)
+                say(UNREPORTED)
             place({}, replace(self.report, failed=[*self.report.failed, *files]))
 
     def _warning_of_alias(self, files: Mapping[str, Content]) -> str:

@@ -304,6 +304,7 @@ class NativeFuture(NetworkFuture[T]):
                 name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint
             )
             failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
+            files.discard((), failed)
             raise failed if last is None else LongCallFailed(last[0], failed)
         stdout, folder = split_output(outcome.output)
         entries = [entry for entry in folder.entries if not entry.path.endswith("/")]
