@@ -81,7 +81,8 @@ def watch(*further: tuple[Any, str, Any, Any]) -> None:
     """Replace the functions that reach files. `further` has the arguments of `Watched` for other ones."""
     watchers = {}
     for module, names, before, on_miss in (
-        (os, "stat lstat access", None, missing),
+        (os, "stat", _reading, missing),
+        (os, "lstat access", None, missing),
         (os, "open", _creating, missing),
         (os, "listdir scandir", _listing, None),
         (os, "remove unlink rmdir", _removing, missing),
@@ -198,8 +199,13 @@ def _opening(file: Any, mode: str = "r", *_: object, opener: object = None, **__
         _overwriting(file)
     elif "r" not in mode:
         missing(file)
-    elif not hooks and os.fspath(file).startswith("/tmp/"):
-        note(READ, _name(file))
+    else:
+        _reading(file)
+
+
+def _reading(path: Any, **_: object) -> None:
+    if not hooks and os.fspath(path).startswith("/tmp/") and FRESH + (name := _name(path)) in notes:
+        note(READ, name)
 
 
 def _creating(path: Any, flags: int, *_: object, **__: object) -> None:
