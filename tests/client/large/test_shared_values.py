@@ -23,7 +23,7 @@ from noria.client.random_streams import RandomStreams
 from noria.client.runtime_choice import RuntimeChoice
 from noria.market.messages import PARTS_MAX
 from noria.market.requester.units import Part, WorkUnit
-from noria.work.preludes.file_setup import with_file_setup
+from noria.work.preludes.file_setup import FileSetup, with_file_setup
 from noria.work.runtimes import SCIENCE
 from noria.work.units.ids import blob_id
 from tests.client.network_world import executor, world
@@ -93,9 +93,9 @@ def test_a_value_is_in_the_same_blob_of_all_calls(runtime, name):
     blobs = []
     for call in calls_with(VALUES.get(name, np.frombuffer(DATA)), choice):
         parts = inputs.of_call(Mock(libraries=()), call, is_single=False)
-        with_setup = parts_with_file_setup(parts)
+        with_setup = parts_with_file_setup(parts, FileSetup(reports=True))
         assert WorkUnit.join(parts) == call.archive
-        assert WorkUnit.join(with_setup) == with_file_setup(call.archive)
+        assert WorkUnit.join(with_setup) == with_file_setup(call.archive, FileSetup(reports=True))
         assert len(with_setup) <= len(parts) <= PARTS_MAX
         mark = MARK.hex().encode() if name == "text" else MARK
         blobs.append({part.blob for part in (*parts, *with_setup) if mark in part.data})
