@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from noria.execution.dev.contracts import well_known_accounts
-from noria.execution.spec.chain_spec import ChainSpec, SpecError
+from noria.execution.spec.chain_spec import GROUP_KIND, ChainSpec, SpecError
 from noria.execution.spec.hub_parameters import GROUP_HUB
 from noria.execution.spec.oracle_parameters import GROUP_ORACLE
 from noria.execution.spec.parameters import DEVNET
@@ -48,7 +48,7 @@ def group_spec(
         name=name,
         chain_id=keys.chain_id,
         timestamp=timestamp,
-        extra_data=b"noria-group",
+        extra_data=GROUP_KIND,
         parameters=PARAMETERS,
         funds={each.work.miner: Wei(MINER_FUNDS + FUND // len(founders)) for each in founders},
         hub=GROUP_HUB,
