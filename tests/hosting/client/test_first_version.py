@@ -50,6 +50,24 @@ async def test_the_first_version_waits_through_a_reorganisation_for_the_final_ho
         assert (await cluster.visit(app.hosts[0], post(1))).data == HEAD + b"0001"
 
 
+@pytest.mark.parametrize("question", ["is_final", "find_open", "find_ended"])
+async def test_a_reorganisation_just_after_a_read_is_no_error(question, tmp_path, monkeypatch):
+    async with hosting_cluster(tmp_path) as cluster:
+        chain = cluster.chain
+        chain.finality_lag = NEVER
+        await cluster.open()
+        app = await chain.app()
+        states = iter([app])
+
+        async def read_app(*_):
+            return next(states, None)
+
+        monkeypatch.setattr("noria.hosting.client.lease.read_app", read_app)
+        ask = getattr(Lease(chain.access, OWNER, "notes"), question)
+        answer = await (ask(app) if question == "is_final" else ask())
+        assert answer == {"is_final": False, "find_open": app, "find_ended": None}[question]
+
+
 async def test_without_finality_the_wait_ends_and_an_update_has_none(tmp_path, monkeypatch):
     monkeypatch.setattr(first_version, "BLOCK_SECONDS_MAX", 0.2)
     async with hosting_cluster(tmp_path) as cluster:

@@ -67,16 +67,23 @@ class Lease:
             )
         return app
 
+    async def _find(self) -> App | None:
+        """Like `read`, but None for a free name. It reads once, as a reorganisation can free the name."""
+        try:
+            return await self.read()
+        except UnknownApp:
+            return None
+
     async def find_open(self) -> App | None:
         """Return the open application, or None if this account may open it. Raise `LeaseError` otherwise."""
-        app = await read_app(self.access, self._id) and await self.read()
+        app = await self._find()
         if app and app.state == State.CLOSING:
             raise LeaseError(f"{self.name} is closing: finish that with `noria app close {self.name}`")
         return app if app and app.state == State.OPEN else None
 
     async def find_ended(self) -> App | None:
         """Return the closed and refunded application, whose terms the chain still holds."""
-        app = await read_app(self.access, self._id) and await self.read()
+        app = await self._find()
         return app if app and app.state == State.ENDED else None
 
     async def await_enrolment(self) -> None:
@@ -154,7 +161,7 @@ class Lease:
         Raise `LeaseError` if a reorganisation has given the name to another account.
         """
         final = await self.access.finalised_number()
-        app = await read_app(self.access, self._id) and await self.read()
+        app = await self._find()
         # A reorganisation can undo an `open` or a `reset` for some blocks, and so show the earlier hosts.
         if app is None or app.draws < since.draws or not any(app.lease):
             return False
@@ -166,7 +173,9 @@ class Lease:
             await self._reach((await self.access.head()).number + 1)
             app = await read_app(self.access, self._id)
             if app and not any(app.lease):
-                await self.with_hosts()
+                # A reorganisation can undo the opening meanwhile. A later block then includes it again.
+                with suppress(UnknownApp):
+                    await self.with_hosts()
 
     async def top_up(self, amount: int) -> App:
         """Add to the escrow of anybody's application."""
@@ -207,7 +216,8 @@ class Lease:
         """Send a call unless its effect holds. Return False if a rival's or a killed command's was first."""
 
         async def is_done() -> bool:
-            return bool(await read_app(self.access, self._id)) and holds(await self.read())
+            app = await self._find()
+            return app is not None and holds(app)
 
         if await is_done():
             return False
