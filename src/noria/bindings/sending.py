@@ -520,9 +520,13 @@ class TransactionSender:
     def _overdue(self, why: str, pending: _PendingTransaction | None = None) -> TransactionOverdue:
         if pending is None:
             return TransactionOverdue(f"a transaction of 0x{self.address.hex()} was not sent in time: {why}")
-        return TransactionOverdue(
-            f"transaction 0x{pending.hashes[-1].hex()} (nonce {pending.nonce}) not included in time: {why}"
-        )
+        name = f"transaction 0x{pending.hashes[-1].hex()} (nonce {pending.nonce})"
+        if isinstance(self._access, TrailingAccess) and self._access.confirmation_blocks > STUCK_BLOCKS:
+            return TransactionOverdue(
+                f"{name} not confirmed in time: it may be in the last {self._access.confirmation_blocks} "
+                "blocks, which too few miners have built on, so ask a node that you trust with --node URL"
+            )
+        return TransactionOverdue(f"{name} not included in time: {why}")
 
 
 async def send_transaction(

@@ -17,7 +17,8 @@ have forged it.
 Invariants:
 
 - A step counts only if its signers hold more than two thirds of the weight that the verifier trusts already.
-- A checkpoint is trusted only while its miners' bonds can still be slashed.
+- A checkpoint is trusted only while its miners' bonds can still be slashed. In a group, the word of a named
+  node replaces a proof that a pause of finality has made impossible.
 - `FalseProof` means that no honest node sends such data. `Unproven` means that its sender may be honest.
 
 The caller supplies the time and the peers' answers. All functions are synchronous, and anchors, steps and

@@ -29,6 +29,11 @@ LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
 OUTDATED: Final = "this client lacks the chain's fork handover: update Noria"
 """A node's refusal. Its words belong to the protocol: older clients show them, and newer ones ask again."""
+HEAD_ONLY: Final = bytes(32)
+"""As the first root of `GetHeaders`, asks only for the head's header, if the last root is canonical.
+
+Nodes before release 0.7 skip it, as they do any unknown root.
+"""
 
 _Hash = Annotated[bytes, Meta(min_length=32, max_length=32)]
 _Address = Annotated[bytes, Meta(min_length=20, max_length=20)]

@@ -8,7 +8,7 @@ from noria.primitives.errors import Error
 from noria.primitives.text import mask_unprintable
 
 OPENING_MAY_COME: Final = (
-    "the transaction that opens the job is not in a block yet, but it may still come: your next job or "
+    "the transaction that opens the job is not confirmed yet, but it may still come: your next job or "
     "`noria job cancel` will then close the job and refund its budget"
 )
 

@@ -123,8 +123,15 @@ class LightServer:
         if self._chain.head.root == query.seen:
             await self._access.wait_head(self._chain.head.node.height, POLL_SECONDS)
         head = self._chain.head
-        headers = await self._read(self._headers_after, query.roots)
+        if query.roots[:1] == [messages.HEAD_ONLY]:
+            headers = await self._read(self._head_after, query.roots[-1], head.root)
+        else:
+            headers = await self._read(self._headers_after, query.roots)
         return messages.Headers(headers, head.root, head.node.height, min(await self._access.tip(), 2**62))
+
+    def _head_after(self, checkpoint: bytes, head: Hash32) -> list[bytes]:
+        self._first_canonical([checkpoint])
+        return [] if head == checkpoint else [rlp.encode(signed_header_fields(self._signed_header(head)))]
 
     def _headers_after(self, roots: Sequence[bytes]) -> list[bytes]:
         parent, height = self._first_canonical(roots)

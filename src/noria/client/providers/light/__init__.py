@@ -15,6 +15,7 @@ confirmation, and `contacts.py` finds miners.
 Invariants:
 
 - Every value that decides a result or a payment is proven. Events, tips and addresses are only hints.
+- The one exception is a group without finality, in which a named node's head counts (`belief.py`).
 - A node is named and banned only for an answer that no honest node can give. A slow or useless one is quietly
   replaced.
 - A transaction counts as refused only with proof, because its sender would otherwise pay again.

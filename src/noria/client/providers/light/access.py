@@ -1,24 +1,33 @@
-"""`noria.bindings.access.ChainAccess` over the peer-to-peer network, without trust in any node."""
+"""`noria.bindings.access.ChainAccess` over the peer-to-peer network, with proofs of the nodes' answers."""
 
 from __future__ import annotations
 
 import asyncio
 import copy
+import math
 import secrets
 import statistics
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final, Self
 
 from noria._core import Header
-from noria.bindings.access import EventLog, Head, MinerContact, TransactionResult
+from noria.bindings.access import ChainAccessError, EventLog, Head, MinerContact, TransactionResult
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.views import read_miner_terms
+from noria.bindings.members import read_members
 from noria.client.providers.light.contacts import find_contact
-from noria.client.providers.light.folder import Memory, NetworkFolder, read_folder, state_folder
+from noria.client.providers.light.folder import (
+    PEERS_MAX,
+    Memory,
+    NetworkFolder,
+    peer_of,
+    read_folder,
+    state_folder,
+)
 from noria.client.providers.light.nodes import Nodes
 from noria.client.providers.light.reads import ProvenReads
 from noria.client.providers.light.tracker import ChainTracker
@@ -44,13 +53,15 @@ REMOVED: Final = 4444
 """The JSON-RPC error code for pruned history."""
 AHEAD_BLOCKS: Final = 2
 """So many blocks after the confirmed one are read ahead. Confirmation rarely advances further in one step."""
+RENEW_SECONDS: Final = 600.0
+"""Time between two readings of a group's members. They change rarely, and each costs a proof."""
 
 
 class LightAccess:
     """A view of a chain in which every value that decides a result or a payment is proven.
 
     Its head is the newest *confirmed* block (`noria.light.headers`), which trails the nodes' heads. Create it
-    with `open`, and use it on that event loop.
+    with `open`, and use it on that event loop. In a group without finality, the head is a named node's.
 
     Parameters
     ----------
@@ -59,7 +70,7 @@ class LightAccess:
     transport
         A transport for this object alone, which `close` closes.
     warn
-        Receives one line for each node that lies.
+        Receives one line for each node that lies, and for each that the client begins to believe.
     wall
         Returns the time in Unix seconds.
 
@@ -83,6 +94,8 @@ class LightAccess:
         warn: Callable[[str], None],
         wall: Callable[[], float] = time.time,
     ) -> None:
+        self._network = network
+        self._memory = memory
         self._rules = network.rules
         self._wall = wall
         self.url = str(network.path)
@@ -123,7 +136,30 @@ class LightAccess:
         except BaseException:
             await self.close()
             raise
+        if self._rules.is_group:
+            self._tasks.spawn(self._keep_members())
         return self
+
+    async def _keep_members(self) -> None:
+        """Renew the named nodes, so that the client outlives the machines that its folder lists."""
+        listed = set(map(peer_of, self._network.peers))
+        while True:
+            if set(map(peer_of, self.nodes.worth_saving())) - listed:
+                with suppress(ChainAccessError):
+                    self.nodes.members = await self._final_members()
+                    self._memory.save_members(self.nodes.members)
+            await asyncio.sleep(RENEW_SECONDS)
+            # After a rest, the nodes may have pruned the state of the checkpoint that this client knows.
+            await self._tracker.next_chain(self._tracker.chain)
+
+    async def _final_members(self) -> list[PeerId]:
+        """Return the members' nodes in the final state. Before the fork ``native``, only founders count."""
+        final = self._view(await self._reads.header(self._tracker.chain.base.payload_hash), math.inf)
+        miners = await read_members(final)
+        if miners is None:
+            miners = [founder.address for founder in self._network.spec.miners]
+        terms = [await read_miner_terms(final, miner) for miner in miners[:PEERS_MAX]]
+        return [PeerId(each.peer) for each in terms if each is not None and each.peer.isalnum()]
 
     def run_until_closed(self, work: Coroutine[Any, Any, None]) -> None:
         """Start a task that `close` cancels."""
@@ -209,14 +245,17 @@ class LightAccess:
         return (await self._tracker.current()).base.height
 
     async def block(self, number: int) -> Head | None:
-        """Return the head or one of the 8,191 blocks before it; None for any other number."""
+        """Return the head, the final block or one of the last 8,191. Any other number may give None."""
         header = await self._reads.header_at(await self._tracker.current(), number)
         return None if header is None else _head(header)
 
     async def held(self, seconds: float) -> Self:
         """Return a view that reads at the present head for so many seconds. It closes with this one."""
+        return self._view(await self._confirmed(), seconds)
+
+    def _view(self, header: Header, seconds: float) -> Self:
         view = copy.copy(self)
-        view._held = await self._confirmed()
+        view._held = header
         view._held_until = self._wall() + seconds
         return view
 

@@ -101,10 +101,12 @@ class ProvenReads:
     async def header_at(self, chain: HeaderChain, number: int) -> Header | None:
         """Return a confirmed block's header; None if the block is too new, or too old to prove."""
         age = chain.confirmed.height - number
-        if number < 0 or not 0 <= age <= HISTORY_BLOCKS:
+        if number < 0 or age < 0:
             return None
         if (link := chain.at(number)) is not None:
             return await self.header(link.payload_hash)
+        if age > HISTORY_BLOCKS:
+            return None
         head = await self.header(chain.confirmed.payload_hash)
         slot = (number % HISTORY_BLOCKS).to_bytes(32)
         _, (block,) = await self._state(head, BLOCK_HASHES, [slot])
