@@ -18,7 +18,8 @@ way:
 
 ``operation_pool.py`` takes the votes, evidence and alarms from peers. On a miner, ``validator_duties.py``
 votes and proposes, with the receipts in ``work_archive.py`` and the record in ``slashing_protection.py``.
-``absence_guard.py`` and ``own_offence.py`` hold it while signing could cost the bond.
+``absence_guard.py`` and ``own_offence.py`` hold it while signing could cost the bond. In a group,
+``group_consent.py`` keeps a minority from finalising, and ``idle_pace.py`` skips empty blocks meanwhile.
 
 Invariants:
 

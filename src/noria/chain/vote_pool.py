@@ -49,6 +49,15 @@ class VotePool:
         """Return whether the pool contains a vote."""
         return vote.miner in self._votes.get(vote.vote, ())
 
+    def signers(self, vote: Vote) -> set[Address]:
+        """Return the miners that have cast a vote. Any thread may call this."""
+        return set(self._votes.get(vote, ()))
+
+    def voters_since(self, epoch: int) -> set[Address]:
+        """Return the miners with any vote for an epoch or a later one. Any thread may call this."""
+        recent = [vote for vote in list(self._votes) if vote.target.epoch >= epoch]
+        return {miner for vote in recent for miner in self.signers(vote)}
+
     def add(self, vote: SignedVote, *, counts: bool) -> None:
         """Add a verified vote.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterator
 from typing import Final
 
@@ -22,6 +23,8 @@ from noria.primitives.text import one_line
 
 app = typer.Typer()
 NAMES_MAX: Final = 8
+VALUE_WIDTH: Final = 66
+"""What a terminal of 80 columns leaves beside the longest label."""
 
 
 @command(app, examples=["noria status", "noria status --json"])
@@ -48,6 +51,8 @@ async def status(node: NodeOption = None) -> CliOutput:
 
 def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]:
     yield "Network", "none answers" if network is None else f"{network}, block {found.block}"
+    for number, line in enumerate(textwrap.wrap(found.stall or "", VALUE_WIDTH, break_on_hyphens=False)):
+        yield "" if number else "Finality", line
     if found.wallet is None:
         yield "Wallet", "none yet: your first job or `noria wallet new` creates it"
     else:
@@ -81,6 +86,7 @@ def _values(found: UserOverview) -> dict[str, object]:
     jobs = found.jobs
     return {
         "block": found.block,
+        "stall": found.stall,
         "address": None if found.wallet is None else checksum_address(found.wallet),
         "balance_wei": None if found.balance is None else str(found.balance),
         "locked_wei": None if jobs is None else str(jobs.locked),

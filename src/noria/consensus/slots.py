@@ -12,6 +12,11 @@ from noria.consensus.parameters import ChainParameters
 VOTERS_PER_SLOT: Final = 256
 EARLY_TOLERANCE_MILLISECONDS: Final = 500
 """A node holds a block that arrives more than this long before its slot (protocol 4.2)."""
+IDLE_PAUSE_SLOTS: Final = 480
+"""The longest pause between the blocks of an idle group without finality (protocol 4.7).
+
+It stays below the ten minutes after which hosts and owners of data take their node for outdated.
+"""
 
 
 def slot_start_seconds(parameters: ChainParameters, genesis_seconds: int, slot: int) -> int:

@@ -216,7 +216,8 @@ def decide_vote(
     if tally.target.root in unviable(blocks, final, refuted):
         return Abstain(AbstainReason.TARGET_REFUTED)
     last_wait = last_waiting_slot(parameters, epoch, position)
-    if slot < last_wait and not unfinalised_ancestors(blocks, final, tally.target.root).isdisjoint(unchecked):
+    may_wait = slot < last_wait and bool(unchecked)
+    if may_wait and not unfinalised_ancestors(blocks, final, tally.target.root).isdisjoint(unchecked):
         return Wait(AbstainReason.CHECKS_PENDING, last_wait)
     try:
         return Cast(tally.vote, record_vote(record, tally.vote))

@@ -96,12 +96,13 @@ class VotingSet:
 
     def has_quorum(self, bits: int) -> bool:
         """Return whether the miners of a bitfield justify a target."""
-        return self.is_quorum(self.weights(self._miners(bits)))
+        return self.is_quorum(self.weights(self.miners(bits)))
 
     def share(self, bits: int) -> Fraction:
         """Return the smallest share that the miners of a bitfield have in any snapshot."""
-        parts = zip(self.weights(self._miners(bits)), self.snapshots, strict=True)
+        parts = zip(self.weights(self.miners(bits)), self.snapshots, strict=True)
         return min(Fraction(weight, snapshot.total_weight or 1) for weight, snapshot in parts)
 
-    def _miners(self, bits: int) -> list[Address]:
+    def miners(self, bits: int) -> list[Address]:
+        """Return the miners of a bitfield."""
         return [self.rows[position].miner for position in positions_of(bits) if position < len(self.rows)]

@@ -13,7 +13,14 @@ from itertools import takewhile
 from typing import Any, Final, Protocol
 
 from noria._core import CallResult
-from noria.execution.contract import Consensus, Contract, MinerRegistry, WorkLedger
+from noria.execution.contract import (
+    ChainHub,
+    Consensus,
+    Contract,
+    MinerRegistry,
+    ReporterRegistry,
+    WorkLedger,
+)
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
@@ -332,6 +339,16 @@ class ConsensusState:
             row = address.rjust(_WORD, b"\0"), head, tail, bond, life, jailed, slashed
             self._single[address] = _miner(_integer(place) - 1, row) if any(place) else None
         return self._single[address]
+
+    def peer_id(self, address: Address) -> str:
+        """Return the peer ID that a miner has registered; empty if there is none."""
+        fields = MinerRegistry.decode("miner", self._view(MinerRegistry, "miner", address))
+        return str(fields["peer_id"].decode(errors="replace"))
+
+    @cached_property
+    def has_reporters_or_children(self) -> bool:
+        """Whether the chain has an oracle's reporter or a child. A missing contract answers nothing."""
+        return any(self._call(ReporterRegistry, "counts").output + self._call(ChainHub, "count").output)
 
     @cached_property
     def _indices(self) -> int:

@@ -16,7 +16,7 @@ REAR_AGE_MAX: Final = 6
 
 
 def paired_epochs(chain: ConsensusChain) -> list[int]:
-    """Return the epochs in the pairs that can still vote; empty before the fork ``handover``.
+    """Return the epochs in the pairs that can still vote. Before ``handover``, only a group has one.
 
     The head's pair is not enough: late votes or another branch can bring back the final checkpoint's.
     """
@@ -27,6 +27,10 @@ def paired_epochs(chain: ConsensusChain) -> list[int]:
     if has_pair(chain.rules, final.epoch) and (block := chain.tree.get(final.root)) is not None:
         state = block.state.finality
         pairs.append(checkpoint_pair(state.pair, state.justified.epoch, state.finalised.epoch, final.epoch))
+    if chain.rules.is_group:
+        # Expired snapshots must consent too (`noria.chain.group_consent`).
+        epochs = {epoch for pair in filter(None, pairs) for epoch in (pair.rear, pair.front)}
+        return sorted(epoch for epoch in epochs or {final.epoch} if chain.snapshot(epoch) is not None)
     now = epoch_of(parameters, chain.head.node.slot)
     return sorted({epoch for pair in filter(None, pairs) for epoch in live_epochs(parameters, pair, now)})
 

@@ -8,9 +8,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
 
+import msgspec
+
 from noria.bindings.access import HistoryAccess
 from noria.bindings.views import UndecodableReturnData
-from noria.client.providers.network_access import RequesterAccess
+from noria.client.providers.network_access import RequesterAccess, finality_problem
+from noria.client.providers.rpc_access import RpcAccess
+from noria.client.providers.saved_network import load_network
 from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.hosting.client.visiting import open_apps
 from noria.hosting.hub.views import App
@@ -24,6 +28,18 @@ from noria.primitives.types import Address, Wei
 T = TypeVar("T")
 
 PART_SECONDS: Final = 30.0
+
+
+class _Stall(msgspec.Struct):
+    """The part of a node's description of a stall that the overview shows."""
+
+    text: str
+
+
+class _Status(msgspec.Struct):
+    """The part of ``noria_status`` that the overview reads. Only a stalled group's node fills it."""
+
+    stall: _Stall | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,10 +66,13 @@ class UserOverview:
     apps: list[App] | None = None
     miners: list[MinerOverview] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
+    stall: str | None = None
 
     async def read_network(self, access: RequesterAccess) -> None:
         """Read the head, and all that the wallet has on this chain."""
         self.block = (await access.head()).number
+        if await finality_problem(access):
+            self.stall = await self._part("which machines finality awaits", _stall(access))
         if self.wallet is not None:
             self.balance = await self._part("the balance", access.balance(self.wallet))
             self.jobs = await self._part("the jobs", _unfinished_jobs(access, self.wallet))
@@ -75,6 +94,18 @@ class UserOverview:
         except (Error, OSError) as error:
             self.problems.append(f"cannot read {name}: {describe(error)}")
         return None
+
+
+async def _stall(access: RequesterAccess) -> str | None:
+    """Return a member's explanation of its group's stall. Nothing proves it, so a light client uses RPC."""
+    if isinstance(access, RpcAccess):
+        stall = (await access.ask("noria_status", kind=_Status)).stall
+        return None if stall is None else stall.text
+    saved = load_network()
+    if saved is None or not saved.nodes or saved.genesis_root != access.facts.genesis_root:
+        return None
+    async with RpcAccess(*saved.nodes, genesis_root=saved.genesis_root) as member:
+        return await _stall(member)
 
 
 async def _unfinished_jobs(access: HistoryAccess, owner: Address) -> AccountJobs:

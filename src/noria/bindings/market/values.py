@@ -204,6 +204,8 @@ class MinerTerms:
         The miner's index in the registry; None for a miner that has only an enclave.
     next_change_epoch
         First epoch in which the miner can update its terms.
+    life_epoch
+        Epoch of its registration or of its last ``wake``.
     """
 
     miner: Address
@@ -214,6 +216,7 @@ class MinerTerms:
     jailed_until_epoch: int
     index: int | None = None
     next_change_epoch: int = 0
+    life_epoch: int = 0
 
 
 @dataclass(frozen=True, slots=True)

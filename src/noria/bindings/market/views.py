@@ -129,6 +129,7 @@ async def read_miner_terms(access: ChainAccess, miner: Address) -> MinerTerms | 
         jailed_until_epoch=fields["jailed_until"],
         index=fields["place"] - 1,
         next_change_epoch=fields["changed"],
+        life_epoch=fields["life_epoch"],
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 from weakref import WeakValueDictionary
@@ -267,6 +268,9 @@ class BlockTree:
             return None
         key = (where, epoch)
         if (found := self._snapshots.get(key)) is not None:
+            # A stall uses the same old snapshots for days. Another thread may have just evicted this one.
+            with suppress(KeyError):
+                self._snapshots.move_to_end(key)
             return found
         # A proposer waits for the computation that began with the epoch, instead of competing with it.
         with self._computing.setdefault(key, threading.RLock()):
@@ -320,7 +324,7 @@ class BlockTree:
         # This finds `noria.consensus.fork_choice.snapshot_block` in steps of an epoch. In a long stall, votes
         # still need the snapshot of the last justified epoch.
         boundary = first_slot(parameters, epoch - 1)
-        known = self._blocks.get(root)
+        known = self._blocks.get(root) if self.final_slot < boundary else None
         while known is not None and known.node.slot >= boundary:
             known = self._blocks.get(known.before_epoch)
         if known is not None:

@@ -1,4 +1,4 @@
-"""``noria network admit``, ``expel`` and ``retire``."""
+"""``noria network admit``, ``expel``, ``retire`` and ``lost``."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from noria.operate.network.founders import (
     member_machine,
     vote_on_retirement,
 )
+from noria.operate.network.group.lost import LossDeclaration
 from noria.operate.network.group.public import NO_MEMBERS, refuse_if_public
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
@@ -80,6 +81,37 @@ async def retire(
         f"{shown} stays a founder: its retirement has {count} that it needs.",
         {"founder": shown, "retired": False, "votes": tally.votes, "votes_needed": tally.needed},
     )
+
+
+@command(app, examples=[f"noria network lost {_ACCOUNT}", f"noria network lost {_ACCOUNT} --withdraw"])
+async def lost(
+    miners: Annotated[list[str], typer.Argument(help="Addresses of miners that `noria status` awaits.")],
+    withdraw: Annotated[bool, typer.Option("--withdraw", help="Wait for these machines again.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    given: AnyDirOption = None,
+) -> CliOutput:
+    """Declare machines of a group lost, so that finality returns without them. Run this on one founder.
+
+    Only one side may do so. If those machines still run somewhere, the group can split into two chains.
+    """
+    addresses = list(dict.fromkeys(address_option(each, "MINERS") for each in miners))
+    shown = [checksum_address(each) for each in addresses]
+    folder, member = find_folder(given)
+    if member is None or member.is_public:
+        raise OperationError(f"{folder} holds no group: run this on a founder's machine, or pass --dir")
+    declaration = LossDeclaration(folder, member, addresses)
+    if withdraw:
+        declaration.withdraw()
+        text = f"No longer declared lost: {', '.join(shown)}. Blocks that became final meanwhile stay final."
+        return CliOutput(text, {"withdrawn": shown})
+    declaration.check()
+    warn(
+        "only one side may do this: if these machines still run somewhere, or start again without a link to"
+        " this one, the group can split, and one part then loses its payments since the stall began"
+    )
+    await confirm("Are they off for good, as their owners confirm?", yes)
+    outlook = declaration.make()
+    return CliOutput(f"Declared lost: {', '.join(shown)}. {outlook}", {"lost": shown, "outlook": outlook})
 
 
 def _find_machine(given: Path | None) -> FounderMachine:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -39,6 +40,8 @@ CHUNK: Final = 32
 """Maximum number of blocks per range request."""
 CHUNKS_AHEAD: Final = 4
 """Maximum number of whole chunks in flight."""
+SHARED_MAX: Final = 8 * CHUNK
+"""Known blocks that sync fetches again. For more, a binary search takes fewer requests."""
 SEGMENT_BLOCKS: Final = 4
 SEGMENT_BYTES: Final = 1 << 20
 """Limits of one imported segment. Other imports wait while a segment holds the chain's lock.
@@ -128,6 +131,7 @@ class RangeSync:
                 before = self._chain.head.root
                 first = branch.height + 1
                 try:
+                    first = await self._skip_shared(branch)
                     branch = await self._round(first, branch.peer)
                 except ChunkFailed as failure:
                     _log.info("sync_round_failed", first_height=first, reason=str(failure))
@@ -177,6 +181,19 @@ class RangeSync:
     def _from_final(self, peer: PeerId) -> _Branch:
         self._heads.follow(peer)
         return _Branch(peer, self._chain.tree.final.root, self._heads.final_height)
+
+    async def _skip_shared(self, branch: _Branch) -> int:
+        """Return the height from which to fetch a branch, which may share days of blocks in a stall."""
+        chain = self._chain
+        is_stalled = chain.head.node.height - branch.height > SHARED_MAX
+        if chain.rules.is_group and is_stalled and branch.peer and branch.root == chain.tree.final.root:
+            highest = min(self._heads.heights().get(branch.peer, 0), chain.head.node.height + 1)
+            # If the search fails, the ordinary round judges the peer.
+            with suppress(ChunkFailed, TimeoutError):
+                async with asyncio.timeout(LATE_SECONDS):
+                    _, height = await self._find_new_block(branch.peer, highest)
+                    return height
+        return branch.height + 1
 
     async def _defer_flush(self) -> None:
         """Stop flushing each block to disk. Many blocks follow, and peers can supply them again."""

@@ -13,6 +13,7 @@ from noria.bindings.access import ChainAccessError
 from noria.client.providers.local_network import SPEC_FILE, NoNode, find_nodes, local_networks
 from noria.client.providers.rpc_access import STALE_SLOTS, RpcAccess
 from noria.client.providers.saved_network import SavedNetworkError, load_network
+from noria.consensus.slots import IDLE_PAUSE_SLOTS
 from noria.execution.accounts import Keystore
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.light.genesis import genesis_root_of
@@ -200,7 +201,11 @@ def miner_with(address: Address) -> LocalMiner | None:
     return next((miner for miner in map(LocalMiner, known_folders()) if miner.address == address), None)
 
 
-async def is_current(access: RpcAccess) -> bool:
-    """Return whether a node's newest block is recent."""
-    age_seconds = time.time() - (await access.head()).timestamp
-    return age_seconds <= STALE_SLOTS * access.facts.number("slot_seconds")
+async def is_current(access: RpcAccess, slots: int = STALE_SLOTS) -> bool:
+    """Return whether a node's newest block is at most some slots old, plus the pause of a stalled group."""
+    age = (time.time() - (await access.head()).timestamp) / access.facts.number("slot_seconds")
+    if slots < age <= slots + IDLE_PAUSE_SLOTS:
+        # A development node has no such method, and a gateway may refuse it.
+        with suppress(ChainAccessError):
+            return bool((await access.ask("noria_status", kind=dict)).get("stall"))
+    return age <= slots

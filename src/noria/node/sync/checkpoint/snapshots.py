@@ -21,17 +21,20 @@ from noria.primitives.types import Hash32
 WITNESS_BYTES_MAX: Final = 1 << 20
 
 
-def needed_roots(state: ConsensusState) -> dict[int, Hash32]:
+def needed_roots(state: ConsensusState, *, has_pairs: bool = False) -> dict[int, Hash32]:
     """Return the roots of the snapshots that later blocks can use but later states do not give, by epoch.
 
     These are the proposers of the state's epoch and the next, the voters of its open tallies, and the voters
-    after every checkpoint that is final or can still become so.
+    after every checkpoint that is final or can still become so. `has_pairs` adds the expired voters, whose
+    consent a group's proposers need.
     """
     epoch = state.randomness.epoch
     final = state.finalised.epoch
     epochs = {epoch, epoch + 1, final, state.justified.epoch}
     for tally in state.open_tallies:
         epochs |= {*tally.voting_epochs, tally.target.epoch, max(tally.source.epoch, final)}
+        if has_pairs and tally.pair:
+            epochs.update(tally.pair)
     # Genesis gives epoch 0, whose root a chain that started late has never stored.
     return {each: state.snapshot_root(each) for each in sorted(epochs) if each}
 
@@ -39,12 +42,14 @@ def needed_roots(state: ConsensusState) -> dict[int, Hash32]:
 def prove_snapshots(chain: ConsensusChain, payload_hash: Hash32) -> SnapshotProof | None:
     """Return the proof for a final payload, or `None` if a snapshot is pruned. May raise `UnknownBlock`."""
     calls = _RecordedCalls(chain.execution.engine)
-    snapshots = []
-    for epoch in needed_roots(ConsensusState(calls, payload_hash, chain.rules.parameters.leak_epochs)):
-        if (snapshot := chain.snapshot(epoch)) is None:
-            return None
-        snapshots.append(encode_snapshot(snapshot))
-    return SnapshotProof(snapshots, sorted(calls.nodes), sorted(calls.codes))
+    state = ConsensusState(calls, payload_hash, chain.rules.parameters.leak_epochs)
+    # Releases up to 0.6.0 have neither kept nor sent a group's expired voters.
+    for has_pairs in (chain.rules.is_group, False):
+        epochs = needed_roots(state, has_pairs=has_pairs)
+        snapshots = [encode_snapshot(each) for each in map(chain.snapshot, epochs) if each is not None]
+        if len(snapshots) == len(epochs):
+            return SnapshotProof(snapshots, sorted(calls.nodes), sorted(calls.codes))
+    return None
 
 
 def check_snapshots(
@@ -52,7 +57,10 @@ def check_snapshots(
 ) -> dict[int, Snapshot]:
     """Return the snapshots of a trusted payload header by epoch. Raises `InvalidProof`, `InvalidMessage`."""
     calls = _ProvenCalls(spec, header, proof)
-    roots = needed_roots(ConsensusState(calls, keccak256(header), spec.parameters.leak_epochs))
+    state = ConsensusState(calls, keccak256(header), spec.parameters.leak_epochs)
+    roots = needed_roots(state)
+    if spec.is_group and len(proof.snapshots) > len(roots):
+        roots = needed_roots(state, has_pairs=True)
     snapshots = [decode_snapshot(each, spec.parameters) for each in proof.snapshots]
     if [snapshot_root(genesis_root, each) for each in snapshots] != list(roots.values()):
         raise InvalidProof(f"the snapshots are not those of epochs {list(roots)} in the checkpoint's state")

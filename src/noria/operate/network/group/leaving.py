@@ -22,6 +22,7 @@ from noria.execution.accounts import AccountError, Keystore
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.operate.miner.folder import ACCOUNT, MineFolder, read_account
 from noria.operate.miner.leaving import leave_registry, send_command
+from noria.operate.miner.local_miner import is_current
 from noria.operate.miner.registration import standing_of
 from noria.operate.miner.voters import LEAVING_EPOCHS, read_voters
 from noria.operate.network.group import process
@@ -174,7 +175,7 @@ def leave_voting_set(folder: Path, member: Member, report: Report, connect: Conn
 async def _leave(url: str, account: PrivateKey, report: Report, connect: Connect) -> str:
     async with RpcAccess(url) as access:
         epoch_seconds = access.facts.epoch_seconds
-        if time.time() - (await access.head()).timestamp > STILL_EPOCHS * epoch_seconds:
+        if not await is_current(access, STILL_EPOCHS * access.facts.number("epoch_slots")):
             return "its node has no recent block"
         voters = await read_voters(access)
         progress = Progress(report)

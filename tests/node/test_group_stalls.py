@@ -1,0 +1,209 @@
+"""A group without finality: who must consent to its return, what status says, and how the chain idles."""
+
+import asyncio
+import random
+from dataclasses import replace
+from itertools import combinations
+
+import pytest
+
+from noria.bindings.market.views import read_miner_terms
+from noria.chain import idle_pace
+from noria.chain.group_consent import consents, declare_lost, read_lost, withdraw_lost
+from noria.chain.pruning import Retention
+from noria.consensus.weight import Snapshot, SnapshotRow
+from noria.execution.contract import MinerRegistry
+from noria.network.messages import decode_blocks
+from noria.node.group.genesis import PARAMETERS
+from noria.node.stall import read_stall
+from noria.node.sync import ranges
+from noria.node.sync.checkpoint.snapshots import check_snapshots, prove_snapshots
+from noria.node.voters import paired_epochs
+from tests.chain.harness import address, agree
+from tests.node.networked import TOPICS
+from tests.node.virtual_group import GRANT, play
+
+DAY = 8
+SHORT = {"day": DAY, "epoch_slots": 16}
+
+
+def snapshot_of(weights, epoch=5):
+    rows = (SnapshotRow(bytes([n]) * 20, bytes(48), 0, 0, weight, weight) for n, weight in enumerate(weights))
+    return Snapshot(epoch, tuple(rows))
+
+
+def stall_of(node, machines=None):
+    return read_stall(node.chain, node.operations.votes, read_lost(node.journal.path), machines or {})
+
+
+async def begin(group):
+    group.retention = {node.number: Retention(20, 1, 0) for node in group.nodes}
+    await group.on(*range(len(group.nodes)))
+    assert await group.finality(8) is not None
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_two_consenting_parts_share_a_miner_unless_one_is_wholly_lost(seed):
+    draw = random.Random(seed)
+    for _ in range(40):
+        snapshot = snapshot_of([draw.randint(1, 4) for _ in range(draw.randint(2, 5))])
+        miners = {row.miner for row in snapshot.rows}
+        lost = dict.fromkeys(draw.sample(sorted(miners), draw.randint(0, 2)), 5)
+        assert consents(snapshot, miners - lost.keys(), lost)
+        for size in range(len(miners) + 1):
+            for part in map(set, combinations(miners, size)):
+                if consents(snapshot, part, lost) and consents(snapshot, miners - part, {}):
+                    assert miners - part <= lost.keys()
+
+
+def test_a_declaration_adds_up_and_covers_no_later_snapshot(tmp_path):
+    journal = tmp_path / "journal"
+    first, second, third = (row.miner for row in snapshot_of([1, 1, 1]).rows)
+    declare_lost(journal, [second], 5)
+    declare_lost(journal, [third], 6)
+    assert consents(snapshot_of([1, 1, 1], 5), {first}, read_lost(journal))
+    assert not consents(snapshot_of([1, 1, 1], 6), {first}, read_lost(journal))
+    withdraw_lost(journal, [second])
+    assert read_lost(journal) == {third: 6}
+    for damage in (b"", b"[]", b'{"zz": 1}', b'{"00": "1"}', b"\xff"):
+        (tmp_path / "journal.lost").write_bytes(damage)
+        assert read_lost(journal) == {}
+
+
+@pytest.mark.long
+def test_only_the_word_lets_one_of_two_finalise_and_only_once(tmp_path):
+    async def story(group):
+        await begin(group)
+        node = group.nodes[0]
+        await group.on(0)
+        assert await group.finality(DAY + 4) is None
+        peer = (await read_miner_terms(node.access, address(1))).peer
+        stall = stall_of(node, {peer: "ws2"})
+        assert [(each.miner, each.machine) for each in stall.silent] == [(address(1), "ws2")]
+        assert "waits until enough of them vote" in str(stall)
+        assert "network lost" not in str(stall)
+        assert await group.finality(2 * DAY - 4) is None
+        assert "network lost" in str(stall_of(node))
+
+        declare_lost(node.journal.path, [address(1)], group.epoch)
+        assert "(declared lost). Enough miners vote" in str(stall_of(node))
+        assert await group.finality(5) is not None
+        await group.on(0, 1)
+        await group.epochs(9)
+        assert agree(group)
+        await group.on(0)
+        assert await group.finality(2 * DAY) is None
+        assert [each.is_lost for each in stall_of(node).silent] == [False]
+
+    play(tmp_path, story, 2, **SHORT)
+
+
+@pytest.mark.long
+def test_a_miner_that_has_left_in_a_stall_still_consents(tmp_path):
+    async def story(group):
+        light, heavy = group.spec.miners
+        group.spec = replace(group.spec, miners=(light, replace(heavy, grant=GRANT * 11 // 10)))
+        await begin(group)
+        await group.to_registry(group.nodes[1], MinerRegistry.encode("unbond", PARAMETERS.bond_min_wei))
+        await asyncio.sleep(2)
+        await group.all_off((DAY + 1) * 16)
+        await group.on(0)
+        assert await group.finality(6) is None
+        chain = group.nodes[0].chain
+        assert chain.snapshot(group.epoch).row(address(1)) is None
+        assert all(chain.snapshot(epoch).row(address(1)) for epoch in paired_epochs(chain))
+        await group.on(0, 1)
+        assert await group.finality(8) is not None
+
+    play(tmp_path, story, 2, **SHORT)
+
+
+@pytest.mark.long
+def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_path):
+    async def story(group):
+        await begin(group)
+        node = group.nodes[0]
+        chain = node.chain
+        await group.epochs(3)
+        await group.on(0, 1)
+        await group.epochs(5)
+        assert "or once the others have run without them" in str(stall_of(node))
+        front = chain.head.state.finality.pair.front
+        assert await group.finality(2 * DAY) is not None
+        await chain.prune()
+        chain.tree._snapshots.clear()
+        final = chain.payload_at("finalized")
+        proof = prove_snapshots(chain, final.hash)
+        snapshots = check_snapshots(group.spec, chain.rules.genesis_root, final.rlp(), proof)
+        assert len(snapshots[front].rows) == 3
+
+        # Release 0.6.0 sends the list of other networks.
+        chain.rules = replace(chain.rules, is_group=False)
+        proof = prove_snapshots(chain, final.hash)
+        fewer = check_snapshots(group.spec, chain.rules.genesis_root, final.rlp(), proof)
+        assert fewer.keys() < snapshots.keys()
+
+    play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.long
+def test_an_idle_stall_makes_few_blocks_until_somebody_needs_them(tmp_path, monkeypatch):
+    monkeypatch.setattr(idle_pace, "QUIET_RATIO", 8)
+    day = 24
+
+    async def story(group):
+        await begin(group)
+        chain = group.nodes[0].chain
+        await group.on(0)
+        await group.epochs(day + 8)
+        assert len(chain.snapshot(group.epoch).rows) == 1, "the pauses do not delay the leak"
+        await group.epochs(2 * day)
+        height = chain.head.node.height
+        await group.epochs(2 * day)
+        assert 8 <= chain.head.node.height - height <= 16
+        assert chain.snapshot(group.epoch).row(address(0))
+
+        began = group.wall()
+        assert await group.job(group.nodes[0].access) == "opened"
+        assert group.wall() - began < 20
+        await group.epochs(2 * day)
+        await group.on(0, 1)
+        assert await group.finality(8) is not None
+
+    play(tmp_path, story, 2, day=day, epoch_slots=16)
+
+
+@pytest.mark.long
+def test_a_fork_late_in_a_stall_does_not_fetch_the_stall_again(tmp_path, monkeypatch):
+    monkeypatch.setattr(ranges, "SHARED_MAX", 32)
+    monkeypatch.setattr(idle_pace, "QUIET_RATIO", 10**6)
+
+    async def story(group):
+        await group.on(0, 1)
+        await group.epochs(24)
+        first, second = group.nodes[:2]
+        shared = first.chain.head.node.height
+        await group.on(1)
+        await group.epochs(2)
+        await group.on(0)
+        await group.epochs(5)
+        group.cut_off(0)
+        await group.on(0, 1)
+        fetched = []
+        request = second.transport.request
+
+        async def counting(peer, protocol, data, **options):
+            answer = await request(peer, protocol, data, **options)
+            if protocol == TOPICS.range:
+                fetched.extend(decode_blocks(answer, group.spec.parameters))
+            return answer
+
+        second.transport.request = counting
+        second.chain.request_missing_block = lambda root, source: None
+        tip = first.chain.head.root
+        group.cut_off()
+        await group.epochs(2)
+        assert tip in second.chain.tree
+        assert 0 < len(fetched) < shared // 2
+
+    play(tmp_path, story, 4, **SHORT)
