@@ -142,7 +142,8 @@ class Member(NetworkedNode):
             group.light.protocols[protocol.name] = protocol
         self.door = group.light.connect(self.light_id)
         LightServer(self.chain, self.access).serve(self.door)
-        StepService(self.chain, self.door).start()
+        self.steps = StepService(self.chain, self.door)
+        self.steps.start()
 
     async def _forget_duplicates(self) -> None:
         while True:

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from tests.simulation.kernel.client import Outcome
 from tests.simulation.kernel.storms import Scenario, describe, shrink
 
 SCENARIOS = sorted(path.parent.name for path in Path(__file__).parent.glob("*/scenario.py"))
@@ -40,17 +41,25 @@ def _run_many(scenario: Scenario, seeds: range, variant: str | None, jobs: int) 
     broken = Counter()
     processor_seconds = 0.0
     with ThreadPoolExecutor(jobs) as pool:
-        for seed, outcome in zip(seeds, pool.map(partial(scenario.run, variant=variant), seeds), strict=True):
+        for outcome in pool.map(partial(_run_and_report, scenario, variant), seeds):
             processor_seconds += outcome.processor_seconds
             if outcome.invariant:
                 broken[outcome.invariant] += 1
-                print(f"seed {seed}: {outcome.failure.strip().splitlines()[-1][:300]}", flush=True)
-            elif seed % 100 == 0:
-                print(f"seed {seed} holds", file=sys.stderr, flush=True)
     print(f"{broken.total()} of {len(seeds)} seeds broke, in {processor_seconds:.0f} s of processor time")
     for invariant, count in broken.most_common():
         print(f"{count:6}  {invariant}")
     return 1 if broken else 0
+
+
+def _run_and_report(scenario: Scenario, variant: str | None, seed: int) -> Outcome:
+    outcome = scenario.run(seed, variant=variant)
+    if outcome.invariant:
+        line = f"seed {seed}: {outcome.failure.strip().splitlines()[-1][:300]}"
+    else:
+        line = f"seed {seed} holds, in {outcome.processor_seconds:.1f} s"
+    # A single write keeps the lines of two threads apart.
+    print(f"{line}\n", end="", flush=True)
+    return outcome
 
 
 if __name__ == "__main__":

@@ -1,0 +1,180 @@
+"""What happens in a group's life. Members have numbers, the founders first.
+
+A step does nothing to a member that does not exist, and sends nothing through one that is not awake.
+"""
+
+import shutil
+from dataclasses import dataclass
+
+from noria.node.sync.checkpoint.start import StartOptions
+from tests.node.virtual_group import COVERED_FUEL
+from tests.simulation.groups import errands
+from tests.simulation.groups.invariants import LAPTOP
+from tests.simulation.groups.machines import Machine, SimulatedGroup
+from tests.simulation.kernel.trace import say
+
+
+@dataclass(frozen=True)
+class Founders:
+    """The genesis, at which all founders run."""
+
+    grants: tuple[int, ...] = (10, 10)
+    """In tenths of the usual grant. A minimum bond covers work for four tenths."""
+    pruning: tuple[int, ...] = ()
+    """The members that delete each state as soon as they may."""
+
+
+@dataclass(frozen=True)
+class Wait:
+    epochs: float
+
+    async def play(self, group: SimulatedGroup) -> None:
+        await group.epochs(self.epochs)
+        say(group)
+
+
+@dataclass(frozen=True)
+class Start:
+    """Wake machines, or switch them on."""
+
+    members: tuple[int, ...]
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(*self.members):
+            await node.start()
+
+
+@dataclass(frozen=True)
+class Sleep:
+    """Freeze processes, which lose their connections."""
+
+    members: tuple[int, ...]
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(*self.members):
+            node.sleep()
+
+
+@dataclass(frozen=True)
+class ShutDown:
+    members: tuple[int, ...]
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(*self.members):
+            await node.stop()
+
+
+@dataclass(frozen=True)
+class PowerCut:
+    members: tuple[int, ...]
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(*self.members):
+            node.lose_power()
+
+
+@dataclass(frozen=True)
+class Partition:
+    """Cut each of two sets of members off from all others, and mend all other links."""
+
+    side: tuple[int, ...] = ()
+    other_side: tuple[int, ...] = ()
+
+    async def play(self, group: SimulatedGroup) -> None:
+        group.sides = self.side, self.other_side
+        group.update_links()
+
+
+@dataclass(frozen=True)
+class Join:
+    """Start a later member, which registers with a multiple of the minimum bond."""
+
+    member: int
+    bonds: int = 1
+    at_checkpoint: bool = False
+
+    async def play(self, group: SimulatedGroup) -> None:
+        if group.machines(self.member):
+            return
+        node = Machine(group, self.member)
+        node.bond_wei *= self.bonds
+        node.options = StartOptions(replays=not self.at_checkpoint)
+        group.update_links()
+        await node.start()
+        say(node.peer, "starts at block", node.engine.start_block, node.lines)
+
+
+@dataclass(frozen=True)
+class Leave:
+    """Unbond a member. Its machine stays in the story, because finality may still need its votes."""
+
+    member: int
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.awake(self.member):
+            node.process.serve(errands.leave(node))
+
+
+@dataclass(frozen=True)
+class Work:
+    """Pay a member for as much work as so many minimum bonds cover. It counts as weight for a day."""
+
+    member: int
+    bonds: int = 1
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.awake(self.member):
+            node.process.serve(errands.earn(node, self.bonds * COVERED_FUEL))
+
+
+@dataclass(frozen=True)
+class Laptop:
+    """Open a job from a light client on a member's side of the partition, if an active founder is there."""
+
+    beside: int
+    name: str = "laptop"
+    """A laptop remembers the checkpoint of its last job."""
+    reaches_all: bool = False
+    """Whether it also reaches the other sides, whose branches differ."""
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for host in group.awake(self.beside):
+            awake = [node for node in group.nodes if node.is_awake]
+            reached = [node for node in awake if self.reaches_all or group.are_linked(host, node)]
+            if any(node.is_founder and node.weight() for node in reached):
+                await self._open_job(group, reached)
+
+    async def _open_job(self, group: SimulatedGroup, reached: list[Machine]) -> None:
+        group.light.cut = {
+            frozenset((self.name, node.light_id)) for node in group.nodes if node not in reached
+        }
+        group.warnings.clear()
+        result = await group.new_process(self.name).run(group.laptop_job(self.name))
+        say("the laptop's job:", result, group.warnings)
+        group.world.require(result == "opened", LAPTOP, result)
+
+
+@dataclass(frozen=True)
+class BackUp:
+    """Shut a machine down, and copy its folder."""
+
+    member: int
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(self.member):
+            await node.stop()
+            shutil.copytree(node.folder, node.folder.with_suffix(".backup"))
+
+
+@dataclass(frozen=True)
+class Restore:
+    """Replace a machine's folder with its backup. No seed draws this, as safety needs intact records."""
+
+    member: int
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(self.member):
+            await node.stop()
+            if (backup := node.folder.with_suffix(".backup")).exists():
+                shutil.rmtree(node.folder)
+                backup.rename(node.folder)
