@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from noria.chain.blocks.tree import KnownBlock
-from noria.consensus.bitfield import positions_of
+from noria.chain.group_consent import pair_epochs
 from noria.consensus.blocks import Block
 from tests.simulation.kernel.trace import say
 
@@ -80,10 +80,11 @@ def _check_bond(node: Machine) -> None:
 
 
 def _is_asked(node: Machine) -> bool:
-    """Return whether a member has weight, or belongs to the voting set of an open tally."""
+    """Return whether a member has weight now, or in the pair of an open tally."""
     head = node.chain.head
-    sets = [node.chain.tree.voting_set(head.root, tally) for tally in head.state.finality.tallies]
-    return bool(node.weight()) or any(row.miner == node.address for each in sets for row in each.rows)
+    epochs = {epoch for tally in head.state.finality.tallies for epoch in pair_epochs(tally, node.final)}
+    snapshots = [node.chain.tree.snapshot(head.root, epoch) for epoch in (*epochs, node.network.epoch)]
+    return any(snapshot is None or snapshot.row(node.address) for snapshot in snapshots)
 
 
 def _silent(group: SimulatedGroup, epoch: int) -> list[str]:
@@ -92,7 +93,6 @@ def _silent(group: SimulatedGroup, epoch: int) -> list[str]:
     signers = set()
     for tally in chain.head.state.finality.tallies:
         if tally.target.epoch > epoch:
-            rows = chain.tree.voting_set(chain.head.root, tally).rows
-            signers.update(rows[position].miner for position in positions_of(tally.bits))
+            signers.update(chain.tree.voting_set(chain.head.root, tally).miners(tally.bits))
     staying = [node for node in group.nodes if not node.has_left]
     return [node.peer for node in staying if node.address not in signers or not node.weight()]
