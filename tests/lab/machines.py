@@ -10,9 +10,9 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
@@ -118,6 +118,25 @@ class Machine:
         self._init.communicate(timeout=WAIT_SECONDS)
         for command in self.commands:
             command.process.wait(WAIT_SECONDS)
+
+    @contextmanager
+    def suspended(self) -> Iterator[None]:
+        """Freeze the machine's programs. Its kernel keeps their connections open."""
+        namespace = Path(f"/proc/{self.pid}/ns/pid_for_children").readlink()
+        first = Path(f"/proc/{self.pid}/task/{self.pid}/children").read_text().strip()
+        frozen = []
+        try:
+            for process in Path("/proc").glob("[0-9]*"):
+                with suppress(OSError):
+                    # The first process stays awake, so that it can end the others if this test is killed.
+                    if (process / "ns/pid").readlink() == namespace and process.name != first:
+                        os.kill(int(process.name), signal.SIGSTOP)
+                        frozen.append(int(process.name))
+            yield
+        finally:
+            for pid in frozen:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGCONT)
 
     def administer(self, *command: str, text: str = "") -> str:
         """Run one of the host's tools on this machine, with `text` as its input."""

@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from collections.abc import Sequence
 from contextlib import suppress
+from socket import AF_INET, gaierror
 from typing import Final
 from urllib.parse import urlsplit
 
@@ -29,6 +30,7 @@ from noria.market.sponsorship import (
     Sponsor,
     Unconfirmed,
 )
+from noria.network.names import is_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.hexes import format_data, parse_data
@@ -139,8 +141,10 @@ async def _request(sponsor: Sponsor, request: Pay | Admit) -> tuple[str, _Result
 async def _ask(url: str, key: bytes, request: bytes) -> _Result:
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
-            socket = await NodeSocket.open(url, ANSWER_SECONDS)
-    except (ChainAccessError, TimeoutError):
+            socket = await NodeSocket.open(await _with_ip_address(url), ANSWER_SECONDS)
+    except (gaierror, UnicodeError):
+        return Declined("issued the invitation, but its name cannot be resolved")
+    except (ChainAccessError, OSError):
         return Declined("issued the invitation but does not answer, so its node may be off")
     is_accepted = False
     try:
@@ -157,6 +161,15 @@ async def _ask(url: str, key: bytes, request: bytes) -> _Result:
         return Unconfirmed(str(error) or f"no result within {ANSWER_SECONDS:g} s")
     finally:
         await socket.close()
+
+
+async def _with_ip_address(url: str) -> str:
+    """Resolve a sponsor's host name. A node's RPC refuses unknown names, but no IP address."""
+    parts = urlsplit(url)
+    if not is_name(parts.hostname or ""):
+        return url
+    answers = await asyncio.get_running_loop().getaddrinfo(parts.hostname, None, family=AF_INET)
+    return f"http://{answers[0][4][0]}:{parts.port}"
 
 
 def _name(url: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from ipaddress import ip_address
 from typing import Final
 
 from noria.network.errors import DialFailed
@@ -13,6 +14,20 @@ SECONDS: Final = 10.0
 ADDRESSES_MAX: Final = 4
 """Maximum number of IP addresses used per name."""
 _FAMILIES: Final = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
+
+
+def is_name(host: str) -> bool:
+    """Return whether a host is a name, and not an IP address."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return True
+    return False
+
+
+def has_name(address: str) -> bool:
+    """Return whether a multiaddress has a host name."""
+    return address.startswith("/dns")
 
 
 async def resolve(address: str) -> list[str]:

@@ -528,10 +528,10 @@ def _check_relays(mode: str, addresses: tuple[str, ...]) -> None:
     if len(addresses) > OWN_RELAYS_MAX:
         raise InvalidSetting("own_relays", f"only {OWN_RELAYS_MAX} relays fit on a card: name fewer")
     for address in addresses:
-        if not (_is_multiaddress(address) and address.startswith("/ip") and "/p2p/" in address):
+        if not (_is_multiaddress(address) and "/p2p/" in address):
             raise InvalidSetting(
                 "own_relays",
-                f"{address!r:.80} is not an IP address with a peer id; use the address that"
+                f"{address!r:.80} is not an address with a peer id; use the address that"
                 " `noria relay` prints, such as /ip4/192.0.2.1/tcp/30400/p2p/12D3KooW…",
             )
 

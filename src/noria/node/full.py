@@ -37,8 +37,9 @@ from noria.market.protocol import work_protocol
 from noria.market.standing import MinerStanding
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
-from noria.network.config import TransportConfig
+from noria.network.config import RelayLimits, TransportConfig
 from noria.network.light import light_protocol
+from noria.network.names import has_name
 from noria.network.peers import PeerId
 from noria.network.steps import steps_protocol
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
@@ -46,6 +47,7 @@ from noria.network.transport import Transport
 from noria.node.bans import BanLogger
 from noria.node.clock_guard import ClockGuard
 from noria.node.config import PORT_MAX, NodeConfig
+from noria.node.discovery import own_relay
 from noria.node.discovery.eviction import limits_with_room
 from noria.node.discovery.key_guard import MinerKey
 from noria.node.discovery.service import Discovery
@@ -57,7 +59,6 @@ from noria.node.programs.files import ProgramFiles, ProgramsMissing, fetch_progr
 from noria.node.programs.precompile import compile_python
 from noria.node.programs.science import pins_science, prepare_science, require_science_memory
 from noria.node.public_network import FileFollower, file_protocol
-from noria.node.resolving import resolved
 from noria.node.services.jury import JuryService, start_jury
 from noria.node.services.market import account_key, start_market
 from noria.node.services.market_access import NodeAccess
@@ -321,7 +322,6 @@ class FullNode:
         assert genesis is not None
         genesis_root = chain_rules(self.spec, genesis, BLS).genesis_root
         self._topics = topics = chain_topics(genesis_root)
-        bootstrap = await resolved(config.bootstrap)
         limits = config.transport_limits(is_public=self.spec.is_public)
         self.transport = await Transport.start(
             self.folder.seed(),
@@ -342,11 +342,13 @@ class FullNode:
                 ),
                 listen=config.listen,
                 external=config.external,
-                bootstrap=bootstrap,
+                bootstrap=tuple(address for address in config.bootstrap if not has_name(address)),
                 mdns=config.mdns,
                 # The transport would dial any address that an inbound peer has advertised.
                 peers_wanted=0 if config.seeds and not config.mdns else config.peers_wanted,
                 limits=limits_with_room(limits, config.max_peers),
+                # A laptop has a new peer ID for each job, so a group's limits must hold for every caller.
+                relay=own_relay.LIMITS if self.spec.is_group else RelayLimits(),
             ),
         )
         stack.push_async_callback(self.transport.close)
@@ -359,7 +361,7 @@ class FullNode:
         self.discovery = Discovery(self.transport, genesis_root, self.folder, miner, self.progress, config)
         self.discovery.start()
         stack.push_async_callback(self.discovery.stop)
-        await self.discovery.seeds.resolve_all()
+        await asyncio.gather(self.discovery.seeds.resolve_all(), self.discovery.names.resolve_all())
 
     async def _start_execution(
         self, engine: Engine, missing: Sequence[ProgramId], stack: AsyncExitStack

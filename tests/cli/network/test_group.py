@@ -31,8 +31,15 @@ from tests.node.networks import wait_for
 @pytest.mark.usefixtures("runtime")
 def test_an_invited_laptop_runs_a_job_on_a_new_group(computer: Computers, tmp_path: Path) -> None:
     founder, laptop = computer("founder"), computer("laptop")
-    founder.found_alone("--gateway", "0")
+    founder.found_alone("--gateway", "0", "--address", "localhost")
     assert "Your wallet contains 100 NOR." in laptop.output("use", founder.output("invite").split()[-1])
+    saved = json.loads((laptop.home / "noria" / "group-network.json").read_text())
+    assert Path(saved["folder"], "peers").read_text().startswith("/dns4/localhost/")
+    assert (
+        saved["sponsor"]["urls"][0]
+        == saved["nodes"][0]
+        == saved["nodes"][1].replace("127.0.0.1", "localhost")
+    )
     status = founder.output("status")
     assert "Disk: the chain uses " in status
     (port,) = re.findall(r"This machine is a gateway: http://NAME.localhost:(\d+)", status)

@@ -24,11 +24,11 @@ LOOPBACK = "/ip4/127.0.0.1/tcp/0"
 class Machines:
     """Configures nodes of a chain whose registry names real peer ids. By default it begins in an hour."""
 
-    def __init__(self, folder: Path, miners: int = 1, age_seconds: int = -3_600) -> None:
+    def __init__(self, folder: Path, miners: int = 1, age_seconds: int = -3_600, **changes: Any) -> None:
         self.folder, self.spec = folder, folder / "chain.json"
         spec = Network(folder, miners, genesis_seconds=int(time.time()) - age_seconds).spec
         named = [replace(row, peer_id=peer_id(seed(i)).encode()) for i, row in enumerate(spec.miners)]
-        self.spec.write_bytes(replace(spec, miners=tuple(named)).to_json())
+        self.spec.write_bytes(replace(spec, miners=tuple(named), **changes).to_json())
         (folder / "spin.wasm").write_bytes(SPIN)
         (folder / "password").write_text(PASSWORD)
 

@@ -23,7 +23,6 @@ from noria.network.peer_lists import (
 )
 from noria.network.transport import Request, Verdict
 from noria.node.config import NodeConfig
-from noria.node.discovery import seeds
 from noria.node.discovery.known_peers import KNOWN_MAX, KnownPeers
 from noria.node.discovery.seeds import SeedDialler, is_stalled
 from noria.node.errors import InvalidSetting
@@ -158,7 +157,7 @@ def test_seeds_are_released_and_redialled_under_their_new_address(monkeypatch: p
             raise DialFailed("unknown name")
         return [address.replace("/dns4/seed.example", f"/ip4/{world.ip}")]
 
-    monkeypatch.setattr(seeds, "resolve", resolve)
+    monkeypatch.setattr("noria.node.resolving.resolve", resolve)
 
     async def story() -> None:
         stub, policy = Surrounded(STRANGERS[0], b"", ["/ip4/"]), OutboundPolicy(16)

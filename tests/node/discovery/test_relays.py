@@ -8,18 +8,21 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from noria.execution.spec.chain_spec import GROUP_KIND
+from noria.network.config import RelayLimits
 from noria.network.dial_back import DialBack, DialBackServer, decode_ports, encode_dial_back
 from noria.network.errors import ProtocolUnsupported, ReservationFailed
 from noria.network.peer_lists import read_address, spread
 from noria.network.peers import PeerInfo
 from noria.network.transport import peer_id
-from noria.node.discovery import service
-from noria.node.discovery.own_relay import own_relay
+from noria.node.discovery import punching, service
+from noria.node.discovery.own_relay import LIMITS, own_relay
 from noria.node.discovery.reachability import SILENCE_SECONDS, Reachability
 from noria.node.discovery.relays import RelayReservations
 from noria.node.doctor import check_reachability
 from noria.node.errors import Unreachable
 from noria.node.view import NodeView
+from noria.primitives.hexes import format_data
 from tests.chain.harness import address
 from tests.network.settings import eventually, seed
 from tests.node.discovery.discovering import LOOPBACK, Machines, node_of
@@ -63,12 +66,35 @@ async def test_a_private_miner_keeps_three_relays_on_its_card(tmp_path):
         assert set((await NodeView(off).contact(address(0)))["relays"]) == set(nodes)
         assert await off.discovery.directory.rpc_urls() == []
         assert [node.discovery.status()["relayingFor"] for node in (off, *nodes.values())] == [0, 1, 1, 1]
+        assert off.transport.config.relay == RelayLimits()
         check = check_reachability(NodeView(miner).status)
         assert check.status == "ok"
         assert check.detail.startswith("private: reachable through 3 relays")
         assert f"noria relay --for {MINER}" in check.advice
         with pytest.raises(ReservationFailed, match="does not relay for this peer"):
             await off.transport.reserve(min(nodes))
+
+
+@pytest.mark.long
+async def test_a_groups_relay_connects_its_members_and_reserves_for_no_stranger(tmp_path, monkeypatch):
+    monkeypatch.setattr(punching, "TURN_SECONDS", (0.1, 0.1))
+    # On loopback, the peer exchange would find the miner without any relay.
+    monkeypatch.setattr(service.PeerExchange, "start", Mock())
+    machines = Machines(tmp_path, extra_data=GROUP_KIND)
+    async with node_of(machines.follower("hub")) as hub, node_of(machines.miner("miner", hub)) as miner:
+        named = hub.transport.addresses[0].replace("/ip4/127.0.0.1", "/dns4/localhost")
+        async with node_of(replace(machines.follower("other", peers=2), bootstrap=(named,))) as other:
+            assert hub.discovery.status()["privateMembers"] == []
+            for node in (hub, miner):
+                await eventually(node.discovery.nodes)
+                await node.check_reachable()
+            await eventually(
+                lambda: any(info.peer == MINER and not info.relayed for info in other.transport.peers())
+            )
+            assert hub.discovery.status()["privateMembers"] == [format_data(address(0))]
+            assert hub.transport.config.relay == LIMITS
+            with pytest.raises(ReservationFailed, match="does not relay for this peer"):
+                await other.transport.reserve(hub.transport.addresses[0])
 
 
 @pytest.mark.long

@@ -10,12 +10,13 @@ node, which shows whether its port is open.
 
 `Discovery` (``service.py``) starts the services in two stages:
 
-1. With the transport, because a new node needs peers before it has a chain. ``seeds.py`` and
-   ``known_peers.py`` dial peers, ``eviction.py`` drops excess inbound ones, and ``isolation.py`` explains why
-   none connects. ``key_guard.py`` searches for another node with this miner's key.
+1. With the transport, because a new node needs peers before it has a chain. ``seeds.py``,
+   ``known_peers.py`` and `noria.node.resolving` dial peers, ``eviction.py`` drops excess inbound ones, and
+   ``isolation.py`` explains why none connects. ``key_guard.py`` searches for another node with this key.
 2. With the chain, because only the registry can confirm a card. ``reachability.py`` asks for dial-backs. A
    miner that is not reachable reserves at relays (``relays.py``), and a reachable node relays for others
    (``relay_duty.py``). ``announcer.py`` publishes the miner's card, and ``directory.py`` reads the others'.
+   In a group, ``punching.py`` connects the members behind routers to each other.
 
 ``own_relay.py`` is a relay without a chain, for ``noria relay``. The messages are in `noria.network`.
 

@@ -13,10 +13,13 @@ import structlog
 
 from noria.network.cards import RELAYS_MAX, Relay
 from noria.network.errors import TransportError
+from noria.network.names import has_name
+from noria.network.outbound import named_peer
 from noria.network.peer_lists import socket_of, spread
 from noria.network.peers import RELAY_PROTOCOL, PeerId, PeerInfo
 from noria.network.transport import Transport
 from noria.node.discovery.known_peers import listen_address
+from noria.node.resolving import ResolvedAddress
 from noria.primitives.concurrency.ticks import next_tick
 
 POLL_SECONDS: Final = 0.5
@@ -24,6 +27,8 @@ RETRY_SECONDS: Final = (1.0, 60.0)
 """First and longest pause between two attempts at one relay. The pause also grows if a relay keeps granting
 and dropping reservations, because each change costs a new card."""
 TRACKED_MAX: Final = 512
+RESOLVE_SECONDS: Final = 10.0
+"""Interval at which the node looks up the name of a relay that it has lost: the time of one failed dial."""
 
 _log = structlog.get_logger(__name__)
 
@@ -45,7 +50,7 @@ class RelayReservations:
     transport
         The node's transport.
     own
-        The multiaddresses of the user's relays, each with a peer ID.
+        The multiaddresses of the user's relays, each with a peer ID. They may have host names.
     nodes
         Returns the directly connected nodes.
     uses_nodes
@@ -62,8 +67,12 @@ class RelayReservations:
         self._transport = transport
         self._nodes = nodes
         self._uses_nodes = uses_nodes
-        self._own = _relays(own)
+        self._addresses = [ResolvedAddress(text, () if has_name(text) else (text,)) for text in own]
         self._attempts: dict[PeerId, _Attempt] = {}
+
+    @property
+    def _own(self) -> tuple[Relay, ...]:
+        return _relays([address.found[0] for address in self._addresses if address.found])
 
     def held(self) -> tuple[Relay, ...]:
         """Return the relays for the card: the user's own, then those with the widest scope."""
@@ -80,6 +89,11 @@ class RelayReservations:
 
     def own_problem(self) -> str | None:
         """Describe why one of the user's relays holds no reservation."""
+        for address in self._addresses:
+            if address.has_failed and not address.found:
+                return (
+                    f"your relay {address.text} cannot be resolved: check the name and this machine's network"
+                )
         for relay in self._own:
             if (attempt := self._attempts.get(relay.peer)) and attempt.failure:
                 return (
@@ -105,11 +119,19 @@ class RelayReservations:
         """Keep the reservations until cancelled. A silent relay delays no other."""
         pending: dict[PeerId, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
+            for address in self._addresses:
+                group.create_task(self._follow(address))
             while True:
                 pending = {peer: task for peer, task in pending.items() if not task.done()}
                 for relay in self._missing(set(pending)):
                     pending[relay.peer] = group.create_task(self._reserve(relay))
                 await next_tick(POLL_SECONDS)
+
+    async def _follow(self, address: ResolvedAddress) -> None:
+        while has_name(address.text):
+            if all(relay.peer != named_peer(address.text) for relay in self.held()):
+                await address.refresh()
+            await asyncio.sleep(RESOLVE_SECONDS)
 
     def _missing(self, pending: set[PeerId]) -> list[Relay]:
         held = self.held()

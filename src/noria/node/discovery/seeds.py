@@ -15,11 +15,11 @@ from typing import Final
 import structlog
 
 from noria.chain.consensus_chain import ConsensusChain
-from noria.network.errors import DialFailed, TransportError
-from noria.network.names import resolve
+from noria.network.errors import TransportError
 from noria.network.outbound import OUTBOUND_WANTED, OutboundPolicy, named_peer
 from noria.network.peers import PeerId, PeerInfo
 from noria.network.transport import TransportProtocol
+from noria.node.resolving import ResolvedAddress
 from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
 from noria.primitives.concurrency.ticks import next_tick
@@ -49,7 +49,7 @@ def is_stalled(chain: ConsensusChain | None) -> bool:
 class _SeedDials:
     """What the node knows about one address of a seed."""
 
-    resolved: Sequence[str] = ()
+    address: ResolvedAddress
     backoff: Backoff = field(default_factory=lambda: Backoff(*PAUSE_SECONDS))
     is_dialling: bool = False
 
@@ -95,7 +95,7 @@ class SeedDialler:
         peers = {address: named_peer(address) for address in addresses}
         self._policy.seeds = frozenset(peers.values())
         self._seeds = {
-            address: self._seeds.get(address) or _SeedDials()
+            address: self._seeds.get(address) or _SeedDials(ResolvedAddress(address))
             for address, peer in peers.items()
             if peer != self._transport.peer_id
         }
@@ -103,16 +103,16 @@ class SeedDialler:
     @property
     def resolved(self) -> list[str]:
         """The last known IP addresses of the other seeds, as multiaddresses."""
-        return [text for seed in self._seeds.values() for text in seed.resolved]
+        return [text for seed in self._seeds.values() for text in seed.address.found]
 
     @property
     def unresolved(self) -> list[str]:
         """The addresses whose host name has never resolved."""
-        return [address for address, seed in self._seeds.items() if not seed.resolved]
+        return [address for address, seed in self._seeds.items() if not seed.address.found]
 
     async def resolve_all(self) -> None:
         """Look up all host names. A failure is no error, because each dial tries again."""
-        await asyncio.gather(*(self._resolve(address, seed) for address, seed in self._seeds.items()))
+        await asyncio.gather(*(seed.address.refresh() for seed in self._seeds.values()))
 
     async def run(self) -> None:
         """Follow the node's need for seeds until cancelled."""
@@ -157,12 +157,12 @@ class SeedDialler:
                 and seed.backoff.due <= loop_time()
             ):
                 seed.is_dialling = True
-                dials.spawn(self._dial(address, seed))
+                dials.spawn(self._dial(seed))
 
-    async def _dial(self, address: str, seed: _SeedDials) -> None:
+    async def _dial(self, seed: _SeedDials) -> None:
         try:
-            await self._resolve(address, seed)
-            for text in seed.resolved:
+            await seed.address.refresh()
+            for text in seed.address.found:
                 try:
                     await self._transport.dial(text)
                     return
@@ -171,10 +171,3 @@ class SeedDialler:
         finally:
             seed.is_dialling = False
             seed.backoff.delay(loop_time())
-
-    async def _resolve(self, address: str, seed: _SeedDials) -> None:
-        """Look up a seed's name. If that fails, its last addresses stay."""
-        try:
-            seed.resolved = await resolve(address)
-        except DialFailed as error:
-            _log.debug("seed_name_unknown", address=address, reason=str(error))

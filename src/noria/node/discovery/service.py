@@ -17,6 +17,7 @@ from noria.network.card_exchange import ANSWER_SECONDS, CardExchange
 from noria.network.card_table import CardTable
 from noria.network.dial_back import DialBackServer
 from noria.network.errors import TransportError
+from noria.network.names import has_name
 from noria.network.outbound import OutboundPolicy, named_peer
 from noria.network.peer_exchange import PeerExchange
 from noria.network.peer_lists import RELAY_AGENT, SocketAddress, socket_of
@@ -31,16 +32,19 @@ from noria.node.discovery.eviction import Evictor
 from noria.node.discovery.isolation import explain_isolation
 from noria.node.discovery.key_guard import KeyGuard, MinerKey
 from noria.node.discovery.known_peers import KnownPeers, listen_address
+from noria.node.discovery.punching import HolePuncher
 from noria.node.discovery.reachability import Reachability
 from noria.node.discovery.relay_duty import relay_for_miners
 from noria.node.discovery.relays import RelayReservations
 from noria.node.discovery.seeds import SeedDialler, is_stalled
 from noria.node.errors import Unreachable
+from noria.node.resolving import NameDialler
 from noria.node.services.market_access import NodeAccess
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.sync.service import Sync
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.concurrency.ticks import next_tick
+from noria.primitives.hexes import format_data
 from noria.primitives.types import Address, Hash32
 
 POLL_SECONDS: Final = 0.5
@@ -76,7 +80,7 @@ class Discovery:
 
     Attributes
     ----------
-    outbound, evictor, seeds, reachability, relays, guard, known, directory
+    outbound, evictor, names, seeds, reachability, relays, guard, known, directory
         The services. `directory` exists after `start_cards`.
     rpc_port
         The RPC port for the miner's card, or 0.
@@ -106,6 +110,7 @@ class Discovery:
         self._tasks = BackgroundTasks("discovery")
         self.outbound = OutboundPolicy(config.peers_wanted, transport.config.bootstrap)
         self._peer_exchange = PeerExchange(transport, self._topics.peers, policy=self.outbound)
+        self.names = NameDialler(transport, self.outbound, filter(has_name, config.bootstrap))
         self.seeds = SeedDialler(
             transport, self.outbound, self.nodes, lambda: is_stalled(self._chain), self._lasting_peers
         )
@@ -128,6 +133,7 @@ class Discovery:
         self._transport.serve(self._topics.key_proof, self.guard.answer)
         self._peer_exchange.start()
         self._tasks.spawn(self.evictor.run())
+        self._tasks.spawn(self.names.run())
         self._tasks.spawn(self.seeds.run())
         self._tasks.spawn(self.known.keep_dialling())
         self._tasks.spawn(self._watch_isolation())
@@ -168,6 +174,8 @@ class Discovery:
         self._tasks.spawn(self._warn(lambda: next(iter(sync.forks.problems()), None)))
         if self._relays_for_others:
             self._tasks.spawn(relay_for_miners(transport, self.reachability, table))
+        if rules.is_group:
+            self._tasks.spawn(HolePuncher(transport, table.cards, self.nodes, self.outbound.wanted).run())
         if self._miner is not None:
             announcer = Announcer(
                 transport,
@@ -199,10 +207,16 @@ class Discovery:
         found = [info for info in self._transport.peers() if info.peer in statuses and not info.relayed]
         return sorted(found, key=lambda info: (not info.outbound, -info.connected_seconds))
 
+    def bootstrap(self) -> list[str]:
+        """Return the current IP addresses of the bootstrap peers, without this node's own."""
+        own = self.reachability.listening()
+        texts = (*self.names.resolved, *self._transport.config.bootstrap)
+        return [text for text in texts if socket_of(text) not in own]
+
     def entries(self) -> list[str]:
         """Return the multiaddresses of bootstrap peers, seeds and known peers, without this node's own."""
         own = self.reachability.listening()
-        texts = (*self._transport.config.bootstrap, *self.seeds.resolved, *self.known.addresses)
+        texts = (*self.bootstrap(), *self.seeds.resolved, *self.known.addresses)
         return [text for text in dict.fromkeys(texts) if socket_of(text) not in own]
 
     def bootstrap_addresses(self) -> list[str]:
@@ -247,13 +261,23 @@ class Discovery:
             "directPeers": len(peers) - relayed,
             "relayedPeers": relayed,
             "relayingFor": self._transport.statistics()["relay_reservations"],
+            "privateMembers": list(map(format_data, self._private_members())),
             "problem": self._port_problem(),
         }
+
+    def _private_members(self) -> list[Address]:
+        """Return a group's miners whose cards show a closed port. One without a card may have an open one."""
+        if self._chain is None or self._exchange is None or not self._chain.rules.is_group:
+            return []
+        # A relay alone proves nothing: an untested miner has one too. See `_card_content`.
+        return sorted(
+            card.miner for card in self._exchange.table.cards() if card.relays and not card.rpc_port
+        )
 
     def _lasting_peers(self) -> list[PeerId]:
         """Return the bootstrap peers, and the relays at which this node holds a reservation."""
         return [
-            *map(named_peer, self._transport.config.bootstrap),
+            *map(named_peer, self.bootstrap()),
             *(relay.peer for relay in self.relays.held()),
         ]
 
@@ -299,6 +323,9 @@ class Discovery:
         return peer
 
     def _is_alone(self) -> bool:
+        # A node behind a punched hole is not outbound, and advertises no plausible address.
+        if self.nodes():
+            return False
         peers = [info for info in self._transport.peers() if info.agent not in ("", RELAY_AGENT)]
         return not any((info.outbound or info.listens) and not info.relayed for info in peers)
 
@@ -310,7 +337,9 @@ class Discovery:
             if not self._is_alone():
                 self._isolation = None
                 due = loop.time() + ALONE_SECONDS
-            elif loop.time() >= due and (entries := [*self.entries(), *self.seeds.unresolved]):
+            elif loop.time() >= due and (
+                entries := [*self.names.unresolved, *self.entries(), *self.seeds.unresolved]
+            ):
                 line = await explain_isolation(self._transport, entries)
                 if self._is_alone():
                     self._isolation = line

@@ -40,7 +40,7 @@ class Invitation:
         return f"{self.host}{port}/{self.code}"
 
     def sponsor(self) -> Sponsor:
-        """Return what a wallet needs to ask the issuer for money. The host must be an IP address."""
+        """Return what a wallet needs to ask the issuer for money."""
         return Sponsor((f"http://{self.host}:{self.port}",), GroupKeys(self.code).key)
 
 

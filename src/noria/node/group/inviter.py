@@ -8,7 +8,6 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Final, Self
 
 import msgspec
@@ -206,8 +205,12 @@ class Inviter:
         return self._keys if admission is None else GroupKeys(self._keys.mask(admission.masked_key))
 
     def issuer_line(self) -> str:
-        """Return the invitation's line with the machine's IP address; empty unless the machine issued it."""
-        return "" if self.welcome.admission is None else replace(self._invitation, host=self.host).line
+        """Return the invitation's line; empty unless the machine issued it."""
+        return "" if self.welcome.admission is None else self._invitation.line
+
+    def peer_address(self) -> str:
+        """Return the machine's multiaddress with the invitation's host name, whose address may change."""
+        return self.welcome.machine.multiaddress(self._invitation.host)
 
     def running_chain(self) -> tuple[ChainSpec, tuple[str, ...]]:
         """Return the checked specification and the peers of a started network."""
@@ -254,7 +257,7 @@ class Inviter:
             )
 
     def _peers(self, others: tuple[str, ...]) -> tuple[str, ...]:
-        return (self.welcome.machine.multiaddress(self.host), *others)
+        return (self.peer_address(), *others)
 
     @contextmanager
     def _checking(self) -> Iterator[None]:

@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from noria.market import sponsorship
+from noria.network.names import is_name
 from noria.node.devnet.founding import Founder
 from noria.node.group.errors import GroupError
 from noria.node.group.invitation import KEY_BYTES, GroupKeys
@@ -47,8 +48,9 @@ class Machine(Struct, frozen=True):
     port: Port
 
     def multiaddress(self, host: str) -> str:
-        """Return the address that peers dial, given the machine's IP address."""
-        return f"/ip4/{host}/tcp/{self.port}/p2p/{self.peer_id}"
+        """Return the address that peers dial, given the machine's IP address or host name."""
+        kind = "dns4" if is_name(host) else "ip4"
+        return f"/{kind}/{host}/tcp/{self.port}/p2p/{self.peer_id}"
 
 
 class Hello(Struct, frozen=True, tag=True):

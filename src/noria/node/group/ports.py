@@ -14,6 +14,10 @@ from noria.primitives.system.interfaces import main_address
 
 EVERYWHERE: Final = "0.0.0.0"
 DIAL_SECONDS: Final = 4.0
+ONE_REACHABLE: Final = (
+    "only one member accepts connections: while it is off, laptops reach no miner, and the other members may "
+    "lose each other. Forward a second member's port for peers in its router, or open it in its firewall"
+)
 
 
 def machine_name() -> str:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
+from noria.network.names import has_name
+from noria.network.outbound import named_peer
 from noria.node.full import FullNode
 from noria.node.group import messages
 from noria.node.group.errors import WrongCode
@@ -43,7 +45,12 @@ class Reception:
             return Refused("the network has started: run this command again")
         node = self._node
         peers = node.discovery.nodes()
+        connected = {info.peer for info in peers}
         addresses = [
+            text for text in node.config.bootstrap if has_name(text) and named_peer(text) in connected
+        ]
+        # A name may resolve only on this member's network, so the IP addresses follow.
+        addresses += [
             f"{address.partition('/p2p/')[0]}/p2p/{info.peer}"
             for info in peers
             for address in ((info.address,) if info.outbound else info.listens[:2])

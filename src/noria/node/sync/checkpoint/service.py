@@ -45,8 +45,11 @@ async def prepare_stores(node: FullNode, engine: Engine) -> None:
     genesis = engine.header(engine.genesis_hash)
     assert genesis is not None
     rules = chain_rules(node.spec, genesis)
-    bootstrap = [each for each in transport.config.bootstrap if each in node.discovery.entries()]
-    bootstrap += node.config.seeds
+
+    def sources() -> list[PeerId]:
+        named = [*node.discovery.bootstrap(), *node.discovery.names.unresolved, *node.config.seeds]
+        return [peer for peer in named_peers(named, transport.peers()) if peer != transport.peer_id]
+
     await CheckpointStart(
         engine=engine,
         path=node.folder.blocks,
@@ -55,9 +58,7 @@ async def prepare_stores(node: FullNode, engine: Engine) -> None:
         wall=time.time,
         transport=transport,
         topics=chain_topics(rules.genesis_root),
-        sources=lambda: [
-            peer for peer in named_peers(bootstrap, transport.peers()) if peer != transport.peer_id
-        ],
+        sources=sources,
         options=start_options(node.config),
         progress=node.progress,
     ).run()

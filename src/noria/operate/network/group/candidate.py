@@ -13,6 +13,8 @@ from msgspec.structs import replace
 from noria.chain.work_archive import WorkArchive
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.genesis import origin_root
+from noria.network.names import has_name
+from noria.network.outbound import named_peer
 from noria.network.transport import peer_id
 from noria.node.config import NodeConfig
 from noria.node.devnet.founding import Founder, first_work, sign_genesis
@@ -96,6 +98,11 @@ class Candidate:
             raise BadArgument(f"{self._home.path} holds another chain: choose another folder with --dir")
         self.save(spec.name)
         others = [peer for peer in peers if not peer.endswith(self._peer_id) and _is_address(peer)]
+        if has_chain(self._home.path):
+            # Another member's invitation must not make this machine forget a host name.
+            renamed = {named_peer(peer) for peer in others if has_name(peer)}
+            names = filter(has_name, self._home.settings().bootstrap)
+            others += [peer for peer in names if named_peer(peer) not in renamed]
         self._home.remember(SavedNetwork(spec.name, others[:PEERS_MAX]))
         if saved != spec:
             # That command needs the members' current addresses, which are now stored.
@@ -107,7 +114,7 @@ class Candidate:
 
 def _is_address(peer: str) -> bool:
     try:
-        NodeConfig(external=(peer,))
+        NodeConfig(bootstrap=(peer,))
     except InvalidConfiguration:
         return False
     return True

@@ -17,11 +17,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from noria.execution.spec.chain_spec import ChainSpec
 from noria.node.group.invitation import KEY_BYTES, GroupKeys, Invitation, new_code
 from noria.node.group.inviter import POLL_SECONDS
 from noria.node.group.issued import Issued, IssuedInvitations, id_of
 from noria.node.group.lobby import Lobby
 from noria.node.group.messages import FOUNDERS_MAX, NAME, NetworkKind
+from noria.node.group.ports import ONE_REACHABLE
 from noria.node.group.public_genesis import FOUNDERS_MIN
 from noria.node.logs import CRASH_LOG
 from noria.node.programs.science import install_science
@@ -193,6 +195,11 @@ def first_invitation(folder: Path, member: Member) -> Issued | None:
 async def _gather(
     lobby: Lobby, own: Candidate, plan: LobbyPlan, has_runtime: Callable[[], bool], report: Report
 ) -> None:
+    def keep(spec: ChainSpec, reachable: tuple[str, ...]) -> None:
+        own.keep(spec, reachable)
+        if len(spec.miners) > 1 and not reachable:
+            report("warning", ONE_REACHABLE)
+
     machines = plan.machines
     end = time.monotonic() + plan.wait_seconds
     progress = Progress(report)
@@ -207,7 +214,7 @@ async def _gather(
             lobby.reason = f"waiting for machines: {lobby.machines} of {machines} have joined"
         elif not is_installed:
             lobby.reason = f"waiting until {host} has installed the Python runtime (first use only)"
-        elif await lobby.found(own.sign, own.keep):
+        elif await lobby.found(own.sign, keep):
             return
         if machines is not None:
             progress(lobby.reason)

@@ -69,7 +69,7 @@ class Member(msgspec.Struct, frozen=True):
     group_key
         The key that all members share. None if it derives from `code`, as in release 0.2.
     invited_by
-        This machine's latest invitation, with its issuer's IP address; empty if it has no issuer.
+        This machine's latest invitation; empty if it has no issuer.
     has_native_peers
         Whether the machine that invited this one called the group native.
     settings

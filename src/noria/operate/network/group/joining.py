@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from noria.network.transport import peer_id
 from noria.node.group.errors import GroupError, NoAnswer
 from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter
 from noria.node.programs.science import require_science_memory
-from noria.operate.miner.folder import MineFolder
+from noria.node.storage.node_folder import NodeFolder
+from noria.operate.miner.folder import NODE, MineFolder, saved_settings
 from noria.operate.network.group import process
 from noria.operate.network.group.candidate import Candidate
 from noria.operate.network.group.folder import (
@@ -43,21 +46,50 @@ def accept_invitation(folder: Path, saved: Member | None, invited: Invitation) -
         member = asyncio.run(with_invitation(saved, invited)) if takes_new_line else None
         if member is None:
             require_unused(folder, saved)
-        elif member != saved:
-            replace_invitation(member)
+    elif saved is not None and saved.invited_by.endswith(invited.code) and saved.invited_by != invited.line:
+        # The issuer may have another address now. An expired code still serves to find the group.
+        with suppress(GroupError):
+            member = asyncio.run(with_invitation(saved, invited)) or saved
+    if member is not None and member != saved:
+        replace_invitation(member)
     return member or Member("", invited.code, settings=without_consents(saved))
 
 
 def join_member(
     folder: Path, member: Member, invited: Invitation, wait_seconds: float, report: Report
 ) -> Member:
-    """Join a group unless the node is connected with these settings. Return those for `process.start`."""
+    """Join a group, unless that would change nothing. Return the settings for `process.start`."""
     require_linux("a group's miner")
-    if member == load_member(folder) and process.has_peers(folder, member):
+    if member == load_member(folder) and _is_joined(folder, member, invited, report):
         return member
     process.stop_for_restart(folder, report)
     with MineFolder(folder) as home:
         return asyncio.run(join_group(home, member, invited, wait_seconds, report))
+
+
+def _is_joined(folder: Path, member: Member, invited: Invitation, report: Report) -> bool:
+    """Return whether the node is connected to the inviting machine, and has saved its address.
+
+    Other peers prove nothing, because they may be cut off together with this machine.
+    """
+
+    async def greet() -> Inviter:
+        async with Inviter(invited, member.group_keys(), member.host) as inviter:
+            return inviter
+
+    nodes = process.connected_nodes(folder, member)
+    if not nodes or member.is_public:
+        return bool(nodes)
+    try:
+        inviter = asyncio.run(greet())
+    except GroupError as error:
+        # A restart would gain no address, and lose the holes that the node has punched.
+        report("warning", f"{error}; this machine keeps its current peers")
+        return True
+    peer = inviter.welcome.machine.peer_id
+    if peer == peer_id(NodeFolder(folder / NODE).seed()):
+        return True
+    return peer in nodes and inviter.peer_address() in saved_settings(folder).bootstrap
 
 
 async def with_invitation(member: Member, invitation: Invitation) -> Member | None:

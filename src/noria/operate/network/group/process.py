@@ -148,12 +148,12 @@ def change_reporter_programs(folder: Path, programs: tuple[Hash32, ...] | None, 
         save_spec(folder / NODE, spec, replace=True)
 
 
-def has_peers(folder: Path, member: Member) -> bool:
-    """Return whether the node runs and is connected to its group."""
-    try:
-        return running_pid(folder) is not None and bool(Endpoint(member.url).call("noria_peers"))
-    except OperationError:
-        return False
+def connected_nodes(folder: Path, member: Member) -> set[str]:
+    """Return the peer ids of the nodes with which this member's node exchanges blocks, if it runs."""
+    if running_pid(folder) is not None:
+        with suppress(OperationError):
+            return {peer["peerId"] for peer in Endpoint(member.url).call("noria_peers") if peer["headRoot"]}
+    return set()
 
 
 def miner_count(url: str) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Address
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 
 from noria.enclave.machine import plan_launch
 from noria.enclave.notices import PPID_NOTICE
+from noria.network.names import is_name
 from noria.node.config import NodeConfig
 from noria.node.config_file import changes_to
 from noria.node.config_sources import Setting
@@ -83,6 +85,9 @@ def member_config(
         raise BadArgument(f"{folder / CONFIG}: rpc_host must be {LOOPBACK} or {EVERYWHERE}")
     if config.agents and config.agents in (member.port, member.rpc_port):
         raise BadArgument(f"--agents {config.agents} is another port of this node: choose a free one")
+    if member.address and is_name(member.address) and not member.is_public:
+        # Laptops call the RPC by the name in this member's invitations.
+        config = dataclasses.replace(config, allowed_hosts=(*config.allowed_hosts, member.address.lower()))
     return config, settings
 
 

@@ -10,12 +10,14 @@ from typing import Any
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members, read_retired
+from noria.bindings.miner_list import read_miner_addresses
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.network_access import finality_problem, open_access
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import GroupNetwork
 from noria.client.wallet import wallet_address
 from noria.execution.spec.chain_spec import SpecError
+from noria.node.group.ports import ONE_REACHABLE
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.local_miner import LocalMiner
@@ -27,6 +29,7 @@ from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.errors import OperationError
+from noria.primitives.hexes import format_data
 
 
 def member_status(folder: Path, member: Member) -> dict[str, Any]:
@@ -125,6 +128,9 @@ def _ask(url: str) -> dict[str, Any]:
     miners = process.miner_count(url)
     peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     head = node.call("eth_getBlockByNumber", "latest", False)
+    private = at.get("reachability", {}).get("privateMembers")
+    if private and asyncio.run(_has_one_reachable(url, private)):
+        at["problems"].append(ONE_REACHABLE)
     return {
         "rpc": url,
         "miners": miners,
@@ -143,6 +149,15 @@ def _ask(url: str) -> dict[str, Any]:
         "reachability": at.get("reachability", {}),
         "problems": at["problems"],
     }
+
+
+async def _has_one_reachable(url: str, private: list[str]) -> bool:
+    """Return whether all of several miners but one are known to have a closed port."""
+    with suppress(ChainAccessError):
+        async with RpcAccess(url) as access:
+            miners = set(map(format_data, await read_miner_addresses(access)))
+        return len(miners) > 1 and len(miners.difference(private)) == 1
+    return False
 
 
 async def _members(url: str) -> dict[str, Any] | None:

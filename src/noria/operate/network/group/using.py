@@ -28,7 +28,7 @@ from noria.client.sponsors import seek_admission
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
 from noria.market.sponsorship import Sponsor
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
-from noria.node.group.invitation import GroupKeys, Invitation, parse_invitation
+from noria.node.group.invitation import GroupKeys, Invitation
 from noria.node.group.inviter import Inviter
 from noria.node.group.issued import IssuedInvitations
 from noria.node.group.ports import EVERYWHERE, own_address
@@ -145,15 +145,19 @@ async def use_network(invitation: Invitation, wait_seconds: float, report: Repor
     await inviter.check_peer_port()
     url = f"http://{inviter.host}:{invitation.port}"
     wallet = open_wallet()
-    folder = save_folder(spec, peers)
+    # Today's IP address follows a host name. It serves if the name does not resolve, or the RPC refuses it.
+    urls = (f"http://{invitation.host}:{invitation.port}", url)
+    folder = save_folder(
+        spec, list(dict.fromkeys([*peers, inviter.welcome.machine.multiaddress(inviter.host)]))
+    )
     admission = inviter.welcome.admission
     network = GroupNetwork(
         name,
         running.genesis_root,
-        (url,),
+        urls,
         invitation.line,
         keys.fund.secret if keys.fund.address in spec.alloc else b"",
-        sponsor=parse_invitation(inviter.issuer_line()).sponsor() if admission else None,
+        sponsor=invitation.sponsor() if admission else None,
     )
     left = FAUCET_WEI if admission is None else int(admission.left_wei)
     refusal = None
@@ -190,7 +194,7 @@ async def use_network(invitation: Invitation, wait_seconds: float, report: Repor
             report("warning", f"your wallet cannot use the native tier: {reason}")
         offers = (await read_offers(access))[:ASKED_MAX]
         nodes = await rpc.ask("noria_nodes", kind=list[str])
-    _save(replace(network, nodes=(url, *nodes), folder=light.url if light else ""))
+    _save(replace(network, nodes=(*urls, *nodes), folder=light.url if light else ""))
     if refusal is not None:
         if not balance:
             raise OperationError(f"{name} is saved, but your wallet is empty, and {refusal}")

@@ -33,6 +33,7 @@ from noria.network.topics import chain_topics, protocol_specs
 from noria.network.transport import Transport, peer_id
 from noria.node.discovery.known_peers import read_known_peers
 from noria.node.fork_watch import fork_id
+from noria.node.resolving import ResolvedAddress
 from noria.node.spec_exchange import ask_spec
 from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.hexes import format_data
@@ -75,7 +76,9 @@ async def ask_members(chain: StoredChain, bootstrap: Sequence[str], url: str | N
     `url` belongs to this machine's node, or is None if that is stopped.
     """
     own = peer_id(chain.node.seed())
-    known = (*read_known_peers(chain.node.known_peers), *bootstrap)
+    named = [ResolvedAddress(text) for text in bootstrap]
+    await asyncio.gather(*(address.refresh() for address in named))
+    known = (*read_known_peers(chain.node.known_peers), *(text for each in named for text in each.found))
     contacts = [
         replace(each, addresses=(*(text for text in known if peer_of(text) == each.peer), *each.addresses))
         for each in await _contacts(chain, url)
