@@ -3,17 +3,18 @@
 import asyncio
 import random
 from dataclasses import replace
-from itertools import combinations
+from itertools import combinations, count
 
 import pytest
 
 from noria.bindings.market.views import read_miner_terms
 from noria.chain import idle_pace
+from noria.chain.absence_guard import SYNC_WAIT_EPOCHS
 from noria.chain.group_consent import consents, declare_lost, read_lost, withdraw_lost
 from noria.chain.pruning import Retention
 from noria.consensus.weight import Snapshot, SnapshotRow
 from noria.execution.contract import MinerRegistry
-from noria.network.messages import decode_blocks
+from noria.network.messages import decode_blocks, encode_status
 from noria.node.group.genesis import PARAMETERS
 from noria.node.stall import read_stall
 from noria.node.sync import ranges
@@ -32,8 +33,10 @@ def snapshot_of(weights, epoch=5):
     return Snapshot(epoch, tuple(rows))
 
 
-def stall_of(node, machines=None):
-    return read_stall(node.chain, node.operations.votes, read_lost(node.journal.path), machines or {})
+def stall_of(node, machines=None, connected=()):
+    return read_stall(
+        node.chain, node.operations.votes, read_lost(node.journal.path), machines or {}, connected
+    )
 
 
 async def begin(group):
@@ -84,6 +87,7 @@ def test_only_the_word_lets_one_of_two_finalise_and_only_once(tmp_path):
         assert "network lost" not in str(stall)
         assert await group.finality(2 * DAY - 4) is None
         assert "network lost" in str(stall_of(node))
+        assert "network lost" not in str(stall_of(node, connected={peer}))
 
         declare_lost(node.journal.path, [address(1)], group.epoch)
         assert "(declared lost). Enough miners vote" in str(stall_of(node))
@@ -147,6 +151,37 @@ def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_pa
 
 
 @pytest.mark.long
+def test_a_miner_that_cannot_sign_does_not_stay_active(tmp_path):
+    async def story(group):
+        await begin(group)
+        group.nodes[2].miner.holds.add(lambda slot: "a fault")
+        assert await group.finality(2 * DAY) is not None
+
+    play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.long
+def test_strangers_that_claim_better_branches_only_delay_the_votes(tmp_path):
+    async def claim_branches(group):
+        for number in count():
+            stranger = group.memory.connect(f"stranger{number}")
+            status = group.nodes[0].sync.own_status()
+            claim = replace(status, head_root=number.to_bytes(32), head_height=status.head_height + 1)
+            await stranger.request("peer0", TOPICS.status_2, encode_status(claim))
+            await asyncio.sleep(8)
+
+    async def story(group):
+        await begin(group)
+        await group.all_off(64)
+        await group.on(0, 1)
+        group.nodes[0].chain.spawn(claim_branches(group))
+        assert await group.finality(SYNC_WAIT_EPOCHS + 6) > SYNC_WAIT_EPOCHS * 16
+        assert not group.nodes[0].sync.has_all_heads
+
+    play(tmp_path, story, 2, epoch_slots=16)
+
+
+@pytest.mark.long
 def test_an_idle_stall_makes_few_blocks_until_somebody_needs_them(tmp_path, monkeypatch):
     monkeypatch.setattr(idle_pace, "QUIET_RATIO", 8)
     day = 24
@@ -159,8 +194,12 @@ def test_an_idle_stall_makes_few_blocks_until_somebody_needs_them(tmp_path, monk
         assert len(chain.snapshot(group.epoch).rows) == 1, "the pauses do not delay the leak"
         await group.epochs(2 * day)
         height = chain.head.node.height
-        await group.epochs(2 * day)
-        assert 8 <= chain.head.node.height - height <= 16
+        closed = 0
+        for _ in range(2 * day):
+            await group.epochs(1)
+            closed += chain.head.node.slot % 16 >= 12 and chain.slot - chain.head.node.slot > 16
+        assert 7 <= chain.head.node.height - height <= 16
+        assert not closed, "nobody could register on such a head"
         assert chain.snapshot(group.epoch).row(address(0))
 
         began = group.wall()

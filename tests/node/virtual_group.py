@@ -131,6 +131,7 @@ class Member(NetworkedNode):
             offers_work=lambda: True,
             is_behind=lambda: self.sync.is_far_behind,
             clock=self.wall,
+            is_held=self.miner.holds.has_fault,
         )
         self.chain.spawn(duty.run())
 

@@ -107,12 +107,15 @@ class IdlePace:
         view = self._chain.tree.view(head.root)
         if view is None or (snapshot := view.snapshot(epoch)) is None:
             return 0
+        passed = head.node.slot % parameters.epoch_slots
+        if 4 * passed >= 3 * parameters.epoch_slots:
+            # The registry is closed in an epoch's last quarter, and callers estimate their gas at the head.
+            return parameters.epoch_slots - passed
         if view.state.contracts.has_reporters_or_children:
             return FOLLOWED_PAUSE_SLOTS
         present = self._pool.voters_since(epoch - 1) | {self._miner}
         if any(row.miner not in present for row in snapshot.rows):
-            # Absent miners become inactive after LEAK tallies, and a block opens at most two. A quarter of an
-            # epoch remains for winning a slot.
-            return parameters.epoch_slots * 7 // 4
+            # Absent miners become inactive after LEAK tallies, and a block opens at most two.
+            return 2 * parameters.epoch_slots - passed
         # The miners renew their activity after half of LEAK, and a pause of LEAK would count as a gap.
         return min(IDLE_PAUSE_SLOTS, first_slot(parameters, parameters.leak_epochs) // 4)

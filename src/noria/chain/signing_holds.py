@@ -60,6 +60,10 @@ class SigningHolds:
         """Return what keeps the miner from signing in a slot, or an empty string. Log each change."""
         return self._report(self._held(slot))
 
+    def has_fault(self) -> bool:
+        """Return whether the miner cannot sign now, however many other miners it hears."""
+        return bool(self._held(self._chain.slot) or self._explain_future())
+
     def _held(self, slot: int) -> str:
         return next(filter(None, (check(slot) for check in self._checks)), "")
 

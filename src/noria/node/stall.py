@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -28,15 +28,17 @@ STILL_WORKS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class SilentMiner:
-    """A voter without a recent vote, its machine's last known address, and whether it is declared lost."""
+    """A voter without a recent vote, and its machine's last known address. A connected one is running."""
 
     miner: Address
     machine: str | None
     is_lost: bool
+    is_running: bool = False
 
     def __str__(self) -> str:
         """Name the miner and its machine."""
-        notes = ", ".join(filter(None, [self.machine, "declared lost" if self.is_lost else None]))
+        states = ["running" if self.is_running else None, "declared lost" if self.is_lost else None]
+        notes = ", ".join(filter(None, [self.machine, *states]))
         return checksum_address(self.miner) + (f" ({notes})" if notes else "")
 
 
@@ -54,6 +56,8 @@ class GroupStall:
         Whether the others may finalise once the silent ones are inactive; None if the node lacks a snapshot.
     has_quorum
         Whether the others need not wait for that.
+    needs_absent
+        Whether consent would be missing even if all running miners voted.
     """
 
     seconds: int
@@ -61,6 +65,7 @@ class GroupStall:
     silent: tuple[SilentMiner, ...]
     has_consent: bool | None
     has_quorum: bool
+    needs_absent: bool = True
 
     def __str__(self) -> str:
         """Describe the stall to a member."""
@@ -82,23 +87,37 @@ class GroupStall:
                 f" {format_duration(self.leak_seconds)} in all"
             )
         text = "Finality waits until enough of them vote: start or reconnect their machines"
-        if self.seconds >= ADVICE_LEAKS * self.leak_seconds:
+        if any(each.is_running for each in self.silent):
+            text += ". If a running one stays silent, `noria network status` there gives the reason"
+        if self.needs_absent and self.seconds >= ADVICE_LEAKS * self.leak_seconds:
             text += f". If one will never return, run {LOST_COMMAND} on a founder"
         return text
 
     def to_json(self) -> dict[str, Any]:
         """Return the field ``stall`` of ``noria_status``."""
         awaited = [
-            {"miner": checksum_address(each.miner), "machine": each.machine, "lost": each.is_lost}
+            {
+                "miner": checksum_address(each.miner),
+                "machine": each.machine,
+                "lost": each.is_lost,
+                "running": each.is_running,
+            }
             for each in self.silent
         ]
         return {"text": str(self), "awaited": awaited, "endsWithoutThem": self.has_consent}
 
 
 def read_stall(
-    chain: ConsensusChain, pool: VotePool, lost: LostMiners, machines: Mapping[str, str]
+    chain: ConsensusChain,
+    pool: VotePool,
+    lost: LostMiners,
+    machines: Mapping[str, str],
+    connected: Container[str],
 ) -> GroupStall | None:
-    """Describe a stalled group, or return `None` while the head changes. `machines` has names by peer ID."""
+    """Describe a stalled group, or return `None` while the head changes.
+
+    `machines` has names by peer ID, and `connected` has the IDs of this node and of its peers.
+    """
     parameters = chain.rules.parameters
     head = chain.head
     epoch = epoch_of(parameters, max(chain.slot, head.node.slot))
@@ -113,8 +132,10 @@ def read_stall(
     voters = {row.miner for snapshot in (*pair, *voting_set.snapshots) for row in snapshot.rows}
     silent = []
     for miner in sorted(voters - present):
-        machine = machines.get(view.state.contracts.peer_id(miner))
-        silent.append(SilentMiner(miner, machine, is_lost=epochs[-1] <= lost.get(miner, -1)))
+        peer = view.state.contracts.peer_id(miner)
+        is_lost = epochs[-1] <= lost.get(miner, -1)
+        silent.append(SilentMiner(miner, machines.get(peer), is_lost, is_running=peer in connected))
+    running = present | {each.miner for each in silent if each.is_running}
     has_consent = all(consents(snapshot, present, lost) for snapshot in pair)
     return GroupStall(
         seconds=(chain.slot - first_slot(parameters, chain.tree.final.epoch)) * parameters.slot_seconds,
@@ -122,6 +143,7 @@ def read_stall(
         silent=tuple(silent),
         has_consent=has_consent if len(pair) == len(epochs) else None,
         has_quorum=voting_set.is_quorum(voting_set.weights(present)),
+        needs_absent=not all(consents(snapshot, running, lost) for snapshot in pair),
     )
 
 

@@ -3,6 +3,7 @@
 import json
 import socket
 import sys
+import tarfile
 
 import pytest
 
@@ -11,7 +12,7 @@ from noria.primitives.addresses import checksum_address
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
 from tests.cli.network import computers
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, line_with
-from tests.compatibility.networks import unpack
+from tests.fixtures import require_released
 from tests.lab.machines import wait_for
 
 computer = computers.computer
@@ -47,7 +48,9 @@ def test_status_names_a_lost_founder_and_one_command_ends_the_wait(computer):
 
 
 def test_the_group_of_release_six_goes_on(computer, tmp_path):
-    stored = unpack("state-6", tmp_path / "stored")
+    stored = tmp_path / "stored"
+    with tarfile.open(require_released("state-6.tar.gz")) as archive:
+        archive.extractall(stored, filter="tar")
     founder, laptop = map(computer, ("founder", "laptop"))
     settings = json.loads((stored / "founder/.local/share/noria/group/group.json").read_text())
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:

@@ -51,7 +51,8 @@ def node(tmp_path, monkeypatch):
     [
         ([AWAY], {"stall": None}, "waits for no machine"),
         ([AWAY], {"syncing": True}, "catching up"),
-        ([AWAY, OTHER], {}, "still votes"),
+        ([AWAY, OTHER], {}, "still runs"),
+        ([AWAY], {"stall": {"awaited": [{"miner": checksum_address(AWAY), "running": True}]}}, "still runs"),
         ([OWN], {}, "is this machine"),
     ],
 )

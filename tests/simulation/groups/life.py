@@ -36,7 +36,7 @@ class _Calendar:
         choices = dice.choice(((10,), (10,), (10, 11, 12, 13, 14), (10, 14, 30)))
         grants = tuple(dice.choice(choices) for _ in self._members)
         pruning = tuple(number for number in range(self._size) if dice.random() < 0.7)
-        self._steps = [Founders(grants, pruning)]
+        self._steps = [Founders(grants, pruning, dice.choice((2, 4, 64)))]
 
     def fill(self) -> list:
         self._spend(self._dice.uniform(2, 4), self._members)

@@ -4,6 +4,7 @@ Meanwhile members join, leave and earn weight, and laptops open jobs. At the end
 must recover without anybody's help.
 """
 
+from noria.chain import idle_pace
 from noria.node.sync.checkpoint import start
 from tests.simulation.groups.invariants import check_recovery
 from tests.simulation.groups.life import draw
@@ -27,6 +28,7 @@ async def play(world: World, steps: list) -> None:
 async def found(world: World, founders: Founders) -> SimulatedGroup:
     # Each story has a process of its own. A newcomer would otherwise replay so short a chain.
     start.YOUNG_BLOCKS = 1
+    idle_pace.QUIET_RATIO = founders.quiet_ratio
     group = SimulatedGroup(world, founders.grants, founders.pruning)
     await Start(EVERYBODY).play(group)
     return group

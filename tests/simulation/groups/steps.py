@@ -22,6 +22,8 @@ class Founders:
     """In tenths of the usual grant. A minimum bond covers work for four tenths."""
     pruning: tuple[int, ...] = ()
     """The members that delete each state as soon as they may."""
+    quiet_ratio: int = 64
+    """With a smaller one, even these short days reach the idle pace."""
 
 
 @dataclass(frozen=True)

@@ -7,6 +7,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -127,6 +128,8 @@ class BlockTree:
         self._grants = grants
         self._store = store
         self._contracts = contracts
+        # Epochs without a block share their snapshots' source, whose voting history is slow to read.
+        self._snapshot_source = lru_cache(1)(contracts)
         root = rules.genesis_root
         randomness, finality = genesis_states(root)
         state = BlockState(root, 0, 0, genesis, randomness, finality)
@@ -288,7 +291,7 @@ class BlockTree:
         if payload_hash is None:
             return None
         try:
-            state = self._contracts(payload_hash)
+            state = self._snapshot_source(payload_hash)
             wages = self._rules.snapshot_has_wages(epoch)
             return take_snapshot(self._rules.parameters, state, self._grants, epoch, wages=wages)
         except HistoryRemoved:

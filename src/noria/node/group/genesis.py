@@ -30,8 +30,8 @@ PARAMETERS: Final = replace(
     DEVNET,
     # A new member gets work from the next epoch, so epochs stay short.
     epoch_slots=_EPOCH_SLOTS,
-    # A machine that runs cut off for longer than this finalises its own chain and can never return. A longer
-    # time would outgrow a node's cache of tallies and slow down fork choice while finality is stalled.
+    # A majority finalises without an absent machine after this time. A longer one would outgrow a node's
+    # cache of tallies.
     leak_epochs=_DAY_EPOCHS,
     window_epochs=_DAY_EPOCHS,
     # The minimum bond covers the capacity of the largest machine.

@@ -40,14 +40,14 @@ class LossDeclaration:
             raise OperationError("this node is still starting or catching up: repeat the command afterwards")
         if status["stall"] is None:
             raise OperationError("finality waits for no machine, so nothing was declared")
-        awaited = [parse_address(each["miner"]) for each in status["stall"]["awaited"]]
+        awaited = [parse_address(each["miner"]) for each in status["stall"]["awaited"] if not each["running"]]
         own = parse_address(status["miner"]["address"])
         for miner in self.miners:
             if miner == own:
                 raise OperationError(f"{checksum_address(miner)} is this machine, so nothing was declared")
             if miner not in awaited:
                 raise OperationError(
-                    f"{checksum_address(miner)} still votes or is no voter, so nothing was declared:"
+                    f"{checksum_address(miner)} still runs or is no voter, so nothing was declared:"
                     f" {command_for('status', self.folder)} names the awaited miners"
                 )
         self._require_blocks(own, awaited)
