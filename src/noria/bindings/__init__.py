@@ -10,6 +10,7 @@ detect one by trying a view that it adds. A *child* is a chain whose money the m
 
 - `access` defines the interface, its optional extensions and its errors. `execution_access` implements it for
   a chain in this process, and `access_json` converts Ethereum's JSON.
+- `lost_branches` tells whether a chain is a group's, where a reorganisation can undo days.
 - `views`, `logs` and `trials` read contracts. `following` acts on each new block, and `finality` tells when a
   fact can no longer be undone.
 - `transactions` signs one transaction. `sending` gets it into a block: it allocates the nonce, raises the

@@ -40,7 +40,8 @@ class FinalityWatch:
         `before` is the head before that reading. If the blocks of the first reading have left the chain, the
         watch starts again from this one.
         """
-        if not self._blocks:
+        # After the loss of a long branch, the old numbers could take days to become final.
+        if not self._blocks or before.number < self._blocks[0].number:
             self._blocks = before, await self._access.head()
         if await self._access.finalised_number() < self.number:
             return False

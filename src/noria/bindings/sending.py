@@ -23,6 +23,7 @@ from noria.bindings.access import (
     TransactionResult,
     UnlockingAccess,
 )
+from noria.bindings.lost_branches import REPLAY_SECONDS
 from noria.bindings.transactions import bumped, needed_tip, sign_transaction, with_margin
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -169,6 +170,10 @@ class TransactionSender:
         self._lock = asyncio.Lock()
         self._tracked: dict[int, _PendingTransaction] = {}
         """Transactions by nonce that are in flight or could be dropped by a reorganisation."""
+        self._gap: tuple[int, int] | None = None
+        """A missing nonce below the tracked ones, and the time of the head that first lacked it."""
+        self._signed_at = 0
+        """The time of the newest head at which a transaction was signed."""
 
     @property
     def address(self) -> Address:
@@ -294,6 +299,7 @@ class TransactionSender:
                         continue
                     # This transaction used the nonce itself: the response to an earlier attempt was lost.
                 self._track(pending)
+                self._signed_at = max(self._signed_at, head.timestamp)
                 return pending
 
     async def _affordable_fee(self, pending: _PendingTransaction, deadline: float) -> int:
@@ -377,6 +383,7 @@ class TransactionSender:
         """Resend a pending transaction if the node has dropped it, and raise its fee if necessary."""
         async with self._lock_before(deadline):
             await self._send_dropped(deadline)
+            pending.sent_block = min(pending.sent_block, head.number)  # A reorganisation can lower the head.
             waited = head.number - pending.sent_block
             if isinstance(self._access, TrailingAccess):
                 # This view cannot show the transaction yet, even if the very next block has included it.
@@ -439,6 +446,11 @@ class TransactionSender:
         if not self._tracked:
             return
         chain_nonce = await self._chain_nonce(deadline)
+        if await self._is_lasting_gap(chain_nonce, deadline):
+            self._give_up(
+                chain_nonce,
+                "a reorganisation has dropped an earlier transaction, but this one may still run later",
+            )
         for nonce in sorted(nonce for nonce in self._tracked if nonce >= chain_nonce):
             tracked = self._tracked[nonce]
             tracked.included = None
@@ -447,12 +459,28 @@ class TransactionSender:
             except TransactionRefused as error:
                 if await self._chain_nonce(deadline) > nonce:
                     continue  # A new block has used the nonce.
-                # This transaction and all later ones are lost, and their nonces are free again.
-                for later in [later for later in self._tracked if later >= nonce]:
-                    self._tracked.pop(
-                        later
-                    ).lost = f"{error} (dropped from the chain and rejected when resent)"
+                self._give_up(nonce, f"{error} (dropped from the chain and rejected when resent)")
                 return
+
+    async def _is_lasting_gap(self, chain_nonce: int, deadline: float) -> bool:
+        """Return whether the tracked transactions wait for a nonce that nobody sends again.
+
+        A long branch can take more transactions with it than this sender knows.
+        """
+        if chain_nonce in self._tracked or chain_nonce > max(self._tracked):
+            self._gap = None
+            return False
+        head = await self._with_retry(self._access.head, deadline)
+        if self._gap is None or self._gap[0] != chain_nonce:
+            # A node that is catching up has old heads, whose times must not count.
+            self._gap = chain_nonce, max(head.timestamp, self._signed_at)
+        return head.timestamp > self._gap[1] + REPLAY_SECONDS + confirmation_wait_seconds(self._access)
+
+    def _give_up(self, first: int, reason: str) -> None:
+        """Mark the transactions from a nonce on as lost, so that their nonces are free again."""
+        self._gap = None
+        for nonce in [nonce for nonce in self._tracked if nonce >= first]:
+            self._tracked.pop(nonce).lost = reason
 
     async def _result(self, pending: _PendingTransaction, deadline: float) -> TransactionResult | None:
         # A block may include any version, also one that has been replaced.

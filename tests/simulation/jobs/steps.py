@@ -2,10 +2,12 @@
 
 import asyncio
 import contextvars
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from noria.bindings.market.calls import open_directed_call
+from noria.bindings.market.job_search import REORGANISED_BLOCKS
 from noria.bindings.transactions import sign_transaction
 from noria.execution.system_contracts import JOB_MARKET
 from noria.native.calls import PROGRAM
@@ -256,5 +258,29 @@ class Reorganise:
             await access.send(sign_transaction(STRANGER, chain_id=access.chain_id, nonce=nonce, **fields))
 
         user.note_trouble(user.chain.process.computer, "reorganisation", 0)
-        user.chain.reorganise(self.depth, open_others)
+        await self._replace(user, open_others)
         await asyncio.sleep(1)
+
+    async def _replace(self, user: User, first: Callable) -> None:
+        user.chain.reorganise(self.depth, first)
+
+
+@dataclass(frozen=True)
+class BeginBranch:
+    """Stop finality, and make more blocks than any ordinary reorganisation replaces."""
+
+    async def play(self, user: User) -> None:
+        user.chain.stall_finality(math.inf)
+        await user.chain.grow(3 * REORGANISED_BLOCKS)
+
+
+@dataclass(frozen=True)
+class LoseBranch(Reorganise):
+    """Let the head fall to the final block, after which finality returns."""
+
+    depth: int = 0
+    replays: bool = True
+
+    async def _replace(self, user: User, first: Callable) -> None:
+        await user.chain.lose_branch(user.chain.final_number, first, replays=self.replays)
+        user.chain.stall_finality(0)

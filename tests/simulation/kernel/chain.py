@@ -70,6 +70,26 @@ class Chain:
         """Replace blocks that are not final. `first` may send a transaction that overtakes theirs."""
         self._reorganisation = depth, first
 
+    async def lose_branch(
+        self, kept: int, first: Callable[[], Awaitable[object]] | None = None, *, replays: bool = True
+    ) -> None:
+        """Let the head fall to block `kept`, as in a group. Below the final block, that is a rejoin.
+
+        `first` is as in `reorganise`. Unless the chain `replays` them, the lost transactions are dropped.
+        """
+        await asyncio.sleep(1.5 - now() % 1)  # No block is being made then.
+        self.final_number = min(self.final_number, kept)
+        dropped = await self._revert(kept, first)
+        if replays:
+            self.process.serve(self._readmit(dropped))
+
+    async def grow(self, blocks: int) -> None:
+        """Add empty blocks at once, which stand for a long time."""
+        await asyncio.sleep(1.5 - now() % 1)
+        dev = self.direct.chain
+        for _ in range(blocks):
+            await dev.mine(dev.head.timestamp)
+
     def heal(self) -> None:
         """End all faults."""
         self._congested_until = self._unfinal_until = 0.0
@@ -91,15 +111,21 @@ class Chain:
         height = dev.head.number
         if kept == height:
             return
+        dropped = await self._revert(kept, first)
+        while dev.head.number < height:
+            await dev.mine(dev.head.timestamp + 1)
+        self.process.serve(self._readmit(dropped))
+
+    async def _revert(self, kept: int, first: Callable[[], Awaitable[object]] | None) -> list[bytes]:
+        dev = self.direct.chain
+        height = dev.head.number
         places = {raw: dev.engine.transaction_location(name) for name, raw in self.sent.items()}
         dropped = [raw for raw, place in places.items() if place and place[1] > kept]
         say(f"a reorganisation drops {height - kept} blocks with {len(dropped)} transactions")
         await dev.revert_to(self.direct._header(kept).hash)
         if first is not None:
             await first()
-        while dev.head.number < height:
-            await dev.mine(dev.head.timestamp + 1)
-        self.process.serve(self._readmit(dropped))
+        return dropped
 
     async def _readmit(self, dropped: list[bytes]) -> None:
         """A node returns dropped transactions to its mempool, but they may miss the next blocks."""
@@ -124,6 +150,7 @@ class ChainView(NodeAccess):
         widest = weight_rules(chain.direct.spec.parameters, large_inputs=True)
         parameters = asdict(chain.direct.spec.parameters) | {"input_bytes_max": widest.input_bytes_max}
         self.facts = ChainFacts(self.chain_id, self.genesis_root, parameters, {})
+        self.is_group = chain.direct.spec.is_group
         self._model = chain
         self._network = transport.network
         self._process = transport.process

@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
+from noria.execution.spec.chain_spec import GROUP_KIND
 from tests.hosting.chain import hosting_chain
 from tests.simulation.kernel.chain import Chain
 from tests.simulation.kernel.network import Network
@@ -20,6 +21,8 @@ class World:
         self.seed = seed
         self.network = Network(self.dice("network"))
         self.chain: Chain | None = None
+        self.is_group = False
+        """Whether `create_chain` makes a group's chain."""
         self._computers: dict[str, Computer] = {}
 
     def dice(self, purpose: str) -> random.Random:
@@ -34,6 +37,8 @@ class World:
 
     async def create_chain(self, miners: int = 3, **options) -> Chain:
         """Create a chain with the options of `hosting_chain`. Miner n has the peer id ``peer n``."""
+        if self.is_group:
+            options["extra_data"] = GROUP_KIND
         opening = hosting_chain(self.folder / "chain", miners, **{"base_fee_per_gas": 7, **options})
         ABANDONED.append(opening)
         process = Process("chain", self.computer("consensus"))

@@ -19,7 +19,19 @@ from noria.market.requester.journal import JobJournal
 from noria.primitives.types import NOR
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.laptop import WALLET
-from tests.simulation.jobs.steps import Congest, Cut, FillDisk, Kill, Pause, Reorganise, Restart, Stall, Wait
+from tests.simulation.jobs.steps import (
+    BeginBranch,
+    Congest,
+    Cut,
+    FillDisk,
+    Kill,
+    LoseBranch,
+    Pause,
+    Reorganise,
+    Restart,
+    Stall,
+    Wait,
+)
 from tests.simulation.kernel.client import simulate
 from tests.simulation.kernel.trace import TRACE
 from tests.simulation.lingering.desk import COST, Market
@@ -226,6 +238,14 @@ async def an_adopted_job_that_is_renumbered_starts_from_zero_and_closes(world):
     assert not errors(desk)
 
 
+async def a_group_opens_an_adopted_job_again_that_its_branch_has_lost(world):
+    world.is_group = True
+    adopted = [Market(1), BeginBranch(), Script((0,)), Wait(), Script((50,), linger=1), Pause(1)]
+    desk = await play(world, [*adopted, LoseBranch(renumbers=True, replays=False), Wait(150)])
+    assert ends(desk) == [(1, "lingering"), (2, "closing")]
+    assert not errors(desk)
+
+
 async def an_adopted_job_that_vanishes_fails_by_name(world):
     steps = [Market(1), Script((0,)), Wait(), Script((30,)), Pause(0.5), Congest(25), Reorganise(6), Wait()]
     desk = await play(world, steps)
@@ -292,6 +312,7 @@ async def cancel_repeats_a_failed_closing_once_a_block(world):
         receipts_that_a_miner_never_commits_are_not_listed,
         a_reorganised_job_is_left_to_its_guard,
         an_adopted_job_that_is_renumbered_starts_from_zero_and_closes,
+        a_group_opens_an_adopted_job_again_that_its_branch_has_lost,
         an_adopted_job_that_vanishes_fails_by_name,
         a_job_whose_ending_is_reverted_for_good_is_closed_again,
         a_guard_closes_the_job_of_an_adopter_whose_disk_fills,

@@ -12,6 +12,7 @@ from typing import Final
 from noria.bindings.access import ChainAccessError, HistoryAccess
 from noria.bindings.finality import is_canonical
 from noria.bindings.logs import logs_are_hints
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.events import OPENED_TOPIC, Opened, address_topic, decode_event
 from noria.bindings.market.values import Job
 from noria.bindings.market.views import read_job, read_job_count
@@ -22,6 +23,8 @@ LOG_BLOCKS: Final = 50_000
 """Blocks per log query. A job whose block is unknown is sought in this many of the newest blocks."""
 REORGANISED_BLOCKS: Final = 64
 """How far a reorganisation may move a job's opening below the block in which it was sent or seen."""
+LOST_BLOCKS: Final = 1_500_000
+"""The same in a group, whose lost branch can be long. It makes this many blocks in a month."""
 HINTS_MAX: Final = 64
 """Most events that a light client follows. A node can invent any number of them."""
 SCANNED_MAX: Final = 512
@@ -63,10 +66,16 @@ async def search_job(
         head = await access.head()
         first = max(0, head.number - LOG_BLOCKS if block is None else block - REORGANISED_BLOCKS)
         hints, is_complete = await _opened_by(access, requester, first, head.number)
+        if is_in_group(access):
+            last = min(first - 1, head.number)
+            earlier, _ = await _opened_by(access, requester, max(0, last - LOST_BLOCKS), last)
+            # The replayed jobs keep their order, so the new number is near the old one.
+            near = await read_job_count(access) if number is None else number
+            hints += sorted(earlier, key=lambda hint: abs(hint - near))[:SCANNED_MAX]
         hints = [hint for hint in hints if hint not in skipped]
         hints.sort(key=lambda hint: abs(hint - (number or 0)))
         if logs_are_hints(access):
-            del hints[HINTS_MAX:]
+            del hints[SCANNED_MAX if is_in_group(access) else HINTS_MAX :]
         job = await _first_of(access, hints, requester, session_key)
         if job is None and not is_complete:
             job = await _scan(access, requester, session_key, first, number or 0, skipped)
@@ -83,15 +92,18 @@ async def _opened_by(
     topics = ([OPENED_TOPIC], None, [address_topic(requester)])
     numbers: set[int] = set()
     is_complete = not logs_are_hints(access)
+    has_skipped = False
     while first <= last:
         end = min(first + LOG_BLOCKS - 1, last)
         try:
             events = map(decode_event, await access.logs([JOB_MARKET], topics, first, end))
         except ChainAccessError as error:
-            if not is_complete:
-                break
-            if error.oldest_block is None:
+            if error.oldest_block is None and is_complete:
                 raise
+            # A node may name its oldest block only once, or it could prolong the search without end.
+            if error.oldest_block is None or has_skipped:
+                break
+            has_skipped = True
             is_complete = False
             first = error.oldest_block
         else:

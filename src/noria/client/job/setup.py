@@ -122,12 +122,14 @@ class Connected:
             with suppress(WalletError, ChainAccessError):
                 await fund(self, wallet, budget)
 
-        sender: Sender = TransactionSender(self.access, wallet.key)
-        if isinstance(self.access, TrailingAccess):
-            from noria.client.providers.light.sender import LightSender
+        def new_sender() -> Sender:
+            if isinstance(self.access, TrailingAccess):
+                from noria.client.providers.light.sender import LightSender
 
-            sender = LightSender(self.access, wallet.key)
-        return JobContract(self.access, sender, self._until_draw_is_safe, fund_again)
+                return LightSender(self.access, wallet.key)
+            return TransactionSender(self.access, wallet.key)
+
+        return JobContract(self.access, new_sender(), self._until_draw_is_safe, fund_again, new_sender)
 
     async def _until_draw_is_safe(self) -> None:
         """Refuse a job that would miss its draw. Before the fork ``wages``, wait out the end of an epoch."""

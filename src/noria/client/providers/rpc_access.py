@@ -81,6 +81,8 @@ class ChainFacts:
         Ids of the pinned programs by name.
     input_limit
         See `weight_bytes`; None if the node is too old to report it.
+    is_group
+        Whether the chain is a group's; False if the node is too old to report it.
     """
 
     chain_id: int
@@ -88,6 +90,7 @@ class ChainFacts:
     parameters: dict[str, int]
     programs: dict[str, Hash32]
     input_limit: int | None = None
+    is_group: bool = False
 
     @property
     def weight_bytes(self) -> int:
@@ -164,6 +167,7 @@ class _ParametersJson(msgspec.Struct):
     parameters: dict[str, int]
     programs: dict[str, str] = {}
     inputLimit: int | None = None
+    isGroup: bool = False
 
 
 class RpcAccess:
@@ -298,6 +302,11 @@ class RpcAccess:
                 )
         head = self._head
         return head if head is not None and head.number > after else await self.head()
+
+    @property
+    def is_group(self) -> bool:
+        """Whether the chain is a group's."""
+        return self.facts.is_group
 
     async def finalised_number(self) -> int:
         """Return the number of the last final block."""
@@ -514,6 +523,7 @@ def _facts(found: _ParametersJson) -> ChainFacts:
         genesis_root=Hash32(decode_bytes(found.genesisRoot, HASH_BYTES)),
         parameters=found.parameters,
         input_limit=found.inputLimit,
+        is_group=found.isGroup,
         programs={
             name: Hash32(decode_bytes(program, HASH_BYTES))
             for name, program in itertools.islice(found.programs.items(), NAMES_MAX)

@@ -195,7 +195,7 @@ class AssignmentTable:
         with suppress(BlobStoreError):
             await uploads.resume_inputs(record.id, weighted)
         batches = await self._journal.batches(record.id)
-        settler = Settler(assignment, self._context, batches, lambda: self._on_refresh(assignment))
+        settler: Settler = Settler(assignment, self._context, batches, lambda: self._on_refresh(settler))
         active = ActiveAssignment(assignment, settler)
         self._active[record.id] = self._by_job[record.job, record.k] = active
         self.scheduler.add(assignment)
@@ -374,10 +374,11 @@ class AssignmentTable:
         await asyncio.to_thread(self._release_blobs, assignment)
         self._remove(active)
 
-    def _on_refresh(self, assignment: Assignment) -> None:
+    def _on_refresh(self, settler: Settler) -> None:
         """React to fresh chain state: continue the job, or stop its units if it is over."""
+        assignment = settler.assignment
         assignment.inputs.on_committed(assignment.on_chain.next_index)
-        if assignment.closing or not assignment.is_canonical:
+        if assignment.closing or not (assignment.is_canonical or settler.is_expected_back):
             reason = "closing"
             message = "the job is over"
             if not assignment.closing:

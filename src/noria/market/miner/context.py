@@ -67,6 +67,8 @@ class MinerContext:
         Most cores that the jobs of one account use at once; None for no limit.
     is_halted
         Says whether the node has stopped at an upgrade that it lacks, and so sees no new jobs.
+    is_group
+        Whether the chain is a group's, where finality can stand still for weeks.
     runtimes
         The runtimes that a unit may name in place of its job's program.
     """
@@ -94,6 +96,7 @@ class MinerContext:
     batch_cores: int = 0
     cores_per_member: int | None = None
     is_halted: Callable[[], bool] = lambda: False
+    is_group: bool = False
     runtimes: RuntimeOffers = field(default_factory=lambda: RuntimeOffers({}))
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:

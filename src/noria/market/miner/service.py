@@ -110,6 +110,7 @@ class MinerService:
             if head.number > number:
                 await self._record_assigned(number + 1, head.number)
             number = head.number
+            last_pruned = min(last_pruned, number)  # A reorganisation can lower the head.
             self._handler.ask_price = await self._context.chain.ask_price()
             for active in self._assignments:
                 active.wake.set()

@@ -163,6 +163,8 @@ class JobContract:
         Awaited before opening a job whose miners the contract draws; see `slots_to_wait`.
     fund
         Tries to fill the account for a payment of this amount.
+    new_sender
+        Makes the sender that takes over after `forget_transactions`.
     """
 
     def __init__(
@@ -171,11 +173,13 @@ class JobContract:
         sender: Sender,
         until_draw_is_safe: Callable[[], Awaitable[None]] | None = None,
         fund: Callable[[Wei], Awaitable[None]] | None = None,
+        new_sender: Callable[[], Sender] | None = None,
     ) -> None:
         self.access = access
         self._sender = sender
         self._until_draw_is_safe = until_draw_is_safe
         self._fund = fund
+        self._new_sender = new_sender
 
     @property
     def requester(self) -> Address:
@@ -202,6 +206,11 @@ class JobContract:
     async def nonce(self) -> int:
         """Return the nonce of the requester's next transaction."""
         return await self.access.nonce(self.requester)
+
+    def forget_transactions(self) -> None:
+        """Stop repeating the earlier transactions. Those of a lost branch name a job by its old number."""
+        if self._new_sender is not None:
+            self._sender = self._new_sender()
 
     async def open(self, plan: JobPlan, session_key: Address) -> OpenedJob:
         """Open a job and wait until a block includes it.

@@ -172,6 +172,7 @@ async def start_market(
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
         pause=pause,
+        is_group=node.spec.is_group,
         cluster=None if node.fleet is None else node.fleet.pool,
         batch_cores=0 if node.fleet is None else node.fleet.batch_cores,
         agent_check=None if node.fleet is None else node.fleet.check,

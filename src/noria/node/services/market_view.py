@@ -36,6 +36,7 @@ def parameters(node: FullNode) -> dict[str, Any]:
         "chainId": node.spec.chain_id,
         "genesisRoot": format_data(node.chain.rules.genesis_root),
         "name": node.spec.name,
+        "isGroup": node.spec.is_group,
         "parameters": asdict(node.spec.parameters) | {"input_bytes_max": scheduled.input_bytes_max},
         "inputLimit": job_weight_rules(node.execution, node.execution.head.number).input_bytes_max,
         "programs": {name: format_data(program) for name, program in program_names(node.spec).items()},

@@ -240,6 +240,11 @@ class LightAccess:
         await self._tracker.wait_above(after, timeout_seconds)
         return await self.head()
 
+    @property
+    def is_group(self) -> bool:
+        """Whether the chain is a group's."""
+        return self.facts.is_group
+
     async def finalised_number(self) -> int:
         """Return the number of the last block that is proven final."""
         return (await self._tracker.current()).base.height
@@ -368,4 +373,5 @@ def _facts(network: NetworkFolder, now_seconds: int) -> ChainFacts:
             names.get(program, f"0x{program.hex()[:16]}"): Hash32(program) for program in spec.programs
         },
         input_limit=current.input_bytes_max,
+        is_group=spec.is_group,
     )

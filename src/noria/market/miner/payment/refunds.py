@@ -81,6 +81,7 @@ class RefundDuty:
         self._clock = clock
         self._watched: dict[int, _WatchedJob] = {}
         self._count = 0
+        self._height = 0
         self._given_wei = 0
         self._given_since = clock()
 
@@ -98,16 +99,23 @@ class RefundDuty:
         head = await self._access.head()
         if head.timestamp < self._clock() - CURRENT_SECONDS:
             return
+        if head.number < self._height:
+            # The planned visits belong to a lost branch, and may lie days ahead.
+            self._watched = {number: _WatchedJob(head.number) for number in self._watched}
+        self._height = head.number
         count = await read_job_count(self._access)
         for number in range(max(self._count, count - WATCHED_MAX) + 1, count + 1):
             self._watched[number] = _WatchedJob(head.number)
         self._count = count
         while len(self._watched) > WATCHED_MAX:
             del self._watched[next(iter(self._watched))]
+        # Ended jobs come last, because they pile up while finality stands still.
         due = sorted(
-            (each.visit, -number) for number, each in self._watched.items() if each.visit <= head.number
+            (each.state is JobState.ENDED, each.visit, -number)
+            for number, each in self._watched.items()
+            if each.visit <= head.number
         )
-        await asyncio.gather(*(self._visit(-number, head) for _, number in due[:VISITS_MAX]))
+        await asyncio.gather(*(self._visit(-number, head) for *_, number in due[:VISITS_MAX]))
 
     async def _visit(self, number: int, head: Head) -> None:
         watch = self._watched[number]

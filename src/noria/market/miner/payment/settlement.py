@@ -18,6 +18,7 @@ import structlog
 
 from noria.bindings.access import CallReverted, Head, TransactionResult
 from noria.bindings.finality import FinalityWatch
+from noria.bindings.lost_branches import REPLAY_SECONDS
 from noria.bindings.market.calls import LIST_MAX
 from noria.bindings.market.values import FUEL_MAX, Job, JobState, SettledBatch
 from noria.market.messages import Approval, BatchOffer
@@ -47,6 +48,15 @@ OFFERS_MAX: Final = 64
 CREDIT_RETRIES_MAX: Final = 3
 CREDIT_PAUSE_BLOCKS: Final = 32
 """Number of retries, and backoff step in blocks, if crediting yields nothing or costs too much."""
+GROUP_END_SECONDS: Final = 600
+"""A group's miner waits this long for the finality of a job's end, which normally takes a minute.
+
+In a stall, ended jobs would otherwise fill its table of assignments and its disk.
+"""
+GROUP_RUN_SECONDS: Final = 3 * REPLAY_SECONDS
+"""A lost branch's running calls go on this long, which lets the client open their job again."""
+GROUP_RETURN_SECONDS: Final = 24 * 3600
+"""A group's miner keeps a lost branch's receipts this long, because the client may open the job again."""
 BELOW_GAS: Final = "the receipts were worth less than their gas"
 TOO_LATE: Final = "the job's last block for commits passed without this miner's"
 REORGANISED: Final = "a reorganisation undid the job's opening or its draw"
@@ -105,7 +115,11 @@ class Settler:
         """Batches with deferred credit: the block of the next attempt, and the number of attempts."""
         self._ending: FinalityWatch | None = None
         """The blocks in which the job was seen to take no more batches; None while it takes them."""
-        self._gone_block: int | None = None
+        self._ended_at = 0
+        self._gone: Head | None = None
+        """The first head that lacked the assignment; None while the chain has it."""
+        self._gone_seconds = 0.0
+        self._is_group = context.is_group
         self._why_uncommitted = TOO_LATE
 
     @property
@@ -119,6 +133,13 @@ class Settler:
         assignment = self.assignment
         is_open = assignment.is_canonical and self._ending is None
         return is_open and assignment.record.earned > assignment.on_chain.committed
+
+    @property
+    def is_expected_back(self) -> bool:
+        """Whether a group's chain has only just lost the assignment."""
+        if not self._is_group or self._gone is None:
+            return False
+        return self._clock() < self._gone_seconds + GROUP_RUN_SECONDS
 
     # ------------------------------------------------------------ approvals
 
@@ -164,10 +185,10 @@ class Settler:
         job = await self._chain.job(record.job)
         on_chain = None if job is None else await self._chain.assignment(record.job, record.k)
         if job is None or on_chain is None or agreement_hash(job, on_chain) != record.agreement_hash:
-            await self._handle_missing(head.number)
+            await self._handle_missing(head)
             return False
         assignment.is_canonical = True
-        self._gone_block = None
+        self._gone = None
         assignment.job = job
         assignment.on_chain = on_chain
         if job.state is not JobState.ASSIGNED or (job.deadline and head.timestamp >= job.deadline):
@@ -183,19 +204,26 @@ class Settler:
         await self._end_if_over(job, head)
         return not self.finished
 
-    async def _handle_missing(self, head: int) -> None:
+    async def _handle_missing(self, head: Head) -> None:
         """Handle an assignment that a reorganisation removed. It may return until its removal is final.
 
-        Numbers suffice here: no block removes an assignment, so the head's final ancestors lack it too.
+        Numbers suffice here: no block removes an assignment, so the head's final ancestors lack it too. In a
+        group, time decides, because the winning branch may be days lower and finality may stand still.
         """
         self.assignment.is_canonical = False
-        if self._gone_block is None:
-            self._gone_block = head
+        if self._gone is None:
+            self._gone = head
+            self._gone_seconds = self._clock()
             _log.warning("place_taken_back", job=self.assignment.record.job, k=self.assignment.record.k)
             return
-        # A node that is catching up may have finalised further blocks since the reading.
-        final = min(head, await self._access.finalised_number())
-        if final >= max(self._gone_block, self.assignment.record.seen):
+        record = self.assignment.record
+        if self._is_group:
+            is_gone = head.timestamp >= max(self._gone.timestamp, record.opened) + GROUP_RETURN_SECONDS
+        else:
+            # A node that is catching up may have finalised further blocks since the reading.
+            final = min(head.number, await self._access.finalised_number())
+            is_gone = final >= max(self._gone.number, record.seen)
+        if is_gone:
             await self._finish("gone")
 
     async def _end_if_over(self, job: Job, head: Head) -> None:
@@ -205,12 +233,19 @@ class Settler:
         if not over:
             self._ending = None
             return
-        self._ending = self._ending or FinalityWatch(self._access)
+        if self._ending is None:
+            self._ending = FinalityWatch(self._access)
+            self._ended_at = head.timestamp
         committed = [b for b in self._batches if b.end <= self.assignment.on_chain.next_index]
         # The records stay until the end is final and each committed batch is retired, because a
         # reorganisation could make them necessary again.
-        if await self._ending.is_final(head) and not committed:
+        if (self._is_long_over(head) or await self._ending.is_final(head)) and not committed:
             await self._finish("ended")
+
+    def _is_long_over(self, head: Head) -> bool:
+        """Return whether a group's miner has waited long enough for the finality of the job's end."""
+        is_over = self._is_group and self._ending is not None
+        return is_over and head.timestamp >= self._ended_at + GROUP_END_SECONDS
 
     async def _finish(self, state: str) -> None:
         assignment = self.assignment
@@ -254,7 +289,7 @@ class Settler:
             ready_fuel += blocked_fuel
             offered_fuel += blocked_fuel if offered and offered.count == ready else 0
         head = (await self._access.head()).number
-        if self._offered_block is None:
+        if self._offered_block is None or self._offered_block > head:
             self._offered_block = head
         # A batch of free native receipts is never committed, so paid ones join it at once.
         is_outgrown = offered is not None and not offered.fixed and not offered_fuel and ready_fuel > 0
@@ -409,7 +444,15 @@ class Settler:
         paid = record.paid
         credited = record.credited
         retired = False
+        is_long_over = self._is_long_over(before)
+        final = await self._access.finalised_number() if self._done else 0
         for batch in [b for b in self._batches if b.end <= assignment.on_chain.next_index]:
+            # A commit has paid for itself. In a stall, thousands would be read again after each block.
+            watch = self._done.get(batch.root)
+            if assignment.has_wages and watch and final < watch.number <= head and not is_long_over:
+                paid += batch.fuel * assignment.price
+                credited += self._credits.get(batch.root, (None, 0))[1]
+                continue
             found = await self._chain.batch(batch.root)
             if found is None:
                 continue
@@ -422,7 +465,7 @@ class Settler:
                     self._done.pop(batch.root, None)
                     if is_due and head >= self._not_before.get(batch.root, (0, 0))[0]:
                         credit.append(batch.root)
-                elif await self._done.setdefault(batch.root, FinalityWatch(self._access)).is_final(before):
+                elif is_long_over or await self._is_finally_settled(batch, before):
                     await self._retire(batch, earned)
                     retired = True
                 continue
@@ -450,6 +493,9 @@ class Settler:
             return True
         # If the job has ended, the next pass may finish the assignment.
         return retired and self._ending is not None
+
+    async def _is_finally_settled(self, batch: BatchRecord, before: Head) -> bool:
+        return await self._done.setdefault(batch.root, FinalityWatch(self._access)).is_final(before)
 
     async def _is_worth_paying(self, roots: Sequence[Hash32]) -> bool:
         """Return whether the income from these batches covers the gas to claim it."""

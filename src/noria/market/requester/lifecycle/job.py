@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, Final, Generic
 
 from noria.bindings.access import ChainAccessError, InsufficientFunds, TrailingAccess
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.calls import MINERS_MAX
 from noria.bindings.market.values import Job, JobState
 from noria.market.requester.assignment.channel import MinerChannel
@@ -41,6 +42,7 @@ from noria.market.requester.lifecycle.workload import A, JobWorkload
 from noria.market.requester.status import JobView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks, race
+from noria.primitives.types import Wei
 
 HEAD_SECONDS: Final = 5.0
 """The job reads the chain after each block, and after this time without one."""
@@ -58,6 +60,8 @@ REOPENINGS_MAX: Final = 2 * MINERS_MAX
 A drawn miner can make it revert twice: once without a visible change of its terms, and once more with a
 change, for which it is removed.
 """
+LOST_OPENINGS_MAX: Final = 3
+"""Most repetitions of an opening that a group has lost. A node that hides jobs can lock no more budgets."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -139,8 +143,10 @@ class JobLifecycle(Generic[A]):
         self._rest = JobRest(self.roster.current, lambda: is_idle() and self.is_at_rest)
         self._opening_may_come = False
         self._reverted_since: int | None = None
+        self._lost_openings = 0
         self._balance: int | None = None
         self._pending_top_ups = 0
+        self._granted_wei: int = config.plan.budget
         self._raise_at = 0.0
         self._raise_problem = ""
         self._began_at = clock()
@@ -395,8 +401,11 @@ class JobLifecycle(Generic[A]):
         self._tracker.on_head(number)
         job = await self._tracker.find()
         if job is None:
-            await self._tracker.check_funding()
             self.problem = self._tracker.reverted
+            if not is_in_group(access := self.chain.access):
+                await self._tracker.check_funding()
+            elif await self._tracker.is_lost(access):
+                await self._open_again()
         elif job.state is JobState.OPEN:
             await self._draw.advance(job, number)
             self.problem = self._draw.problem
@@ -413,6 +422,22 @@ class JobLifecycle(Generic[A]):
             raise JobClosed(
                 f"job {job.number} is over: its deadline has passed, or another process closed it"
             )
+
+    async def _open_again(self) -> None:
+        """Replace an opening that a group's lost branch has taken with it, together with all its payments."""
+        if self._lost_openings == LOST_OPENINGS_MAX:
+            raise JobNotOpened(
+                f"the chain keeps losing job {self.number}: see `noria status`, and run it again"
+            )
+        head = await self.chain.head()
+        self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
+        self._lost_openings += 1
+        # If the first opening still returns, the job's end closes it too.
+        self._reverted_since = min(head.number, self._reverted_since or head.number)
+        LOGGER.warning("job %s was on a branch that the group has lost, so it opens again", self.number)
+        self.chain.forget_transactions()
+        plan = replace(self.config.plan, budget=Wei(self.budget.total))
+        self._tracker.on_reopened(await self.chain.open(plan, self.config.session_key.address))
 
     async def _read_assignments(self, job: Job) -> None:
         """Adopt the chain's assignments, caps and budget.
@@ -440,9 +465,13 @@ class JobLifecycle(Generic[A]):
                 channel.set_cap(row.cap)
         if self._inherited_wei:
             # The contract's total also holds other programs' money, so it never sets this one's budget.
-            if sum(row.cap for row in rows) > self.budget.limit and not self.ended.is_set():
-                raise JobClosed(f"the caps of job {job.number} now exceed this budget: run the calls again")
-        elif not self._pending_top_ups and self.budget.total == former_total:
+            total = self.budget.limit
+        elif self._adopted is None and is_in_group(self.chain.access):
+            # A replayed top-up of the wallet's other job may have reached this one, under its new number.
+            total = min(total, self._granted_wei)
+        if sum(row.cap for row in rows) > total and not self.ended.is_set():
+            raise JobClosed(f"the caps of job {job.number} now exceed this budget: run the calls again")
+        if not (self._inherited_wei or self._pending_top_ups) and self.budget.total == former_total:
             self._set_total(total)
         if not self.ended.is_set():
             for assignment in added:
@@ -467,6 +496,7 @@ class JobLifecycle(Generic[A]):
         if await self._tracker.find() is None:
             raise JobNotOpened(self._tracker.reverted)
         self._pending_top_ups += 1
+        self._granted_wei += amount
         try:
             await self.chain.top_up(self.number, amount)
         finally:
@@ -513,6 +543,8 @@ class JobLifecycle(Generic[A]):
     ) -> None:
         cap = channel.budget.cap + amount
         try:
+            if self._tracker.is_missing:
+                raise ChainAccessError(self._tracker.reverted)
             await self.refill()
             await self.chain.raise_cap(channel.claimant.job, channel.claimant.index, amount)
             channel.set_cap(cap)

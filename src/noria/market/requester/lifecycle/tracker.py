@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccessError
+from noria.bindings.lost_branches import REPLAY_SECONDS, GroupAccess, has_replayed
 from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import Job, JobState
 from noria.bindings.sending import TransactionReverted
@@ -17,6 +18,7 @@ from noria.market.requester.job_contract import JobContract, OpenedJob
 from noria.market.requester.lifecycle.roster import AssignmentRoster
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
+from noria.primitives.concurrency.background import loop_time
 
 NODE_RETRY_SECONDS: Final = 1.0
 """Delay before retrying a failed request to the node."""
@@ -38,6 +40,7 @@ class JobTracker:
         self._highest_head = 0
         self._is_adopted = False
         self._seen_block = 0
+        self._missed_at: float | None = None
 
     @property
     def number(self) -> int:
@@ -65,13 +68,35 @@ class JobTracker:
         assert self.opened is not None
         job = await self._chain.find(self.opened, self._config.session_key.address)
         if job is None:
+            if self._missed_at is None:
+                self._missed_at = loop_time()
             return None
+        self._missed_at = None
         if job.number != self.number:
             LOGGER.warning("job %s is job %s after a reorganisation", self.number, job.number)
             self._roster.supersede(self._roster.current)
         self.opened = OpenedJob(job.number, job.opened_block)
         self._seen_block = self.head
         return job
+
+    @property
+    def is_missing(self) -> bool:
+        """Whether the latest `find` has missed the job, whose number may then be another's."""
+        return self._missed_at is not None
+
+    async def is_lost(self, access: GroupAccess) -> bool:
+        """Return whether the nodes have had their time to replay the missing opening, and have dropped it."""
+        if self._missed_at is None or loop_time() < self._missed_at + REPLAY_SECONDS:
+            return False
+        # The search comes last, because a block may have just included the opening.
+        return await has_replayed(access, self._chain.requester) and await self.find() is None
+
+    def on_reopened(self, opened: OpenedJob) -> None:
+        """Track the job that replaces a lost one."""
+        if opened.number != self.number:
+            self._roster.supersede(self._roster.current)
+        self.opened = opened
+        self._missed_at = None
 
     async def check_funding(self) -> None:
         """Raise `JobNotOpened` if the reverted opening is unlikely to return."""

@@ -22,9 +22,9 @@ class CapFinality:
         if self._terms != (number, caps):
             self._terms = number, caps
             self._sighting = FinalityWatch(chain.access)
-        if await chain.access.finalised_number() < self._sighting.number:
-            return False
         before = await chain.head()
+        if await chain.access.finalised_number() < self._sighting.number <= before.number:
+            return False
         job = await chain.job(number)
         # After a reorganisation, another job may have this number.
         if job is None or not job.is_of(chain.requester, self._session_key):

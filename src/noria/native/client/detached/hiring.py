@@ -12,6 +12,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from noria.bindings.access import CallReverted
+from noria.bindings.lost_branches import REPLAY_SECONDS, has_replayed, is_in_group
 from noria.bindings.market.job_on_chain import JobOnChain, read_same_job
 from noria.bindings.market.values import ChainAssignment, Job, JobState
 from noria.bindings.sending import TransactionReverted
@@ -85,7 +86,19 @@ class DetachedOpener:
         # job is really gone.
         final = await chain.access.finalised_number()
         job = await self._job_of(record)
-        if job is None and final < parked.block:
+        is_gone = final >= parked.block
+        if job is None and parked.number and is_in_group(access := chain.access):
+            # A group's chain may need days to reach the height of a branch that it has lost.
+            self.context.notices.miners(
+                f"job {parked.number} was on a branch that the group has lost: unless it returns within "
+                f"{REPLAY_SECONDS:g} s, a new job continues its calls"
+            )
+            await asyncio.sleep(REPLAY_SECONDS)
+            is_gone = await has_replayed(access, chain.requester)
+            job = await self._job_of(record)
+            if job is None and is_gone:
+                chain.forget_transactions()
+        if job is None and not is_gone:
             raise JobError(f"the node does not have job {parked.number} yet: try again when it has caught up")
         if job is not None and job.state is JobState.ASSIGNED:
             if (await chain.head()).timestamp < job.deadline:

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.detached_view import DetachedView
@@ -41,6 +42,12 @@ BLOCKED_SECONDS: Final = 15.0
 PRESUMED_SECONDS: Final = 30.0
 """How long dealing waits for the prices of a miner's kept calls. One miner must not halt the others."""
 CHAIN_SECONDS: Final = 0.5
+GROUP_FINALITY_SECONDS: Final = 180.0
+"""A group's blocks are final after about a minute. Finality that takes this long may stand still for days."""
+NOT_FINAL: Final = (
+    "the job's payments do not become final, so leaving no longer waits for that. If the group loses this "
+    "branch, the unfinished calls may wait until you run the script again"
+)
 
 
 class DetachedJob:
@@ -103,6 +110,7 @@ class DetachedJob:
         self._failed = 0
         self._lacks_money = False
         self._is_spent = False
+        self._awaits_finality = True
         self.watchdog = DetachedWatchdog(self.lifecycle, context, record.seconds)
         for order in self._book.orders():
             order.unit.is_over = order.is_withdrawn
@@ -378,9 +386,13 @@ class DetachedJob:
         """Note which caps are final, and end at the deadline."""
         chain = self._context.chain
         finality = CapFinality(chain, self.lifecycle.config.session_key.address)
+        caps = self._caps
+        changed_at = self._clock()
         while True:
             await asyncio.sleep(CHAIN_SECONDS)
-            caps = self._caps
+            if caps != self._caps:
+                caps = self._caps
+                changed_at = self._clock()
             with suppress(ChainAccessError):
                 head = await chain.head()
                 if caps and head.timestamp >= self.record.parked.plan.deadline:
@@ -390,6 +402,13 @@ class DetachedJob:
                 if is_awaited and await finality.is_final(self.lifecycle.number, caps):
                     self.record = replace(self.record, final_caps=caps)
                     self._book.save_job(self.record)
+                elif is_awaited and self._clock() > changed_at + GROUP_FINALITY_SECONDS:
+                    self._on_stalled_finality()
+
+    def _on_stalled_finality(self) -> None:
+        if self._awaits_finality and is_in_group(self._context.chain.access):
+            self._awaits_finality = False
+            self._context.notices.miners(NOT_FINAL)
 
     @property
     def _caps(self) -> tuple[int, ...]:
@@ -438,7 +457,8 @@ class DetachedJob:
             return f"{unplaced:,} calls wait for room at the miners"
         if self._waiting or not all(each.is_prepaid for each in self._assignments):
             return self.lifecycle.problem or "calls, files and vouchers are on their way to the miners"
-        if self._units and not self._is_final:
+        may_skip_finality = not (self._awaits_finality or self.lifecycle.problem)
+        if self._units and not (self._is_final or may_skip_finality):
             return "the job's payments are not final yet"
         return ""
 
