@@ -25,6 +25,8 @@ CHUNKS_MAX: Final = 64
 """Most chunks in one message."""
 CHUNKS_BYTES_MAX: Final = MANIFEST_BYTES_MAX
 """Most bytes of chunks in one message."""
+RESCUED_MAX: Final = 16
+"""Most rescued states in one answer. A lost branch leaves one or two on a host."""
 FIRST_BATCH_BYTES: Final = 256 << 10
 """Bytes of chunks in a message while the line's speed is unknown. They take two seconds at 1 Mbit/s."""
 
@@ -159,7 +161,33 @@ class Replicate(_AppMessage, frozen=True):
     data: bytes
 
 
-Body: TypeAlias = Visit | Report | GetChunks | Chunks | Offer | Install | GetLogs | GetStatus | Replicate
+class GetRescued(_AppMessage, frozen=True):
+    """Any account: its own data from lost branches. The answer is `Rescued`, or with `ids` it is `Chunks`.
+
+    Hosts of release 0.6.0 refuse it.
+    """
+
+    ids: _Ids = ()
+
+
+class RescuedState(msgspec.Struct, frozen=True):
+    """The encoded signed update and the state that a lease had at a Unix time."""
+
+    lease: _Hash
+    update: _Small
+    state: _Id
+    time: Annotated[int, Meta(ge=0, le=1 << 33)]
+
+
+class Rescued(_AppMessage, frozen=True):
+    """The states that a host has rescued last, oldest first."""
+
+    states: Annotated[tuple[RescuedState, ...], Meta(max_length=RESCUED_MAX)]
+
+
+Body: TypeAlias = (
+    Visit | Report | GetChunks | Chunks | Offer | Install | GetLogs | GetStatus | Replicate | GetRescued
+)
 
 
 class Call(_AppMessage, frozen=True):

@@ -66,6 +66,7 @@ class Deploy(Command):
     visitors: str | None = None
     is_broken: bool = False
     connects: bool = True
+    at_once: bool = False
 
     @property
     def usual_exit_code(self) -> int:
@@ -88,7 +89,9 @@ class Deploy(Command):
             if stage.is_native
             else NativeServiceOptions()
         )
-        said = await _install(stage, deploy.deploy, target=[program], service=service, offer=_offer(stage))
+        said = await _install(
+            stage, deploy.deploy, target=[program], service=service, offer=_offer(stage), at_once=self.at_once
+        )
         if said.exit_code == 0:
             is_as_asked = not self.is_broken and self.visitors in (
                 None,
@@ -257,7 +260,7 @@ def _check_ending(stage: Stage, old, said: Said) -> None:
         stage.may_be_down = True
     if any(LAST_MOMENTS in line for line in said.lines):
         stage.unstopped_leases.add(old.lease)
-    if old.state == State.OPEN and stage.history.saved(old.lease):
+    if old and old.state == State.OPEN and stage.history.saved(old.lease):
         stage.ending = old.lease, said
     elif stage.ending:
         stage.ending[1].lines[:0] = [line for line in said.warnings if INTERRUPTED_CLOSE in line]

@@ -39,13 +39,18 @@ async def play(world: World, steps: list) -> None:
 
 async def begin(world: World, *, is_native: bool = True) -> Stage:
     """Start the group and the visitors, and deploy the first version."""
+    stage = await prepare(world, is_native=is_native)
+    await stage.play(Deploy())
+    return stage
+
+
+async def prepare(world: World, *, is_native: bool) -> Stage:
     group = await Group.create(world)
     history = History(group)
     visitors = Visitors(group, history)
     accounts = Accounts(group, await world.chain.direct.access.balance(OWNER.address))
     stage = Stage(world, group, Laptop(group), history, visitors, accounts, is_native)
     group.process.serve(visitors.visit_servers() if is_native else visitors.visit_sandbox())
-    await stage.play(Deploy())
     return stage
 
 

@@ -6,7 +6,7 @@ is an unchanged server. One set of commands serves both kinds. The work is done 
 from ``--native``, ``restore`` from the backup, and the other commands from the hosts.
 
 - `deploy` installs a version, also for ``rollback`` and ``restore``, and has ``restart``.
-- `escrow` has ``top-up``, ``backup`` and ``close``. The *escrow* is the money that pays the hosts.
+- `escrow` has ``top-up``, ``backup``, ``rescue`` and ``close``. The *escrow* is the money for the hosts.
 - `status` has the commands that look at an application, and `exec` runs a command on its state.
 - `open` shows an application through a gateway on this machine. `run` serves one here, without hosts.
 - `options`, `descriptions` and `settings` hold options and texts, and `native` those of services.
@@ -43,6 +43,7 @@ COMMANDS: Final[dict[str, Lazy]] = {
     "restore": Lazy(
         "app.deploy:restore", "Replace the code and the state with a backup, on newly drawn hosts."
     ),
+    "rescue": Lazy("app.escrow:rescue", "Save the data that hosts keep from a group's lost branch."),
     "top-up": Lazy("app.escrow:top_up", "Add money to an application's escrow."),
     "close": Lazy("app.escrow:close", "End an application, and take back the rest of its escrow."),
 }

@@ -1,4 +1,4 @@
-"""``noria app top-up``, ``backup`` and ``close``: the commands that keep an application's money and data."""
+"""``noria app top-up``, ``backup``, ``rescue`` and ``close``: they keep an application's money and data."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from noria.cli.shared.confirmation import YesOption
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, amount_option, connected
 from noria.cli.shared.output import CliOutput, note
+from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.services.client.hosted_service import (
     HostedService,
     by_kind,
@@ -84,6 +85,22 @@ async def backup(
     size = saved.state.size
     text = f"{file} holds {name} as of {format_time(time)}, with {size:,} bytes of state"
     return CliOutput(text, {"file": str(file), "time": time, "state_bytes": size})
+
+
+@command(app, examples=["noria app rescue notes"])
+async def rescue(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
+    """Save the data that hosts keep from a group's lost branch.
+
+    It writes a backup of each state into the current folder. `noria app restore` installs one.
+    """
+    key = await keys.key()
+    async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        files = await RescueClient(hosted.links, key, name).save(hosted.save_here, note)
+    text = (
+        f"`noria app restore {name} {files[-1]}` installs the newest data. If the chain has lost the "
+        "opening too, repeat your --budget, --use and --hosts"
+    )
+    return CliOutput(text, {"files": list(map(str, files))})
 
 
 @command(app, examples=["noria app close notes"])

@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 import typer
 
+from noria.bindings.lost_branches import is_in_group
 from noria.cli.app.descriptions import dates, money_fields, paid_for, show_bytes
 from noria.cli.app.native import NO_SPARE, service_fields, service_rows, set_aside_rows
 from noria.cli.app.options import NameArgument
@@ -25,8 +26,9 @@ from noria.cli.shared.render import TextTableColumn
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import WalletError
 from noria.hosting.client.gateways import address_of
-from noria.hosting.client.lease import find_app
+from noria.hosting.client.lease import UnknownApp, find_app
 from noria.hosting.client.owner import Owner
+from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.client.visiting import (
     AppStatus,
     apps_of,
@@ -64,7 +66,11 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
     The owner also sees its settings. For a native service, members see its server and the age of its copy.
     """
     async with connected(node) as access, open_links(access, service_protocol(access.genesis_root)) as links:
-        record = await find_app(access, name)
+        try:
+            record = await find_app(access, name)
+        except UnknownApp:
+            await _warn_of_rescue(links, name, keys)
+            raise
         url = await address_of(access, name)
         fields = {
             **money_fields(record),
@@ -76,6 +82,8 @@ async def status(*, name: NameArgument, node: NodeOption = None, keys: KeyOption
             return await _closed_output(links, record, keys, fields)
         found = await read_status(links, record)
         rows, private = await _ask_with_key(links, record, found, keys)
+        if found.version is None or found.working < 2:
+            await _warn_of_rescue(links, name, keys)
     _warn_of_hosts(name, found)
     fields |= {
         **money_fields(record, found.is_native),
@@ -179,6 +187,12 @@ async def get(
                 show_piece(await fetch_piece())
     if code >= 400:
         raise OperationError(f"{name} has answered with the status {code}")
+
+
+async def _warn_of_rescue(links: Links, name: str, keys: KeyOptions) -> None:
+    if is_in_group(links.access):
+        with suppress(Error):  # Visitors have no key.
+            await RescueClient(links, await keys.key(), name).warn(note)
 
 
 def _warn_of_hosts(name: str, found: AppStatus) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import block_seconds
 from noria.client.providers.rpc_access import RpcAccess
 from noria.hosting.client.backup_files import new_backup_path, save_backup
@@ -24,6 +25,7 @@ from noria.hosting.client.lease import Lease
 from noria.hosting.client.local import try_start
 from noria.hosting.client.owner import PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed, Owner, StartFailed
 from noria.hosting.client.packing import Packed
+from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.client.visiting import open_links
@@ -143,6 +145,7 @@ class HostedApp:
         else:
             ended = await self.find_ended()
             kept = ended.options if ended else None
+        await self.warn_of_rescued_data(basis)
         owned = pack((kept or NOTHING_KEPT).without(terms.reset)).obeying(self._command_key())
         await try_start(owned, show_log)
         if not old:
@@ -223,6 +226,11 @@ class HostedApp:
                 "this version begins empty, and omitted options have their defaults: "
                 f"`noria app restore {self.name} FILE` brings a backup's data back"
             )
+
+    async def warn_of_rescued_data(self, basis: BaseVersion) -> None:
+        """Warn if a version would begin empty, although hosts have data from a lost branch."""
+        if basis.lease is None and is_in_group(self.access):
+            await RescueClient(self.links, self.key, self.name).warn(self.report)
 
     def keep_terms(self, terms: Terms, old: App, *, is_native: bool, draws: bool = False) -> None:
         """Warn of terms that an open application cannot take. A command that `draws` changes the miners."""

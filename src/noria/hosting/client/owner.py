@@ -6,7 +6,7 @@ import asyncio
 import re
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -27,7 +27,17 @@ from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
 from noria.hosting.state import removal
 from noria.hosting.stops import ServerStop, content_id, stop_in
-from noria.hosting.version import ADAPTER, FILES, OWNER, SETTINGS, InvalidVersion, Read, Settings, Update
+from noria.hosting.version import (
+    ADAPTER,
+    FILES,
+    OWNER,
+    SETTINGS,
+    VERSION_BYTES_MAX,
+    InvalidVersion,
+    Read,
+    Settings,
+    Update,
+)
 from noria.network.config import FLOOR_BYTES_PER_SECOND
 from noria.network.errors import TransportError
 from noria.network.pacing import RateCaption
@@ -140,17 +150,7 @@ class Owner:
 
     async def chunks_of(self, host: Address, ids: Sequence[BlobId]) -> dict[BlobId, bytes]:
         """Download chunks that only one miner has. It need not be seated any more."""
-        found: dict[BlobId, bytes] = {}
-        while len(found) < len(ids):
-            asked = tuple(ids[len(found) : len(found) + CHUNKS_MAX])
-            try:
-                answer = messages.decode(await self._call(host, messages.GetChunks(asked)), messages.Chunks)
-            except _FAULTS as error:
-                raise HostsFailed(f"the host gives no files: {str(error) or 'it does not answer'}") from error
-            if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
-                raise HostsFailed("the host has sent a wrong file")
-            found.update(zip(asked, answer.chunks, strict=False))
-        return found
+        return await download_chunks(lambda asked: self._call(host, messages.GetChunks(asked)), ids)
 
     async def install(
         self,
@@ -392,3 +392,33 @@ class Owner:
         with suppress(InvalidVersion):
             return update if (update := Update.decode(data)).is_from(self.app.lease, self.app.owner) else None
         return None
+
+
+async def download_chunks(
+    ask: Callable[[tuple[BlobId, ...]], Awaitable[bytes]], ids: Sequence[BlobId]
+) -> dict[BlobId, bytes]:
+    """Download chunks from one host, whose encoded `Chunks` come from `ask`, or raise `HostsFailed`."""
+    found: dict[BlobId, bytes] = {}
+    while len(found) < len(ids):
+        asked = tuple(ids[len(found) : len(found) + CHUNKS_MAX])
+        try:
+            answer = messages.decode(await ask(asked), messages.Chunks)
+        except _FAULTS as error:
+            raise HostsFailed(f"the host gives no files: {str(error) or 'it does not answer'}") from error
+        if not answer.chunks or tuple(map(blob_id, answer.chunks)) != asked[: len(answer.chunks)]:
+            raise HostsFailed("the host has sent a wrong file")
+        found.update(zip(asked, answer.chunks, strict=False))
+    return found
+
+
+async def download_folders(
+    download: Callable[[Sequence[BlobId]], Awaitable[dict[BlobId, bytes]]], *roots: BlobId
+) -> tuple[list[Folder], dict[BlobId, bytes]]:
+    """Download folders that no head vouches for, and their chunks. Raise `HostsFailed` or `InvalidFolder`."""
+    manifests = await download(list(dict.fromkeys(roots)))
+    folders = [Folder.parse(manifests[root], bytes_max=VERSION_BYTES_MAX) for root in roots]
+    sizes = [item for folder in folders for item in folder.chunks.items()]
+    chunks = await download(list(dict(sizes)))
+    if any(len(chunks[chunk]) != size for chunk, size in sizes):
+        raise HostsFailed("the host has sent a file of the wrong size")
+    return folders, chunks

@@ -101,19 +101,7 @@ class Content:
 
     async def give(self, ids: Iterable[BlobId], *, pins: bool) -> tuple[bytes, ...]:
         """Return the first chunks that fit into a message. If it `pins`, a manifest keeps its folder."""
-
-        def read() -> dict[BlobId, bytes]:
-            found = {}
-            room = CHUNKS_BYTES_MAX
-            with suppress(KeyError):
-                for chunk in ids:
-                    if (room := room - len(data := self._store.read(chunk))) < 0:
-                        break
-                    found[chunk] = data
-            return found
-
-        if not (found := await asyncio.to_thread(read)):
-            raise Refusal("this host lacks the chunk")
+        found = await asyncio.to_thread(first_chunks, self._store, ids)
         for chunk, data in found.items():
             if pins and data.startswith(MANIFEST_TAG):
                 self.pin(chunk)
@@ -211,6 +199,20 @@ class Content:
             return []
         await asyncio.to_thread(self._store.save, got)
         return list(got)
+
+
+def first_chunks(store: AppStore, ids: Iterable[BlobId]) -> dict[BlobId, bytes]:
+    """Return the first chunks that fit into a message, or raise `Refusal`. It blocks."""
+    found = {}
+    room = CHUNKS_BYTES_MAX
+    with suppress(KeyError):
+        for chunk in ids:
+            if (room := room - len(data := store.read(chunk))) < 0:
+                break
+            found[chunk] = data
+    if not found:
+        raise Refusal("this host lacks the chunk")
+    return found
 
 
 def folders_of(roots: Roots) -> tuple[BlobId, BlobId, BlobId]:

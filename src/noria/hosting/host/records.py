@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from noria.hosting.host.events import Record
 from noria.hosting.host.store import AppStore
+from noria.hosting.hub.views import App
 from noria.hosting.messages import decode
 from noria.hosting.version import InvalidVersion, Update
 from noria.primitives.types import Address
@@ -38,6 +41,19 @@ def claim_store(store: AppStore, owner: Address) -> bool:
         return False
     store.save({}, {"owner": owner})
     return True
+
+
+def save_app(store: AppStore, app: App) -> None:
+    """Remember the application's entry on the chain, which a lost branch can take with it."""
+    store.save({}, {"app": msgspec.json.encode(app)})
+
+
+def load_app(store: AppStore) -> App | None:
+    """Return what `save_app` has stored, or None if this release cannot read that."""
+    try:
+        return msgspec.json.decode(store.record("app") or b"", type=App)
+    except msgspec.DecodeError:
+        return None
 
 
 def _updates_in(record: Record) -> list[Update]:

@@ -26,6 +26,7 @@ from noria.hosting.host.content import ChunksMissing, Content, folders_of
 from noria.hosting.host.events import Finished, Note, Reply, Run, Seats, Serve
 from noria.hosting.host.meter import Meter
 from noria.hosting.host.records import load_record
+from noria.hosting.host.rescues import RescueFolder
 from noria.hosting.host.rules import Member
 from noria.hosting.host.shares import WorkerShares
 from noria.hosting.host.store import LOG_ENTRY_BYTES_MAX, OLD_CHUNK_SECONDS, AppStore
@@ -92,6 +93,7 @@ class Tools:
     transact: Callable[[bytes], None]
     consents: Callable[[Address], Awaitable[bool]]
     service_timing: events.Timing
+    rescues: RescueFolder
 
 
 class Replica:
@@ -103,6 +105,8 @@ class Replica:
     ----------
     record
         The member's record, of which everything that must be durable is.
+    is_on_lost_branch
+        Whether a group's chain has lost the record's lease, or this host's seat in it.
     payable, heads
         The newest confirmed head that lists this host, and the heads of the last minute with their times.
     """
@@ -112,6 +116,8 @@ class Replica:
         self.store = store
         self._tools = tools
         self.is_seated = False
+        self.is_on_lost_branch = False
+        self.rescues = tools.rescues
         self.problem = ""
         self.meter = Meter(int(store.record("fuel") or 0))
         self.content = Content(store, self._others, self.ask)

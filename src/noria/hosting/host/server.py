@@ -15,6 +15,7 @@ from noria.hosting import messages as wire
 from noria.hosting.heads import UPDATE_BYTES_MAX, Certificate, Write, signer
 from noria.hosting.host import events
 from noria.hosting.host.replica import RUN_ERRORS, RUN_SECONDS, Replica
+from noria.hosting.host.rescues import RescueFolder
 from noria.hosting.host.shares import WorkerShares
 from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.money import BYTE_FUEL
@@ -76,11 +77,17 @@ class HostServer:
     """Answers the calls of hosting's protocol for one host. `replicas` has its applications by their ids."""
 
     def __init__(
-        self, genesis_root: Hash32, key: PrivateKey, replicas: Mapping[Hash32, Replica], workers: WorkerShares
+        self,
+        genesis_root: Hash32,
+        key: PrivateKey,
+        replicas: Mapping[Hash32, Replica],
+        workers: WorkerShares,
+        rescues: RescueFolder,
     ) -> None:
         self._genesis_root = genesis_root
         self._key = key
         self._replicas = replicas
+        self._rescues = rescues
         self._places = OpenRequestLimiter()
         self._workers = workers
         self._uploads = FairSemaphore(UPLOADS_MAX)
@@ -89,9 +96,12 @@ class HostServer:
         """Answer a call, or raise `Refusal`."""
         try:
             call = wire.decode(request.data, wire.Call)
+            caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
+            if caller and isinstance(call.body, wire.GetRescued):
+                with self._places.take(request.peer, None):
+                    return wire.encode(await self._rescues.answer(app_id(call.name), caller, call.body))
             if (replica := self._replicas.get(app_id(call.name))) is None:
                 raise Refusal("this miner does not host the application")
-            caller = call.caller and signer(wire.caller_digest(self._genesis_root, request.peer), call.caller)
             is_owner = caller == replica.app.owner
             is_host = replica.trusts(caller or None)
             if caller and is_host and isinstance(call.body, wire.Replicate):

@@ -6,7 +6,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,16 +19,17 @@ from noria.bindings.members import non_members
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS, Certificate, InvalidCertificate
-from noria.hosting.host.events import Timing
-from noria.hosting.host.records import claim_store
+from noria.hosting.host.events import Record, Timing
+from noria.hosting.host.records import claim_store, load_app, load_record, save_app
 from noria.hosting.host.replica import STORAGE_ERRORS, Replica, Tools
+from noria.hosting.host.rescues import RescueFolder, newest_state
 from noria.hosting.host.server import HostServer
 from noria.hosting.host.shares import WorkerShares
 from noria.hosting.host.store import AppStore, delete_store
 from noria.hosting.hub import calls, views
 from noria.hosting.hub.money import DAY, HOUR
 from noria.hosting.links import Links
-from noria.hosting.messages import MalformedAppMessage, caller_digest
+from noria.hosting.messages import MalformedAppMessage, RescuedState, caller_digest
 from noria.hosting.runner import Runner
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time, stop_tasks
 from noria.primitives.keys import PrivateKey
@@ -66,7 +67,8 @@ class Host:
     `final` reads the last final block. The runner needs one worker more than `readers`, so that writes
     need not wait for reads. `is_behind` tells whether peers have a much newer head. `has_strangers` tells
     whether the rules against lying hosts apply at a block's time. `consents` tells whether this machine runs
-    an owner's native services, which have their own `service_timing`.
+    an owner's native services, which have their own `service_timing`. A host whose chain `is_group` rescues
+    the data of lost branches.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class Host:
         has_strangers: Callable[[int], bool] = lambda _: False,
         consents: Callable[[Address], Awaitable[bool]] = _consents_to_none,
         service_timing: Timing = SERVICE_TIMING,
+        is_group: bool = False,
     ) -> None:
         self._folder = folder
         self._me = key.address
@@ -93,15 +96,26 @@ class Host:
         self._sender = sender
         self._is_behind = is_behind
         self._has_strangers = has_strangers
+        self._is_group = is_group
+        self._rescues = RescueFolder(folder / "rescued")
         self.limit = limit
         self.problem = ""
         self.replicas: dict[Hash32, Replica] = {}
         caller = key.sign(caller_digest(links.access.genesis_root, links.transport.peer_id))
         workers = WorkerShares(readers)
         self._tools = Tools(
-            key, caller, links, runner, workers, timing, self._transact, consents, service_timing
+            key,
+            caller,
+            links,
+            runner,
+            workers,
+            timing,
+            self._transact,
+            consents,
+            service_timing,
+            self._rescues,
         )
-        self.answer = HostServer(links.access.genesis_root, key, self.replicas, workers).answer
+        self.answer = HostServer(links.access.genesis_root, key, self.replicas, workers, self._rescues).answer
         self._tasks = BackgroundTasks("hosting")
         self._running: dict[Hash32, asyncio.Task[None]] = {}
         self._busy: dict[object, asyncio.Task[None]] = {}
@@ -171,6 +185,9 @@ class Host:
         tenure = await views.read_tenure(self._access, app_id, self._me)
         final = None
         is_current = head.timestamp > time.time() - CURRENT_SECONDS
+        # The next step goes on, because a write may have ended during the copy.
+        if self._is_group and is_current and await self._rescue(app_id, app if tenure else None):
+            return
         if app is None or tenure is None:
             await self._let_go(app_id, head, is_current=is_current)
             return
@@ -200,6 +217,42 @@ class Host:
                 self._transact(calls.assign_call(app_id), gas=calls.ASSIGN_GAS)
         await self._collect(replica, tenure, head)
 
+    async def _rescue(self, app_id: Hash32, app: views.App | None) -> bool:
+        """Copy the data of a lease or a seat that the chain has lost. Return whether there was any to copy.
+
+        `app` is None if the chain has never seated this host. The copy precedes all that empties the store.
+        """
+        if not self._path(app_id).exists():
+            return False
+        if (replica := self.replicas.get(app_id)) is None:
+            return await self._rescue_closed(app_id, app)
+        state = await self._lost_state(app, replica.record)
+        is_copied = False
+        if state is not None and not self._rescues.has(state):
+            replica.is_seated = False
+            is_copied = await self._rescues.add(app_id, replica.store, state)
+        replica.is_on_lost_branch = state is not None
+        return is_copied
+
+    async def _rescue_closed(self, app_id: Hash32, app: views.App | None) -> bool:
+        with closing(await asyncio.to_thread(AppStore, self._path(app_id))) as store:
+            state = await self._lost_state(app, load_record(store))
+            if state is None or not await self._rescues.add(app_id, store, state):
+                return False
+            former = load_app(store)
+        # A service needs its replica to add what the server has written since its last copy.
+        if former is not None:
+            await self._open(former)
+        return True
+
+    async def _lost_state(self, app: views.App | None, record: Record | None) -> RescuedState | None:
+        state = newest_state(record) if record else None
+        if state is None or app is None:
+            return state
+        # The owner has replaced an earlier lease of this branch on purpose, and has got a backup of it.
+        is_known = state.lease == app.lease or await views.has_had_lease(self._access, app.id, state.lease)
+        return None if is_known else state
+
     async def _replica_of(self, app: views.App, final: views.App | None) -> Replica | None:
         """Return an application's replica, or None while the store holds another account's data.
 
@@ -213,6 +266,8 @@ class Host:
         if replica := await self._open(app):
             return replica
         if final is not None and final.owner == app.owner:
+            if self._is_group:
+                await self._rescue(app.id, None)  # A node that is still syncing has not done so yet.
             await self._delete(app.id, app.name)
         return None
 
@@ -299,6 +354,8 @@ class Host:
             if not await asyncio.to_thread(claim_store, store, app.owner):
                 store.close()
                 return None
+            if self._is_group and load_app(store) is None:
+                await asyncio.to_thread(save_app, store, app)
             self.replicas[app.id] = replica = Replica(app, store, self._tools)
         except BaseException:
             store.close()
@@ -336,6 +393,7 @@ class Host:
         # A store that is opened again meanwhile would write to a deleted file.
         if app_id not in self.replicas:
             self._lost_mark(app_id).unlink(missing_ok=True)
+            self._rescues.take_folder(app_id, self._folder / "services" / app_id.hex())
             delete_store(self._path(app_id))
             for notes in (self._declined, self._left_blocks, self._faults):
                 notes.pop(app_id, None)

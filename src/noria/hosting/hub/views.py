@@ -13,10 +13,10 @@ from typing import Any, Final
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
 from noria.bindings.views import UndecodableReturnData, read_view
 from noria.execution.contract import Hosting
-from noria.hosting.heads import Term
+from noria.hosting.heads import SEATS, Term
 from noria.hosting.hub import money
 from noria.hosting.hub.calls import NAME, app_id
-from noria.primitives.types import ZERO_ADDRESS, Address, Hash32, Wei
+from noria.primitives.types import ZERO_ADDRESS, ZERO_HASH, Address, Hash32, Wei
 
 PAGE: Final = 64
 
@@ -185,14 +185,32 @@ async def read_name_count(access: ChainAccess, owner: Address = ZERO_ADDRESS) ->
 
 async def read_offers(access: ChainAccess) -> dict[Address, int]:
     """Return the ask prices of the miners that can be drawn now, among the first 4,096 that enrolled."""
-    found: dict[Address, int] = {}
+    return {each["miner"]: each["ask_price"] for each in await _read_enrolments(access) if each["eligible"]}
+
+
+async def read_enrolled(access: ChainAccess) -> list[Address]:
+    """Return the first 4,096 miners that have offered hosting."""
+    return [each["miner"] for each in await _read_enrolments(access)]
+
+
+async def _read_enrolments(access: ChainAccess) -> list[dict[str, Any]]:
+    found = []
     for first in range(0, min(await _read(access, "miner_count"), 4096), PAGE):
-        found |= {
-            each["miner"]: each["ask_price"]
-            for each in await _read(access, "offers", first)
-            if each["eligible"]
-        }
+        found += await _read(access, "offers", first)
     return found
+
+
+async def has_had_lease(access: ChainAccess, app: Hash32, lease: Hash32) -> bool:
+    """Return whether this branch has ever given an application that lease.
+
+    No view tells that, but it is the first thing that ``collect`` checks.
+    """
+    call = Hosting.encode("collect", app, lease, 0, (ZERO_ADDRESS,) * SEATS, ZERO_HASH, b"", 0)
+    try:
+        await access.call(Hosting.address, call)
+    except CallReverted as error:
+        return "not a host that the head lists" in error.reason
+    return False
 
 
 async def read_limit(access: ChainAccess, miner: Address) -> int:

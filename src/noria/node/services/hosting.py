@@ -114,6 +114,7 @@ def assemble_host(
         is_behind=is_behind,
         has_strangers=lambda timestamp: has_strangers(spec, timestamp),
         consents=consents.accepts,
+        is_group=spec.is_group,
     )
     services = ServiceServer(folder, account, host, service_links, consents, intervals, start_jail)
     # The node's own gateway cancels calls, and a cancelled run would lose its worker and its fee.

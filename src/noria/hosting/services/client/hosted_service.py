@@ -161,6 +161,7 @@ class HostedService:
             previous = await self._version(old, survey.update) if survey.update else None
         else:
             ended = await self._hosted.find_ended()
+        await self._hosted.warn_of_rescued_data(basis)
         last = previous or await self._last_version(ended)
         packed = pack(last.options.without(terms.reset) if last else NOTHING_KEPT)
         new = ServiceVersion.of(packed.version, packed.chunks)

@@ -5,22 +5,23 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Sequence
+from functools import partial
 
 from noria.bindings.access import ChainAccess
 from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.last_backups import NotSaved
-from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed, Owner
+from noria.hosting.client.owner import ANSWER_SECONDS, PAUSE_SECONDS, HostsFailed, Owner, download_folders
 from noria.hosting.heads import Certificate, Head, Roots
 from noria.hosting.hub.views import App, read_tenure
 from noria.hosting.services.client.hosts import FAULTS, ServiceHosts, ServiceState, describe
 from noria.hosting.services.messages import Aside, GetLeft, Left
-from noria.hosting.version import VERSION_BYTES_MAX, InvalidVersion, Update
+from noria.hosting.version import InvalidVersion, Update
 from noria.primitives.addresses import checksum_address
 from noria.primitives.times import format_untrusted_time
 from noria.primitives.types import Address
-from noria.work.files.manifest import Folder, InvalidFolder
+from noria.work.files.manifest import InvalidFolder
 from noria.work.units.ids import BlobId
 
 
@@ -143,13 +144,9 @@ async def fetch_set_aside(owner: Owner, host: Address, left: Aside, report: Say)
         if not update.is_native:
             raise InvalidVersion("its version is no service")
         roots = [BlobId(update.root), BlobId(left.state)]
-        manifests = await owner.chunks_of(host, list(dict.fromkeys(roots)))
-        version, state = (Folder.parse(manifests[root], bytes_max=VERSION_BYTES_MAX) for root in roots)
+        (version, state), chunks = await download_folders(partial(owner.chunks_of, host), *roots)
     except (InvalidVersion, InvalidFolder) as error:
         raise _none_given(host, error) from None
-    chunks = await owner.chunks_of(host, [*{**state.chunks, **version.chunks}])
-    if any(len(chunks[each]) != size for folder in (version, state) for each, size in folder.chunks.items()):
-        raise HostsFailed(f"{checksum_address(host)} has sent a file of the wrong size")
     if not update.is_from(app.lease, app.owner):
         report("warning: this data is from before a restore, so only that host vouches for its code")
     folders = Roots(version.id, state.id, state.id, 0, left.update)

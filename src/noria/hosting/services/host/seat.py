@@ -34,6 +34,8 @@ class HostRole:
     @property
     def is_deposed(self) -> bool:
         """Whether this host is known not to lead. A node that still syncs neither leads nor is deposed."""
+        if self.replica.is_on_lost_branch:
+            return True
         app = self.replica.app
         me = self.key.address
         return self.replica.record.term.members[:1] != (me,) or me not in app.hosts or app.state != State.OPEN

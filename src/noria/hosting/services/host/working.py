@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from noria.hosting.host.replica import Replica
 from noria.hosting.host.service import KEEP_SECONDS
 from noria.hosting.hub.money import HOUR
-from noria.hosting.messages import decode, encode
+from noria.hosting.messages import RescuedState, decode, encode
 from noria.hosting.services.attributes import has_changed
 from noria.hosting.services.host.decisions import DataFit, DataOrigin, fit_of, is_replaced
 from noria.hosting.services.host.log import ServiceLog
@@ -156,6 +156,8 @@ class WorkingData:
                 await self.save(found)
                 left = Left(origin.update, found.state.id, int(time.time()), self._earlier())
                 await self._keep(origin, left)
+                newer = RescuedState(origin.lease, left.update, found.state.id, left.time)
+                await replica.rescues.add_if_lost(replica.app.id, self._store, newer)
                 await asyncio.to_thread(self._store.save, {}, {LEFT: encode(left)})
                 self._left = left
                 self._log.remark("this host has set newer data aside: see `noria app status`")
