@@ -32,7 +32,7 @@ READING = {
     *("oracle request", "data try", "data approve", "data revoke", "data release", "data log", "data list"),
     *("data script", "data rules"),
     *("app status", "app list", "app logs", "app get", "app rollback", "app backup", "app exec"),
-    "app restart",
+    *("app restart", "app rescue"),
 }
 
 

@@ -21,11 +21,12 @@ SECONDS = 180
 class Owner:
     network: Network
     key_file: Path
+    node: int = 0
 
     def words(self, *words) -> list[str]:
         signs = words[1] not in ("status", "get")
         key = ("--private-key-file", self.key_file) if signs else ()
-        return [*map(str, (*words, *key)), "--node", self.network.nodes[0].rpc_url]
+        return [*map(str, (*words, *key)), "--node", self.network.nodes[self.node].rpc_url]
 
     def run(self, *words):
         return noria(*self.words(*words))
@@ -52,10 +53,12 @@ class Owner:
 
 
 @contextmanager
-def hosting_network(folder: Path, nodes: int, *, first_hosts: bool, **fields) -> Iterator[Owner]:
+def hosting_network(
+    folder: Path, nodes: int, *, first_hosts: bool, lead: int | None = None, **fields
+) -> Iterator[Owner]:
     """Run a network whose first node is a gateway, and finalises the chain alone if all others die.
 
-    `fields` change the specification.
+    That node weighs `lead` times as much as each other one. `fields` change the specification.
     """
 
     def make() -> Network:
@@ -63,7 +66,7 @@ def hosting_network(folder: Path, nodes: int, *, first_hosts: bool, **fields) ->
         network = make_network(folder / "network", plan)
         spec = ChainSpec.load(network.spec)
         first, *others = spec.miners
-        factor = LEADER_GRANTS * len(others)
+        factor = lead or LEADER_GRANTS * len(others)
         first = replace(first, grant=first.grant * factor, bond=first.bond * factor)
         network.spec.write_bytes(replace(spec, miners=(first, *others), **fields).to_json())
         for node in network.nodes[0 if first_hosts else 1 :]:

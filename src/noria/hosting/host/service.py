@@ -208,6 +208,9 @@ class Host:
         replica.note_expelled(expelled)
         # To a node that replays old blocks, an earlier lease would look like a reset.
         is_known = is_current or replica.record.term.lease in (app.lease, ZERO_HASH)
+        if replica.is_on_lost_branch:
+            # The rules would continue the lost lease until the new one is final.
+            is_known = is_known and final is not None and final.lease == app.lease
         is_seated = is_seated and is_known and self._me in app.hosts
         replica.follow(app, final, is_seated=is_seated, has_strangers=self._has_strangers(head.timestamp))
         if replica.is_seated:
