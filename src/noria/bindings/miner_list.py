@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccess, ChainAccessError
+from noria.bindings.market.views import read_miner_terms
 from noria.execution.contract import Consensus, MinerRegistry
 from noria.execution.system_contracts import CONSENSUS, MINER_REGISTRY
 from noria.primitives.types import ZERO_ADDRESS, Address
@@ -28,6 +29,12 @@ async def read_miner_addresses(access: ChainAccess, limit: int = LISTED_MAX) -> 
             break
         found += [row["miner"] for row in await _read_page(access, first)]
     return found[:limit]
+
+
+async def read_miner_peers(access: ChainAccess) -> dict[str, Address]:
+    """Return the first `PAGE` miners, which are all of a group's, by the peer IDs of their nodes."""
+    miners = await read_miner_addresses(access, PAGE)
+    return {terms.peer: miner for miner in miners if (terms := await read_miner_terms(access, miner))}
 
 
 async def find_lapsed_miner(access: ChainAccess, bond_min_wei: int) -> Address | None:

@@ -53,6 +53,8 @@ def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]
     yield "Network", "none answers" if network is None else f"{network}, block {found.block}"
     for number, line in enumerate(textwrap.wrap(found.stall or "", VALUE_WIDTH, break_on_hyphens=False)):
         yield "" if number else "Finality", line
+    if found.unknown_releases:
+        yield "Releases", f"unknown for {', '.join(found.unknown_releases)}"
     if found.wallet is None:
         yield "Wallet", "none yet: your first job or `noria wallet new` creates it"
     else:
@@ -87,6 +89,7 @@ def _values(found: UserOverview) -> dict[str, object]:
     return {
         "block": found.block,
         "stall": found.stall,
+        "unknown_releases": found.unknown_releases,
         "address": None if found.wallet is None else checksum_address(found.wallet),
         "balance_wei": None if found.balance is None else str(found.balance),
         "locked_wei": None if jobs is None else str(jobs.locked),

@@ -120,21 +120,36 @@ def leads_to(trusted: Anchor, step: Step, *, trusts_front: bool = False) -> bool
     An aggregate with even one unknown key does not count. That key has no proof of possession, so a forger
     could have chosen it to cancel the known keys.
     """
+    signers = _known_signers(trusted, step)
+    snapshots = [trusted.snapshot]
+    if trusts_front and trusted.pair is not None:
+        snapshots += [each for each in trusted.voters if each.epoch == trusted.pair.front]
+    return any(3 * _weight(signers, snapshot) > 2 * snapshot.total_weight for snapshot in snapshots)
+
+
+def is_signed_by_a_third(rules: ChainRules, trusted: Anchor, step: Step) -> bool:
+    """Return whether over a third of a trusted weight has signed a step, or raise `FalseProof`.
+
+    An honest miner has then accepted the step's checkpoint, so its chain exists, though perhaps as a rival.
+    """
+    if 3 * _weight(_known_signers(trusted, step), trusted.snapshot) <= trusted.snapshot.total_weight:
+        return False
+    _check_known_first(rules, trusted, step)
+    return True
+
+
+def _known_signers(trusted: Anchor, step: Step) -> Set[bytes]:
     unknown = _unknown_voters(trusted, step)
     counted = 0
     for aggregate in step.votes:
         if not aggregate.bits & unknown:
             counted |= aggregate.bits
-    signers = {step.voting_set.rows[position].bls_key for position in positions_of(counted)}
-    snapshots = [trusted.snapshot]
-    if trusts_front and trusted.pair is not None:
-        snapshots += [each for each in trusted.voters if each.epoch == trusted.pair.front]
-    return any(_holds_two_thirds(signers, snapshot) for snapshot in snapshots)
+    return {step.voting_set.rows[position].bls_key for position in positions_of(counted)}
 
 
-def _holds_two_thirds(keys: Set[bytes], snapshot: Snapshot) -> bool:
+def _weight(keys: Set[bytes], snapshot: Snapshot) -> int:
     weights = {row.bls_key: row.weight for row in snapshot.rows if row.bls_key in keys}
-    return 3 * sum(weights.values()) > 2 * snapshot.total_weight
+    return sum(weights.values())
 
 
 def _unknown_voters(trusted: Anchor, step: Step) -> int:
@@ -171,7 +186,11 @@ def check_step(rules: ChainRules, trusted: Anchor, step: Step, *, trusts_front: 
         raise FalseProof(f"the step to epoch {epoch} ignores the fork handover, which has begun")
     if not leads_to(trusted, step, trusts_front=trusts_front):
         raise Unproven(f"too few miners of epoch {before} have signed the checkpoint of epoch {epoch}")
-    # The known keys come first: a forger's own keys can sign enough aggregates to take minutes to verify.
+    _check_known_first(rules, trusted, step)
+
+
+def _check_known_first(rules: ChainRules, trusted: Anchor, step: Step) -> None:
+    # A forger's own keys can sign enough aggregates to take minutes to verify.
     unknown = _unknown_voters(trusted, step)
     votes = sorted(step.votes, key=lambda aggregate: bool(aggregate.bits & unknown))
     check_signatures(rules, replace(step, votes=tuple(votes)))

@@ -214,7 +214,7 @@ class StepFollower:
 
     async def _walk(self, walk: _PeerStepProgress, last: int, *, accepts_expired: bool) -> None:
         """Try the peer's newest step. Where the miners have changed too much, try one half as far first."""
-        newest = await self._step(walk.peer, Wanted(walk.anchor.checkpoint.epoch + 1, last))
+        newest = await self.step(walk.peer, Wanted(walk.anchor.checkpoint.epoch + 1, last))
         if newest is None:
             return
         walk.claimed = newest.anchor.checkpoint
@@ -243,7 +243,7 @@ class StepFollower:
         """Return a step before epoch ``end``, from the earliest half of the range that has one."""
         while first < end:
             middle = (first + end - 1) // 2
-            if (step := await self._step(peer, Wanted(first, middle))) is not None:
+            if (step := await self.step(peer, Wanted(first, middle))) is not None:
                 return step
             first = middle + 1
         return None
@@ -269,7 +269,8 @@ class StepFollower:
                     walk.peer, f"its checkpoint of epoch {claimed.epoch} is not the final one", findings
                 )
 
-    async def _step(self, peer: PeerId, wanted: Wanted) -> Step | None:
+    async def step(self, peer: PeerId, wanted: Wanted) -> Step | None:
+        """Return a peer's step with unchecked signatures. Raises `LightError` and `TransportError`."""
         anchor, finality = await self._ask(peer, wanted)
         if not anchor:
             return None

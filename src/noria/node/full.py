@@ -6,6 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -67,10 +68,18 @@ from noria.node.services.standing import follow_standing, update_standing
 from noria.node.spec_exchange import serve_spec
 from noria.node.storage.bls_keystore import read_keystore, read_password_file
 from noria.node.storage.node_folder import NodeFolder
-from noria.node.sync.checkpoint.service import checkpoint_protocols, prepare_stores, share_history
+from noria.node.storage.old_chain import Rejoining, read_rejoining
+from noria.node.sync.checkpoint.service import (
+    checkpoint_protocols,
+    finish_rejoining,
+    named_nodes,
+    prepare_stores,
+    share_history,
+)
 from noria.node.sync.light_server import LightServer
 from noria.node.sync.peer_heads import BACKOFF_SECONDS
 from noria.node.sync.service import STATUS_SECONDS, Sync
+from noria.node.sync.splits import SplitWatch
 from noria.node.sync.step_service import StepService
 from noria.oracle.panel.protocol import oracle_protocol
 from noria.primitives.addresses import parse_address
@@ -160,6 +169,7 @@ class FullNode:
     gossip: Gossip
     steps: StepService
     sync: Sync
+    splits: SplitWatch
     access: NodeAccess
     miner: ValidatorDuties | None
     market: MinerService | None
@@ -168,6 +178,7 @@ class FullNode:
     enclave: NodeEnclave | None
     oracle: Reporter | None
     standing: MinerStanding | None = None
+    rejoining: Rejoining | None = None
     host: Host | None = None
     faucet: Faucet | None = None
     own_machine: ServiceMachine | None = None
@@ -298,6 +309,10 @@ class FullNode:
         await self.follower.adopt()
         self.folder.lock()
         stack.callback(self.folder.release)
+        self.rejoining = read_rejoining(self.folder.path)
+        if self.rejoining is not None:
+            bootstrap = dict.fromkeys([*self.rejoining.addresses, *self.config.bootstrap])
+            self.config = replace(self.config, bootstrap=tuple(bootstrap))
         self.spec = await asyncio.to_thread(self.folder.specification, self.follower.given_spec)
         if pins_science(self.spec):
             require_science_memory()
@@ -419,7 +434,6 @@ class FullNode:
         self.gossip = Gossip(self.transport, self._topics, self.chain, self.operations)
         self.sync = Sync(self.transport, self._topics, self.chain, upgrades_of(self.spec))
         self.sync.forks.warns = not self.spec.is_public
-        self.gossip.has_split = self.sync.forks.has_split
         evictor = self.discovery.evictor
         evictor.rankings += [
             lambda: evictor.with_neighbours(self.market.requesters() if self.market else ()),
@@ -435,6 +449,14 @@ class FullNode:
 
     def _start_sync(self, stack: AsyncExitStack) -> None:
         """Exchange blocks, cards and history with peers, and answer light clients."""
+        self.splits = SplitWatch(
+            self.transport, self._topics, self.chain, self.access, self.steps.store, lambda: named_nodes(self)
+        )
+        self.chain.spawn(self.splits.run())
+        self.sync.on_status = self.splits.hear
+        self.gossip.has_split = lambda peer: self.sync.forks.has_split(peer) or self.splits.excuses(peer)
+        if self.rejoining is not None:
+            finish_rejoining(self.folder.path, self.rejoining, self.chain, self.sync)
         self.gossip.start()
         stack.push_async_callback(self.gossip.stop)
         # The exchange of cards reads the chain, so discovery must also stop before the chain does.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TypeVar
@@ -12,7 +13,8 @@ import msgspec
 
 from noria.bindings.access import HistoryAccess
 from noria.bindings.views import UndecodableReturnData
-from noria.client.providers.network_access import RequesterAccess, finality_problem
+from noria.client.providers.network_access import RequesterAccess
+from noria.client.providers.node_errors import CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import load_network
 from noria.client.wallet_jobs import AccountJobs, find_jobs
@@ -21,6 +23,7 @@ from noria.hosting.hub.views import App
 from noria.operate.miner.folder import known_folders
 from noria.operate.miner.local_miner import LocalMiner, is_current
 from noria.operate.miner.registration import standing_of
+from noria.operate.network.group.releases import read_risks
 from noria.primitives.error_text import describe
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.types import Address, Wei
@@ -30,16 +33,17 @@ T = TypeVar("T")
 PART_SECONDS: Final = 30.0
 
 
-class _Stall(msgspec.Struct):
-    """The part of a node's description of a stall that the overview shows."""
+class _Described(msgspec.Struct):
+    """The part of a node's description of a stall or a split that the overview shows."""
 
     text: str
 
 
 class _Status(msgspec.Struct):
-    """The part of ``noria_status`` that the overview reads. Only a stalled group's node fills it."""
+    """The part of ``noria_status`` that the overview reads."""
 
-    stall: _Stall | None = None
+    stall: _Described | None = None
+    split: _Described | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,12 +71,12 @@ class UserOverview:
     miners: list[MinerOverview] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     stall: str | None = None
+    unknown_releases: list[str] = field(default_factory=list)
 
     async def read_network(self, access: RequesterAccess) -> None:
         """Read the head, and all that the wallet has on this chain."""
         self.block = (await access.head()).number
-        if await finality_problem(access):
-            self.stall = await self._part("which machines finality awaits", _stall(access))
+        await self._part("the state of finality", self._read_finality(access))
         if self.wallet is not None:
             self.balance = await self._part("the balance", access.balance(self.wallet))
             self.jobs = await self._part("the jobs", _unfinished_jobs(access, self.wallet))
@@ -83,8 +87,37 @@ class UserOverview:
         for miner in map(LocalMiner, known_folders()):
             if (address := miner.address) is not None:
                 url = await self._part(f"the node in {miner.path}", miner.own_url())
+                if url is not None:
+                    await self._part("the miner's finality", self._read_split(url))
                 standing = await self._part("the miner's standing", _standing(miner, address))
                 self.miners.append(MinerOverview(miner.path, address, url is not None, standing))
+
+    async def _read_finality(self, access: RequesterAccess) -> None:
+        """Read a node's account of stalls and splits. Nothing proves it, so a group's laptop uses RPC."""
+        if isinstance(access, RpcAccess):
+            stall = (await self._status(access)).stall
+            self.stall = None if stall is None else stall.text
+            if access.facts.is_group:
+                risks = await read_risks(access)
+                self.problems += risks.problems
+                self.unknown_releases = risks.unknown
+        elif (saved := load_network()) and saved.nodes and saved.genesis_root == access.facts.genesis_root:
+            async with RpcAccess(*saved.nodes, genesis_root=saved.genesis_root) as member:
+                await self._read_finality(member)
+
+    async def _read_split(self, url: str) -> None:
+        async with RpcAccess(url) as node:
+            await self._status(node)
+
+    async def _status(self, node: RpcAccess) -> _Status:
+        """Return a node's status, and note its split among the problems."""
+        status = _Status()
+        # A development chain has no such method.
+        with suppress(CallFailed):
+            status = await node.ask("noria_status", kind=_Status)
+        if status.split is not None and status.split.text not in self.problems:
+            self.problems.append(status.split.text)
+        return status
 
     async def _part(self, name: str, reading: Awaitable[T]) -> T | None:
         try:
@@ -94,18 +127,6 @@ class UserOverview:
         except (Error, OSError) as error:
             self.problems.append(f"cannot read {name}: {describe(error)}")
         return None
-
-
-async def _stall(access: RequesterAccess) -> str | None:
-    """Return a member's explanation of its group's stall. Nothing proves it, so a light client uses RPC."""
-    if isinstance(access, RpcAccess):
-        stall = (await access.ask("noria_status", kind=_Status)).stall
-        return None if stall is None else stall.text
-    saved = load_network()
-    if saved is None or not saved.nodes or saved.genesis_root != access.facts.genesis_root:
-        return None
-    async with RpcAccess(*saved.nodes, genesis_root=saved.genesis_root) as member:
-        return await _stall(member)
 
 
 async def _unfinished_jobs(access: HistoryAccess, owner: Address) -> AccountJobs:

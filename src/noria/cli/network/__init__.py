@@ -10,6 +10,7 @@ is described by a file that its founders sign. The procedures are in `noria.oper
 - For a local network, `launcher` forks the nodes, and `local_output` describes them.
 - `group` creates, joins and operates a group, and issues invitations. `members` admits and expels accounts.
 - `publishing` writes and signs a public network's file, and `public_use` selects such a network.
+- `rejoin` moves a machine to the other chain of a split.
 - `upgrade` schedules hard forks, and `reporter_programs` installs what the oracle's reporters run.
 
 Invariants:

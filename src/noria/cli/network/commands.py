@@ -14,7 +14,7 @@ from noria.cli.mining.fleet import FleetOptions, NoAgentsOption
 from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.sharing import SharingOptions
-from noria.cli.network import members, publishing
+from noria.cli.network import members, publishing, rejoin
 from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
 from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
@@ -54,6 +54,7 @@ from noria.primitives.system import require_linux
 app = typer.Typer(help="Run a network on this machine, or on the machines of a group.", no_args_is_help=True)
 app.add_typer(group.app)
 app.add_typer(members.app)
+app.add_typer(rejoin.app)
 app.add_typer(publishing.app)
 app.add_typer(network_app)
 GATEWAY_PORT: Final = 8088

@@ -48,6 +48,8 @@ def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
     for row in rows:
         for problem in row["storage_problems"]:
             print(f"{row['name']:<9} {one_line(problem)}")
+        if split := row.get("split"):
+            print(f"{row['name']:<9} {one_line(split['text'])}")
         if enclave := row["enclave"]:
             print(f"{row['name']:<9} {enclave_line(enclave, enclave['registeredUntil'])}")
         for line in court_lines(row["jury"], row["paused"]):

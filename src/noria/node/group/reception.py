@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
+from noria.bindings.miner_list import read_miner_peers
 from noria.network.names import has_name
 from noria.network.outbound import named_peer
 from noria.node.full import FullNode
@@ -44,7 +45,9 @@ class Reception:
         if not isinstance(request, Hello):
             return Refused("the network has started: run this command again")
         node = self._node
-        peers = node.discovery.nodes()
+        # The invited machine will believe these nodes, and any stranger can be a peer.
+        miners = await read_miner_peers(node.access)
+        peers = [info for info in node.discovery.nodes() if info.peer in miners]
         connected = {info.peer for info in peers}
         addresses = [
             text for text in node.config.bootstrap if has_name(text) and named_peer(text) in connected

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,9 +20,11 @@ from typing import Final, TextIO
 import msgspec
 
 from noria._core import Engine, StoreUnsettled
+from noria.chain.group_consent import read_lost, withdraw_lost
 from noria.chain.step_store import FILE_NAME as STEPS_FILE
 from noria.execution.spec.chain_spec import ChainSpec, SpecError
 from noria.node.errors import ChainMismatch, InvalidConfiguration
+from noria.node.storage import old_chain
 from noria.node.storage.data_dir import SPEC_FILE, UnusableDataDirectory, save_spec, store_path
 from noria.primitives.disk.file_lock import lock_as_owner
 from noria.primitives.disk.files import sync_folder, write_atomically
@@ -120,7 +123,7 @@ class NodeFolder:
         return self.path / "address.json"
 
     def lock(self) -> None:
-        """Create the folder and lock it for this process. Finish an interrupted `discard_chain`.
+        """Create the folder and lock it for this process. Finish an interrupted removal of its chain.
 
         Raises
         ------
@@ -144,6 +147,7 @@ class NodeFolder:
         self._lock = file
         with suppress(OSError):
             self.fleet_status.unlink()  # A killed node has left it.
+        old_chain.finish_moving(self.path, self._chain_files())
         if self.is_discarding:
             self._finish_discarding()
 
@@ -224,16 +228,28 @@ class NodeFolder:
         """Whether a `discard_chain` has begun and not finished."""
         return (self.path / RESYNC_FOLDER / SPEC_FILE).exists()
 
+    def set_chain_aside(self, choice: old_chain.Rejoining) -> None:
+        """Move a locked folder's chain aside for a peer's. Raises `OSError` and `UnusableDataDirectory`."""
+        # The miners that this side has declared lost are the ones that it now joins.
+        if lost := read_lost(self.journal):
+            withdraw_lost(self.journal, lost)
+        # A host deletes the applications and versions that its final chain lacks.
+        old_chain.decide(self.path, choice, copied=[self.apps])
+        old_chain.finish_moving(self.path, self._chain_files())
+
+    def _chain_files(self) -> Iterator[Path]:
+        # Peers would ban this node for the steps of the old branch.
+        databases = [name + end for name in (self.blocks.name, STEPS_FILE) for end in SQLITE_ENDINGS]
+        for pattern in (f"{self.engine.name}/*", *databases):
+            yield from list(self.path.glob(pattern))
+
     def _finish_discarding(self) -> None:
         try:
-            # Peers would ban this node for the steps of the old branch.
-            databases = [name + end for name in (self.blocks.name, STEPS_FILE) for end in SQLITE_ENDINGS]
-            for pattern in (f"{self.engine.name}/*", *databases):
-                for file in list(self.path.glob(pattern)):
-                    if file.is_dir():
-                        shutil.rmtree(file)
-                    else:
-                        file.unlink()
+            for file in self._chain_files():
+                if file.is_dir():
+                    shutil.rmtree(file)
+                else:
+                    file.unlink()
             with suppress(OSError):
                 self.engine.rmdir()  # A link to another disk stays.
             sync_folder(self.path)

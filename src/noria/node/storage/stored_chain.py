@@ -15,6 +15,7 @@ from noria.execution.spec.upgrades import first_difference, upgrades_of
 from noria.light.genesis import genesis_root_of
 from noria.node.storage.data_dir import SPEC_FILE
 from noria.node.storage.node_folder import NodeFolder
+from noria.node.storage.old_chain import MOVING_FILE
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.times import format_time
 
@@ -36,7 +37,7 @@ class StoredChain:
         self.node = node = NodeFolder(path)
         if not (path / SPEC_FILE).is_file():
             raise BadArgument(f"{path} holds no chain: pass the folder of a node that has run")
-        if node.is_discarding:
+        if node.is_discarding or (path / MOVING_FILE).exists():
             node.lock()
             node.release()
         self.spec = spec = node.specification(None)

@@ -14,7 +14,7 @@ failed recently, and range sync skips it for a while.
 A new node does not replay the whole chain. ``checkpoint/`` proves a recent final checkpoint, and ``state/``
 downloads its state and the history of child chains. ``block_server.py``, ``step_service.py`` and
 ``light_server.py`` answer other nodes and light clients. ``peer_clocks.py`` compares the clocks in the
-statuses with the local one.
+statuses with the local one, and ``splits.py`` their final checkpoints, through ``final_chains.py``.
 
 Invariants:
 

@@ -55,6 +55,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
         "slot": found and found["slot"],
         "blocks_made": found and (found["miner"] or {}).get("blocks"),
         **{name: found and found.get(name) for name in ("enclave", "oracle", "jury", "paused", "gateway")},
+        "split": found and found.get("split"),
         "problem": problem,
         "storage_problems": found.get("storageProblems", []) if found else [],
     }

@@ -7,7 +7,7 @@ import pytest
 
 from noria.bindings.access import ChainAccessError
 from noria.client.providers.light import reads
-from noria.client.providers.light.belief import STUCK_EPOCHS, WORD_SECONDS
+from noria.client.providers.light.belief import STUCK_SLOTS, WORD_SECONDS
 from noria.client.providers.light.folder import Memory
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.execution.spec.forks import FORKS, HANDOVER
@@ -114,7 +114,10 @@ def test_a_laptop_stays_on_one_branch_until_its_node_leaves_or_is_stuck(tmp_path
             assert await follows(laptop, second)
             assert (await laptop.head()).number < higher.number
             await group.on(0, 1)
-            await group.epochs(STUCK_EPOCHS + 2)
+            await group.epochs(2)
+            assert await follows(laptop, second)
+            group.skipped += STUCK_SLOTS
+            await group.epochs(4)
             assert await follows(laptop, first)
             assert len(group.warnings) == 3
 
@@ -166,7 +169,7 @@ def test_a_laptop_believes_a_member_that_does_not_know_the_query_for_its_head(tm
     play(tmp_path, story, 3, **SHORT)
 
 
-@pytest.mark.parametrize("kind", [PUBLIC_KIND, b""])
+@pytest.mark.parametrize("kind", [PUBLIC_KIND, pytest.param(b"", marks=pytest.mark.soak)])
 def test_other_networks_believe_nobody_and_say_that_too_few_miners_run(tmp_path, kind):
     async def story(group):
         group.spec = replace(group.spec, extra_data=kind)

@@ -11,12 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from noria.consensus.slots import IDLE_PAUSE_SLOTS
 from noria.light.headers import HeaderChain
 from noria.network.peers import PeerId
 
 WORD_SECONDS: Final = 13.0
 """How long a node's word counts. Even an idle node answers three polls in this time."""
-STUCK_EPOCHS: Final = 8
+STUCK_SLOTS: Final = IDLE_PAUSE_SLOTS * 5 // 4
 """A head that is so much older than another node's is stuck. An idle branch has shorter pauses."""
 
 
@@ -47,8 +48,7 @@ class Belief:
         words = {peer: word for peer in named if (word := self.word_of(peer)) is not None}
         if not words:
             return None
-        newest = max(words.values(), key=lambda word: word.last.slot)
-        oldest_slot = newest.last.slot - STUCK_EPOCHS * newest.rules.parameters.epoch_slots
+        oldest_slot = max(word.last.slot for word in words.values()) - STUCK_SLOTS
         moving = [peer for peer, word in words.items() if word.last.slot >= oldest_slot]
         if self.peer is None or self.peer not in moving:
             self.peer = moving[0]

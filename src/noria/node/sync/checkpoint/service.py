@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from noria._core import Engine
@@ -18,6 +20,7 @@ from noria.network.topics import Topics, chain_topics
 from noria.network.transport import TransportProtocol
 from noria.node.config import NodeConfig
 from noria.node.errors import InvalidConfiguration
+from noria.node.storage.old_chain import SYNCING_FILE, Rejoining
 from noria.node.sync.checkpoint import messages
 from noria.node.sync.checkpoint.backfill import Backfill
 from noria.node.sync.checkpoint.server import CheckpointServer
@@ -45,11 +48,6 @@ async def prepare_stores(node: FullNode, engine: Engine) -> None:
     genesis = engine.header(engine.genesis_hash)
     assert genesis is not None
     rules = chain_rules(node.spec, genesis)
-
-    def sources() -> list[PeerId]:
-        named = [*node.discovery.bootstrap(), *node.discovery.names.unresolved, *node.config.seeds]
-        return [peer for peer in named_peers(named, transport.peers()) if peer != transport.peer_id]
-
     await CheckpointStart(
         engine=engine,
         path=node.folder.blocks,
@@ -58,14 +56,24 @@ async def prepare_stores(node: FullNode, engine: Engine) -> None:
         wall=time.time,
         transport=transport,
         topics=chain_topics(rules.genesis_root),
-        sources=sources,
-        options=start_options(node.config),
+        sources=lambda: named_nodes(node),
+        options=start_options(node.config, node.rejoining),
         progress=node.progress,
     ).run()
 
 
-def start_options(config: NodeConfig) -> StartOptions:
+def named_nodes(node: FullNode) -> list[PeerId]:
+    """Return the other nodes that a node's settings name, connected or not."""
+    named = [*node.discovery.bootstrap(), *node.discovery.names.unresolved, *node.config.seeds]
+    return [peer for peer in named_peers(named, node.transport.peers()) if peer != node.transport.peer_id]
+
+
+def start_options(config: NodeConfig, rejoining: Rejoining | None = None) -> StartOptions:
     """Return a configuration's choices, or raise `InvalidConfiguration` for a damaged checkpoint file."""
+    if rejoining is not None:
+        # Even with `full`, because the peer may have pruned its early blocks.
+        peer = PeerId(rejoining.peer)
+        return StartOptions(replays=config.archive, only_peer=peer, state_bytes_max=config.state_bytes_max)
     try:
         given = None if config.checkpoint is None else parse_checkpoint(config.checkpoint)
         if config.full or config.archive or not (given or config.first_peers or config.mdns):
@@ -82,6 +90,19 @@ def named_peers(bootstrap: Iterable[str], connected: Sequence[PeerInfo]) -> list
     return list(
         dict.fromkeys(PeerId(each.partition("/p2p/")[2] or dialled.get(each, each)) for each in bootstrap)
     )
+
+
+def finish_rejoining(folder: Path, choice: Rejoining, chain: ConsensusChain, sync: Sync) -> None:
+    """Sync from the chosen peer alone, until a final block rules out the old chain."""
+
+    async def release() -> None:
+        while chain.tree.final.epoch < choice.epoch:
+            await asyncio.sleep(chain.rules.parameters.slot_seconds)
+        sync.only_peer = None
+        (folder / SYNCING_FILE).unlink(missing_ok=True)
+
+    sync.only_peer = PeerId(choice.peer)
+    chain.spawn(release())
 
 
 def share_history(

@@ -30,7 +30,7 @@ from noria.light.errors import ConflictingFinality, DisputedCheckpoint, LightErr
 from noria.light.genesis import genesis_anchor
 from noria.network.first_checkpoint import establish
 from noria.network.peers import PeerId
-from noria.network.steps import Followed, StepFollower
+from noria.network.steps import Findings, Followed, StepFollower
 from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol
 from noria.node.errors import ChainMismatch
@@ -74,6 +74,8 @@ class StartOptions:
         The checkpoint in the settings, and the one in the network's folder.
     replays
         Whether to replay from genesis.
+    only_peer
+        The node whose chain the user has chosen after a split. Its word replaces every checkpoint.
     state_bytes_max
         Size of the state above which the download stops.
     """
@@ -81,6 +83,7 @@ class StartOptions:
     given: Checkpoint | None = None
     packaged: Checkpoint | None = None
     replays: bool = False
+    only_peer: PeerId | None = None
     state_bytes_max: int = STATE_BYTES_MAX
 
 
@@ -167,7 +170,7 @@ class CheckpointStart:
             packaged is not None and packaged.epoch > 0 and is_recent(rules, packaged.epoch, self.wall())
         )
         # A replay would ignore a trusted checkpoint, or discard a download.
-        is_required = given is not None or is_bound or begun is not None
+        is_required = given is not None or is_bound or begun is not None or bool(self.options.only_peer)
         slots = (self.wall() - rules.genesis_seconds) / rules.parameters.slot_seconds
         # A slot adds at most one block to a chain, so this chain is short without asking a peer.
         if slots < YOUNG_BLOCKS and not is_required:
@@ -189,10 +192,18 @@ class CheckpointStart:
         known: Anchor | None = None,
         packaged: Checkpoint | None = None,
     ) -> Followed:
+        follower = StepFollower(self.rules, self.transport, self.wall)
+        if (peer := self.options.only_peer) is not None:
+            if (anchor := await follower.claim(peer, None, Findings())) is None:
+                raise CannotJoin(
+                    f"{peer}, whose chain this node is to rejoin, shows no checkpoint: restart that node, "
+                    "which also ends its bans, or name another one to `noria network rejoin`"
+                )
+            return await follower.follow(anchor, [peer])
         header = self.engine.header(self.engine.genesis_hash)
         assert header is not None
         return await establish(
-            StepFollower(self.rules, self.transport, self.wall),
+            follower,
             self._peers(),
             sources=self.sources(),
             genesis=genesis_anchor(self.rules, self.spec, header.rlp()),
@@ -208,7 +219,7 @@ class CheckpointStart:
         while now() < until:
             named = set(self.sources())
             connected = set(self._peers())
-            if connected and named <= connected:
+            if connected and (named <= connected or self.options.only_peer):
                 return
             if named & connected:
                 until = min(until, now() + SETTLE_SECONDS)
@@ -290,6 +301,7 @@ class CheckpointStart:
         """Return the directly connected peers: named ones first, then those that this node has dialled."""
         named = self.sources()
         peers = [info for info in self.transport.peers() if not info.relayed]
+        peers = [info for info in peers if self.options.only_peer in (None, info.peer)]
         return [
             info.peer for info in sorted(peers, key=lambda info: (info.peer not in named, not info.outbound))
         ]

@@ -24,6 +24,7 @@ from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.network.disk import disk_use
 from noria.operate.network.group import process, service
 from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
+from noria.operate.network.group.releases import read_risks
 from noria.operate.network.upgrade.advice import fork_problems
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
@@ -52,6 +53,8 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
                 found["members"] = None
                 if found["head_seconds"] is not None:
                     found["problems"] += absent_founders(folder, Endpoint(member.url))
+            else:
+                asyncio.run(_add_risks(found))
         except OperationError as error:
             found["problems"] = [str(error)]
         if state.event != "registered":
@@ -87,6 +90,8 @@ def user_status(network: GroupNetwork, report: Report) -> dict[str, Any]:
     """Return the group's state on a machine that has saved it, but has no node."""
     found: dict[str, Any] = {"name": network.name, "running": False, "pid": None}
     found |= _ask(asyncio.run(_answering_url(report)))
+    if network.public is None:
+        asyncio.run(_add_risks(found))
     command = "`noria network upgrade` on each member"
     found["problems"] += fork_problems(found["forks"], found["head_seconds"], command)
     return found
@@ -147,6 +152,7 @@ def _ask(url: str) -> dict[str, Any]:
         "oracle": at.get("oracle"),
         "gateway": at.get("gateway"),
         "reachability": at.get("reachability", {}),
+        "split": at.get("split"),
         "problems": at["problems"],
     }
 
@@ -158,6 +164,17 @@ async def _has_one_reachable(url: str, private: list[str]) -> bool:
             miners = set(map(format_data, await read_miner_addresses(access)))
         return len(miners) > 1 and len(miners.difference(private)) == 1
     return False
+
+
+async def _add_risks(found: dict[str, Any]) -> None:
+    try:
+        async with RpcAccess(found["rpc"]) as access:
+            risks = await read_risks(access)
+    except ChainAccessError as error:
+        found["problems"].append(f"the members' releases are unknown: {error}")
+    else:
+        found["problems"] += risks.problems
+        found["unknown_releases"] = risks.unknown
 
 
 async def _members(url: str) -> dict[str, Any] | None:

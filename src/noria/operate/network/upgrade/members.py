@@ -81,7 +81,7 @@ async def ask_members(chain: StoredChain, bootstrap: Sequence[str], url: str | N
     known = (*read_known_peers(chain.node.known_peers), *(text for each in named for text in each.found))
     contacts = [
         replace(each, addresses=(*(text for text in known if peer_of(text) == each.peer), *each.addresses))
-        for each in await _contacts(chain, url)
+        for each in await miner_contacts(chain, url)
         if each.peer != own
     ]
     root = chain.genesis_root
@@ -108,9 +108,9 @@ async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) 
             except ProtocolUnsupported:
                 answer = replace(answer, problem="runs an older Noria")
             with suppress(TransportError, InvalidMessage):
-                answer = replace(
-                    answer, head_seconds=await _head_seconds(transport, chain, peer, answer.spec)
-                )
+                status = await ask_status(transport, chain, peer, answer.spec)
+                seconds = slot_start_seconds(chain.spec.parameters, chain.spec.timestamp, status.head_slot)
+                answer = replace(answer, head_seconds=seconds)
     except (NotReachable, TransportError, TimeoutError):
         return replace(answer, problem=answer.problem or "does not answer")
     except SpecError as error:
@@ -118,9 +118,10 @@ async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) 
     return answer
 
 
-async def _head_seconds(
+async def ask_status(
     transport: Transport, chain: StoredChain, peer: PeerId, spec: ChainSpec | None
-) -> int:
+) -> PeerStatus:
+    """Return the status of a connected node whose specification is `spec`, if it has sent one."""
     root = chain.genesis_root
     topics = chain_topics(chain.genesis_root)
     now = int(time.time())
@@ -128,11 +129,10 @@ async def _head_seconds(
     forks = None if spec is None else fork_id(upgrades_of(spec), now)
     request = encode_status(PeerStatus(root, 0, root, 0, 0, root, 1000 * now, forks))
     data = await transport.request(peer, topics.status if forks is None else topics.status_2, request)
-    slot = decode_status(data, has_forks=forks is not None).head_slot
-    return slot_start_seconds(chain.spec.parameters, chain.spec.timestamp, slot)
+    return decode_status(data, has_forks=forks is not None)
 
 
-async def _contacts(chain: StoredChain, url: str | None) -> list[MinerContact]:
+async def miner_contacts(chain: StoredChain, url: str | None) -> list[MinerContact]:
     """Return the registered miners, or the founders if the registry cannot be read."""
     with suppress(ChainAccessError, NoriaError, TimeoutError):
         async with asyncio.timeout(REGISTRY_SECONDS):

@@ -20,10 +20,10 @@ ConfirmResync = Callable[[str], None]
 
 @contextmanager
 def one_at_a_time(folder: Path) -> Iterator[None]:
-    """Exclude other upgrades of a folder, also while its nodes are stopped."""
+    """Exclude other upgrades and rejoins of a folder, also while its nodes are stopped."""
     with writing(folder / LOCK):
         file = (folder / LOCK).open("a")
     with file:
         if not try_lock(file):
-            raise OperationError(f"another upgrade of {folder} is running: wait until it ends")
+            raise OperationError(f"another upgrade of {folder} is running, or a rejoin: wait until it ends")
         yield

@@ -1,0 +1,93 @@
+"""What the commands say about a split and its causes, and how they heal it."""
+
+import os
+import signal
+import sys
+
+import httpx
+import pytest
+
+from noria.client.providers.endpoint import Endpoint
+from noria.operate.network.group.folder import load_member, running_pid
+from noria.operate.network.group.releases import LACKS_HANDOVER, split_risks
+from noria.primitives.addresses import checksum_address
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
+from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, line_with
+from tests.cli.network.computers import computer as computer
+from tests.node.networks import wait_for
+
+SHORT_DAY = [sys.executable, "-c", QUICK_FOUNDER.replace("**", "leak_epochs=8, **")]
+SPLIT_SECONDS = 400
+
+
+def test_old_and_unknown_releases_are_told_apart():
+    agents = ["noria/v0.6.0/linux", "noria/v0.7.0.dev0/linux", "noria/v0.10.0/linux", "noria/x", "other/v0.1"]
+    members = {str(number): bytes([number]) * 20 for number in range(6)}
+    announced = {str(number): (agent, "/ip4/192.0.2.1/tcp/1") for number, agent in enumerate(agents)}
+    risks = split_risks(members, announced | {"stranger": announced["0"]}, {"handover": 0})
+    [problem] = risks.problems
+    assert f"{checksum_address(members['0'])} at /ip4/192.0.2.1/tcp/1 runs Noria 0.6.0" in problem
+    assert risks.unknown == [checksum_address(members[peer]) for peer in "345"]
+    assert split_risks({}, {}, {}).problems == [LACKS_HANDOVER]
+
+
+def node_of(machine):
+    return Endpoint(load_member(machine.folder).url).call("noria_status")
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+@pytest.mark.usefixtures("runtime")
+def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tmp_path):
+    winner, loser, laptop = map(computer, ("winner", "loser", "laptop"))
+    creating = winner.start("create", "uni", "--machines", "2", *LOCAL, program=SHORT_DAY)
+    line = line_with(creating, "noria network join").split()[-1]
+    for child in (creating, loser.start("join", line, *LOCAL, program=SHORT_DAY)):
+        assert child.wait(SPLIT_SECONDS) == 0, child.communicate()
+    wait_for("finality", lambda: node_of(loser)["finalised"]["epoch"] > 1, SPLIT_SECONDS)
+    peer = node_of(winner)["peerId"]
+    assert "chain already" in loser.output("rejoin", peer)
+
+    def block(text):
+        (loser.folder / "node" / "blocked-peers").write_text(text)
+        os.kill(running_pid(loser.folder), signal.SIGHUP)
+
+    block(peer)
+    epoch = node_of(loser)["epoch"]
+    for own, other in ((winner, loser), (loser, winner)):
+        wait_for("the stall", lambda own=own: node_of(own)["stall"], SPLIT_SECONDS)
+        miner = node_of(other)["miner"]["address"]
+        assert [each.lower() for each in own.status()["unknown_releases"]] == [miner]
+        own.output("lost", miner, "--yes")
+    assert "Your wallet contains" in laptop.output("use", loser.output("invite").split()[-1])
+    for own in (winner, loser):
+        wait_for(
+            "its own chain", lambda own=own: node_of(own)["finalised"]["epoch"] > epoch + 2, SPLIT_SECONDS
+        )
+    block("")
+    for own in (winner, loser):
+        wait_for("the report", lambda own=own: node_of(own)["split"], SPLIT_SECONDS)
+        assert "has split" in httpx.get(f"{load_member(own.folder).url}/health", trust_env=False).text
+    for own in (winner, loser, laptop):
+        assert "has split" in own.run("status").stderr
+        assert "has split" in noria("status", environment=own.environment).stderr
+
+    assert_one_line_error(loser.run("rejoin", node_of(loser)["peerId"]), 2, "is this machine")
+    refused = loser.run("rejoin", peer)
+    assert "gives up its blocks from number" in refused.stderr
+    assert "nothing has changed" in refused.stderr
+    killed = loser.start("rejoin", peer, "--yes")
+    old = loser.folder / "node" / "old-chain-1"
+    wait_for("the move", old.exists, LIMIT_SECONDS)
+    killed.kill()
+    loser.output("rejoin", peer, "--yes")
+    assert list(old.parent.glob("old-chain*/blocks.sqlite")) == [old / "blocks.sqlite"]
+    wait_for("its votes", lambda: node_of(loser)["miner"]["votes"] > 1, SPLIT_SECONDS)
+    for own in (winner, loser):
+        assert node_of(own)["split"] is None
+        assert not node_of(own)["miner"]["standing"]["fault"]
+
+    assert "discarded" in laptop.output("rejoin", node_of(loser)["peerId"], "--yes")
+    script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
+    job = noria("job", "run", script, environment=laptop.environment)
+    assert "7777" in job.stdout, job
