@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from noria.chain import validator_duties
+from noria.chain import pruning, validator_duties
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.network.steps import steps_protocol
 from noria.node.group.genesis import PARAMETERS
@@ -21,7 +21,8 @@ from noria.operate.network.rejoining import describe_loss
 from tests.chain.harness import address
 from tests.node.joining import JoiningNode
 from tests.node.networked import TOPICS
-from tests.node.virtual_group import Group, Member, play
+from tests.node.storage.pruned_nodes import LEAST
+from tests.node.virtual_group import HOUR, Group, Member, play
 
 DAY = 8
 
@@ -180,3 +181,39 @@ def test_strangers_with_true_steps_and_false_statuses_establish_nothing(tmp_path
         assert "rejoin" not in node.splits.to_json()["text"]
 
     play(tmp_path, story, 1, epoch_slots=8)
+
+
+@pytest.mark.long
+def test_a_node_rejoins_a_peer_that_has_pruned_its_early_blocks(tmp_path, monkeypatch):
+    monkeypatch.setattr(pruning.hub_history, "ANCHOR_DEPTH", 8)
+
+    async def story(group):
+        group.retention[0] = LEAST
+        [peer] = group.nodes
+        await group.on(0)
+        await group.run_until(lambda: peer.chain.store.first_height > 1, slots=900)
+        node = JoiningNode(group, 1)
+        node.options = StartOptions(only_peer=peer.peer)
+        await node.start()
+        epoch = peer.final
+        await group.run_until(lambda: node.chain.tree.final.epoch > epoch)
+        assert peer.chain.store.block(node.chain.tree.final.root)
+
+    play(tmp_path, story, 1, day=DAY, epoch_slots=16)
+
+
+def test_a_newcomer_starts_at_a_groups_checkpoint_that_is_weeks_old(tmp_path, monkeypatch):
+    monkeypatch.setattr("noria.node.sync.checkpoint.start.YOUNG_BLOCKS", 1)
+
+    async def story(group):
+        await group.on(0, 1)
+        await group.finality(8)
+        await group.all_off(500 * HOUR)
+        await group.on(0)
+        await group.epochs(4)
+        node = JoiningNode(group, 2)
+        await node.start()
+        await group.run_until(lambda: node.chain.head.root == group.nodes[0].chain.head.root)
+        assert node.chain.execution.engine.start_block > 0
+
+    play(tmp_path, story, 2, epoch_slots=8)

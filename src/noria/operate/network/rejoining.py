@@ -132,7 +132,7 @@ def rejoin_laptop(folder: Path, peer: str | None, confirm: Confirm) -> Rejoined:
 async def describe_loss(chains: FinalChains, peer: PeerId, status: PeerStatus) -> str:
     """Say what a node gives up for a peer's chain."""
     rules = chains.rules
-    blocks = "all its blocks since the chains parted, if they did (the blocks to compare are unavailable)"
+    blocks = "all its blocks that the other chain lacks (too few are available to tell which)"
     if lost := await chains.first_lost(peer, status):
         seconds = slot_start_seconds(rules.parameters, rules.genesis_seconds, lost.slot)
         blocks = f"its blocks from number {lost.height} on, since {format_time(seconds)}"

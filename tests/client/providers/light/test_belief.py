@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,6 +16,8 @@ from noria.light import headers
 from noria.light.messages import HEAD_ONLY
 from noria.network.errors import Refusal
 from noria.network.steps import steps_protocol
+from noria.node.group.messages import Hello
+from noria.node.group.reception import Reception
 from noria.node.sync.light_server import LightServer
 from tests.node.virtual_group import HOUR, play
 
@@ -262,3 +265,32 @@ def test_a_laptop_works_after_the_fork_has_been_moved(tmp_path):
         assert not group.warnings
 
     play(tmp_path, story, 1, **SHORT)
+
+
+def test_after_a_power_cut_a_public_laptop_is_told_to_wait_which_helps(tmp_path):
+    async def story(group):
+        group.spec = replace(group.spec, extra_data=PUBLIC_KIND)
+        await group.on(0)
+        await group.finality(8)
+        await group.all_off(64 * HOUR)
+        await group.on(0)
+        assert "wait until blocks become final again" in await group.laptop_job()
+        await group.finality(12)
+        await group.epochs(2)
+        assert await group.laptop_job() == "opened"
+
+    play(tmp_path, story, 1, **SHORT)
+
+
+def test_a_member_names_no_stranger_to_an_invited_machine(tmp_path):
+    async def story(group):
+        await group.on(0, 1)
+        node, other = group.nodes
+        group.memory.connect("stranger")
+        node.spec = group.spec
+        node.config.bootstrap = ()
+        node.discovery = SimpleNamespace(nodes=node.transport.peers)
+        welcome = await Reception(node, None, 1, None)._reply(Hello())
+        assert welcome.running.peers == (f"/p2p/{other.peer}",)
+
+    play(tmp_path, story, 2, **SHORT)
