@@ -183,7 +183,7 @@ def test_strangers_with_true_steps_and_false_statuses_establish_nothing(tmp_path
     play(tmp_path, story, 1, epoch_slots=8)
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_a_node_rejoins_a_peer_that_has_pruned_its_early_blocks(tmp_path, monkeypatch):
     monkeypatch.setattr(pruning.hub_history, "ANCHOR_DEPTH", 8)
 
