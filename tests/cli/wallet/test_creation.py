@@ -16,6 +16,7 @@ ARGUMENTS = PAYING | {
     "app logs": "notes",
     "app exec": "notes flask",
     "app rollback": "notes",
+    "app rescue": "notes",
     "app restart": "notes",
     "app backup": "notes new.tar",
 }
@@ -25,6 +26,7 @@ NEEDING = {
     *("child collect", "child follow", "child retire"),
     *("data ask", "data serve", "data price", "data close"),
     *("app logs", "app rollback", "app backup", "app restore", "app top-up", "app close", "app exec"),
+    "app rescue",
     "app restart",
 }
 """They act for an account that has money or owns something."""
@@ -70,6 +72,7 @@ WITHOUT_WALLET = {
     *("network status", "network down", "network logs", "network kill-node", "network partition"),
     *("network forget", "network invite", "network serve", "network admit", "network expel"),
     *("network retire", "network upgrade", "network publish", "network sign"),
+    *("network lost", "network rejoin"),
     *("chain verify", "chain compact", "chain checkpoint", "chain upgrade"),
     *("config show", "service print", "evm statetest", "child list", "child add"),
     *("oracle list", "oracle request", "oracle verify", "oracle explain", "oracle new", "oracle try"),
