@@ -31,6 +31,8 @@ def greeting(monkeypatch):
     welcome = Welcome("uni", "0", 0.0, Machine("hub", HUB, 1), admission=admission)
     monkeypatch.setattr(Inviter, "ask", AsyncMock(return_value=welcome))
     monkeypatch.setattr(Inviter, "__aexit__", AsyncMock(return_value=None))
+    monkeypatch.setattr(Inviter, "check_peer_port", AsyncMock())
+    monkeypatch.setattr(Inviter, "clock_problem", MagicMock(return_value=None))
     monkeypatch.setattr(Inviter, "_connect", connect := AsyncMock())
     return connect
 
@@ -42,13 +44,15 @@ def greeting(monkeypatch):
         (NAMED, {"home"}, None, True),
         (PLAIN, {HUB}, None, True),
         (NAMED, set(), None, True),
-        (NAMED, {"home"}, NoAnswer("off"), False),
+        (NAMED, {"home"}, "_connect", False),
+        (NAMED, {"home"}, "check_peer_port", False),
     ],
 )
 def test_join_repairs_a_member_that_lacks_the_inviter_or_its_address(
     saved, nodes, failure, joins, greeting, tmp_path, monkeypatch
 ):
-    greeting.side_effect = failure
+    if failure:
+        getattr(Inviter, failure).side_effect = NoAnswer("closed")
     monkeypatch.setattr(process, "connected_nodes", lambda *_: nodes)
     monkeypatch.setattr(joining, "join_group", join_group := AsyncMock())
     with MineFolder(tmp_path) as home:

@@ -75,7 +75,10 @@ def _is_joined(folder: Path, member: Member, invited: Invitation, report: Report
 
     async def greet() -> Inviter:
         async with Inviter(invited, member.group_keys(), member.host) as inviter:
-            return inviter
+            await inviter.check_peer_port()
+        if problem := inviter.clock_problem():
+            raise GroupError(problem)
+        return inviter
 
     nodes = process.connected_nodes(folder, member)
     if not nodes or member.is_public:
@@ -83,7 +86,7 @@ def _is_joined(folder: Path, member: Member, invited: Invitation, report: Report
     try:
         inviter = asyncio.run(greet())
     except GroupError as error:
-        # A restart would gain no address, and lose the holes that the node has punched.
+        # Joining would fail too, after it has stopped the node and closed the holes that it has punched.
         report("warning", f"{error}; this machine keeps its current peers")
         return True
     peer = inviter.welcome.machine.peer_id
