@@ -143,7 +143,8 @@ class Laptop:
         for host in group.awake(self.beside):
             awake = [node for node in group.nodes if node.is_awake]
             reached = [node for node in awake if self.reaches_all or group.are_linked(host, node)]
-            if any(node.is_founder and node.weight() for node in reached):
+            # A founder that unbonds keeps its weight for only two more epochs.
+            if any(node.is_founder and node.weight() and not node.wants_to_leave for node in reached):
                 await self._open_job(group, reached)
 
     async def _open_job(self, group: SimulatedGroup, reached: list[Machine]) -> None:

@@ -151,6 +151,7 @@ def test_a_laptop_starts_at_a_head_that_is_hours_old(tmp_path):
         async with await group.laptop() as laptop:
             await asyncio.sleep(3 * WORD_SECONDS)
             assert (await laptop.head()).number == group.nodes[0].chain.head.node.height > 0
+        assert "newest block is 3 h" in group.warnings[-1]
 
     play(tmp_path, story, 2, **SHORT)
 

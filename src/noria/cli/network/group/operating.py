@@ -87,9 +87,12 @@ def down(
     absence = remove_member(folder, member, report, force=is_sure, connect=partial(connected, pays=True))
     report("info", f"This machine has left {member.name}. Its keys and data in {folder} are deleted.")
     if absence:
+        until = "for a day"
+        if not member.is_public:
+            until += ". If the others lack a majority, one founder must then run `noria network lost`"
         warn(
             f"the miner could not leave the voting set now ({absence}): unless it had left before, finality"
-            " counts it as an absent machine for a day"
+            f" counts it as an absent machine {until}"
         )
     return CliOutput("", values)
 
