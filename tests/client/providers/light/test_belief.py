@@ -127,6 +127,20 @@ def test_a_laptop_stays_on_one_branch_until_its_node_leaves_or_is_stuck(tmp_path
     play(tmp_path, story, 3, **SHORT)
 
 
+def test_a_job_leaves_a_branch_that_has_just_halted(tmp_path):
+    async def story(group):
+        await group.on(0, 1)
+        group.cut_off(0)
+        await group.epochs(6)
+        stop_proposing(group.nodes[0])
+        async with await group.laptop() as laptop:
+            assert await follows(laptop, group.nodes[0])
+            assert await group.job(laptop) == "opened"
+            assert await follows(laptop, group.nodes[1])
+
+    play(tmp_path, story, 3, **SHORT)
+
+
 def test_a_laptop_follows_its_nodes_reorganisation(tmp_path):
     async def story(group):
         await group.on(0, 1, 2)

@@ -89,6 +89,7 @@ class Transactions:
             self._repeats = 0
             self._nodes.rotate(self._nodes.active[0], "it may be withholding a transaction")
         self._broadcast.add(name)
+        self._tracker.expect_block()
         answers = await self._submit(raw)
         rejections = [answer.rejection for answer in answers if answer.rejection]
         # Another process may have taken the same nonce. Its loser can take the next once a block decides.
