@@ -206,7 +206,7 @@ def test_a_running_group_upgrades_with_a_late_member(computer: Computers, tmp_pa
 def test_a_halted_group_makes_final_blocks_again(computer: Computers) -> None:  # noqa: F811
     gone, returning = members = [computer("gone"), computer("returning")]
     found(members, leak_epochs=4)
-    miner = call(returning, "noria_status")["miner"]["address"]
+    lost, miner = (call(member, "noria_status")["miner"]["address"] for member in members)
     returning.output("down")
 
     def is_dropped() -> bool:
@@ -235,5 +235,6 @@ def test_a_halted_group_makes_final_blocks_again(computer: Computers) -> None:  
     wait_for("held votes", lambda: "resume-signing" in str(call(returning, "noria_status")), WAIT_SECONDS)
     word = noria("miner", "resume-signing", "--yes", environment=returning.environment)
     assert word.returncode == 0, word
+    returning.output("lost", lost, "--yes")
     await_block(returning, "finalized", seconds)
     assert call(returning, "noria_miner", miner)["weight"] > 0

@@ -50,7 +50,7 @@ def node(tmp_path, monkeypatch):
     ("miners", "changes", "words"),
     [
         ([AWAY], {"stall": None}, "waits for no machine"),
-        ([AWAY], {"syncing": True}, "catching up"),
+        ([AWAY], {"syncing": True, "stall": None}, "catching up"),
         ([AWAY, OTHER], {}, "still runs"),
         ([AWAY], {"stall": {"awaited": [{"miner": checksum_address(AWAY), "running": True}]}}, "still runs"),
         ([OWN], {}, "is this machine"),
@@ -61,6 +61,12 @@ def test_a_refusal_declares_nothing(node, miners, changes, words):
     with pytest.raises(OperationError, match=words):
         node.declaration(*miners).make()
     assert node.declared == {}
+
+
+def test_a_survivor_that_has_met_no_peer_since_its_start_can_declare(node):
+    node.changes = {"syncing": True}
+    node.declaration(AWAY).make()
+    assert AWAY in node.declared
 
 
 def test_a_member_that_makes_no_blocks_is_sent_to_a_founder(node):

@@ -36,7 +36,8 @@ class LossDeclaration:
                 f"the running node has an older release: restart it with {command_for('down', self.folder)}"
                 f" and {command_for('up', self.folder)}"
             )
-        if status["syncing"] or status["miner"] is None:
+        # A lone survivor with an old head calls itself syncing. A node that is far behind reports no stall.
+        if (status["syncing"] and status["stall"] is None) or status["miner"] is None:
             raise OperationError("this node is still starting or catching up: repeat the command afterwards")
         if status["stall"] is None:
             raise OperationError("finality waits for no machine, so nothing was declared")
