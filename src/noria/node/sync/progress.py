@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from noria.consensus.slots import IDLE_PAUSE_SLOTS
 from noria.node.sync.service import TIP_SLOTS
 
 if TYPE_CHECKING:
@@ -37,7 +38,10 @@ def sync_progress(node: FullNode) -> SyncProgress | None:
     sync = node.sync
     head = node.chain.head.node
     needs_peers = bool(node.config.first_peers or node.config.mdns)
-    is_uncertain = needs_peers and not sync.has_peer_status and node.chain.slot - head.slot > TIP_SLOTS
+    # A group's lone miner keeps its head old on purpose, once it has begun to make blocks.
+    may_idle = node.chain.rules.is_group and node.miner is not None and node.miner.status.blocks > 0
+    is_stale = node.chain.slot - head.slot > TIP_SLOTS + (IDLE_PAUSE_SLOTS if may_idle else 0)
+    is_uncertain = needs_peers and not sync.has_peer_status and is_stale
     if sync.goal <= head.height + 1 and not is_uncertain:
         return None
     return SyncProgress(min(sync.first_height, head.height), head.height, sync.goal)
