@@ -29,6 +29,8 @@ LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
 OUTDATED: Final = "this client lacks the chain's fork handover: update Noria"
 """A node's refusal. Its words belong to the protocol: older clients show them, and newer ones ask again."""
+NOT_REACHED: Final = "this node has not reached the checkpoint"
+"""The refusal of a node whose chain has none of the roots in `GetHeaders`."""
 HEAD_ONLY: Final = bytes(32)
 """As the first root of `GetHeaders`, asks only for the head's header, if the last root is canonical.
 

@@ -152,7 +152,7 @@ class LightServer:
             block = self._chain.store.block(Hash32(root))
             if block is not None and self._engine.is_canonical(block.payload):
                 return root, block.height
-        raise Refusal("this node has not reached the checkpoint")
+        raise Refusal(messages.NOT_REACHED)
 
     def _read_signed_header(self, root: Hash32) -> SignedHeader:
         return decode_block(_known(self._chain.block_by_root(root)).block).signed_header

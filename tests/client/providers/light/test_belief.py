@@ -66,7 +66,7 @@ def test_a_laptop_works_through_weeks_without_finality_and_then_verifies_again(t
             final = await laptop.finalised_number()
             assert (await laptop.head()).number > final + 32
             assert (await laptop.block(final)).number == final
-            [warning] = group.warnings
+            [warning] = [line for line in group.warnings if "believes" in line]
             assert f"believes member {group.nodes[0].light_id} without proof" in warning
             assert await group.laptop_job("new") == "opened"
 
@@ -125,6 +125,30 @@ def test_a_laptop_stays_on_one_branch_until_its_node_leaves_or_is_stuck(tmp_path
             assert len(group.warnings) == 3
 
     play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.parametrize("hours", [1, 64])
+def test_a_laptop_works_with_a_founder_that_has_missed_the_evenings_blocks(tmp_path, hours):
+    async def story(group):
+        await group.on(0, 1, 2, 3)
+        await group.epochs(3)
+        await group.on(1, 2, 3)
+        assert await group.finality(8) is not None
+        assert await group.laptop_job() == "opened"
+        remembered = (tmp_path / "laptop" / "anchor").read_bytes()
+        await group.all_off(hours * HOUR)
+        await group.on(0)
+        async with await group.laptop() as laptop:
+            assert await group.job(laptop) == "opened"
+            assert any("has missed blocks that are final" in line for line in group.warnings)
+            assert (tmp_path / "laptop" / "anchor").read_bytes() == remembered
+            await group.on(0, 1, 2, 3)
+            assert await group.finality(12) is not None
+            await group.epochs(2)
+            assert not laptop._tracker.chain.is_believed
+            assert await group.job(laptop) == "opened"
+
+    play(tmp_path, story, 4, epoch_slots=8)
 
 
 def test_a_job_leaves_a_branch_that_has_just_halted(tmp_path):

@@ -144,7 +144,7 @@ class LightAccess:
         """Renew the named nodes, so that the client outlives the machines that its folder lists."""
         listed = set(map(peer_of, self._network.peers))
         while True:
-            if set(map(peer_of, self.nodes.worth_saving())) - listed:
+            if self._tracker.has_newest_anchor and set(map(peer_of, self.nodes.worth_saving())) - listed:
                 with suppress(ChainAccessError):
                     self.nodes.members = await self._final_members()
                     self._memory.save_members(self.nodes.members)

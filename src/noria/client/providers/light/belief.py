@@ -68,5 +68,6 @@ class Belief:
         if self._wall() >= self._sent_seconds + BLOCK_SECONDS:
             moving = list(filter(self._has_moved, moving)) or moving
         if self.peer is None or self.peer not in moving:
-            self.peer = moving[0]
+            # A branch that lacks a final block is certain to lose.
+            self.peer = max(moving, key=lambda peer: words[peer].anchor.checkpoint.epoch)
         return words[self.peer]
