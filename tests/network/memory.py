@@ -66,7 +66,7 @@ class MemoryNetwork:
     def reach(self, one: PeerId, other: PeerId) -> MemoryTransport | None:
         """Return the other transport if the link to it is up."""
         found = self.transports.get(other)
-        if found is None or one == other or frozenset((one, other)) in self.cut:
+        if found is None or one == other or one not in self.transports or frozenset((one, other)) in self.cut:
             return None
         return None if one in found.banned or other in self.transports[one].banned else found
 

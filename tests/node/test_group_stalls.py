@@ -3,12 +3,13 @@
 import asyncio
 import random
 from dataclasses import replace
+from functools import partial, partialmethod
 from itertools import combinations, count
 
 import pytest
 
 from noria.bindings.market.views import read_miner_terms
-from noria.chain import idle_pace
+from noria.chain import consensus_chain, idle_pace, recovery
 from noria.chain.absence_guard import SYNC_WAIT_EPOCHS
 from noria.chain.group_consent import consents, declare_lost, read_lost, withdraw_lost
 from noria.chain.pruning import Retention
@@ -20,6 +21,7 @@ from noria.node.stall import read_stall
 from noria.node.sync import ranges
 from noria.node.sync.checkpoint.snapshots import check_snapshots, prove_snapshots
 from noria.node.voters import paired_epochs
+from tests.chain import harness
 from tests.chain.harness import address, agree
 from tests.node.networked import TOPICS
 from tests.node.virtual_group import GRANT, play
@@ -210,6 +212,25 @@ def test_an_idle_stall_makes_few_blocks_until_somebody_needs_them(tmp_path, monk
         assert await group.finality(8) is not None
 
     play(tmp_path, story, 2, day=day, epoch_slots=16)
+
+
+def test_a_restart_in_a_stall_shows_progress(tmp_path, monkeypatch):
+    """``noria network up`` stops a node that shows none for 150 s."""
+    lines = []
+    for module in (recovery, consensus_chain):
+        monkeypatch.setattr(module, "PROGRESS_BLOCKS", 4)
+    monkeypatch.setattr(harness, "open_chain", partial(recovery.open_chain, progress=lines.append))
+    chain_type = consensus_chain.ConsensusChain
+    monkeypatch.setattr(chain_type, "start", partialmethod(chain_type.start, lines.append))
+
+    async def story(group):
+        await group.on(0)
+        await group.run_until(lambda: group.nodes[0].chain.head.node.height >= 9)
+        await group.on()
+        await group.on(0)
+
+    play(tmp_path, story, 2, **SHORT)
+    assert [line.split()[0] for line in dict.fromkeys(lines)] == ["loading"] * 2 + ["checking"] * 2
 
 
 @pytest.mark.long

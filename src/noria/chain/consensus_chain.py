@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from itertools import takewhile
-from typing import Any, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import structlog
 
@@ -46,6 +46,9 @@ from noria.primitives.disk.storage_faults import StorageFault
 from noria.primitives.types import Hash32
 
 T = TypeVar("T")
+
+PROGRESS_BLOCKS: Final = 2_000
+"""Restored blocks between two lines of progress, which take seconds. A busy stall leaves 50,000 a day."""
 
 _log = structlog.get_logger(__name__)
 
@@ -179,11 +182,13 @@ class ConsensusChain:
         """Whether the chain has not been stopped."""
         return not self._stopped
 
-    async def start(self) -> None:
+    async def start(self, progress: Callable[[str], None] = lambda line: None) -> None:
         """Replay restored blocks to the listeners, choose the head and start the background tasks."""
         restored = self.restored
         self.restored = []
-        for known in restored:
+        for count, known in enumerate(restored, 1):
+            if count % PROGRESS_BLOCKS == 0:
+                progress(f"checking the blocks that are not final: {count:,} of {len(restored):,}")
             # Load one body at a time: after a long period without finality they may not all fit in memory.
             body = await self.importer.thread(self.store.body, known.root)
             assert body is not None

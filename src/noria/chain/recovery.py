@@ -19,7 +19,7 @@ from noria.chain.blocks.extracts import StoredExtracts
 from noria.chain.blocks.import_queue import ReceivedBlock
 from noria.chain.blocks.store import BlockStore, BlockStoreError, StoredBlock
 from noria.chain.blocks.tree import BlockTree
-from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.consensus_chain import PROGRESS_BLOCKS, ConsensusChain
 from noria.chain.contract_view import ContractView
 from noria.chain.pruning import Pruner, Retention
 from noria.chain.slot_clock import SlotClock
@@ -56,6 +56,7 @@ async def open_chain(
     scheme: SignatureScheme = BLS,
     durable: bool = True,
     retention: Retention | None = None,
+    progress: Callable[[str], None] = lambda line: None,
 ) -> ConsensusChain:
     """Open a node's consensus chain. The caller starts it, and closes its store after stopping it.
 
@@ -76,6 +77,8 @@ async def open_chain(
     retention
         The history to keep; `None` keeps all of it. Stores that began without pruning also keep all of it,
         until `noria.node.storage.compact` converts them.
+    progress
+        Receives lines for the user while many blocks are loaded.
 
     Raises
     ------
@@ -104,7 +107,7 @@ async def open_chain(
         execution.hub_history = HubHistory(engine, StoredExtracts(store))
         if retention is not None and _may_prune(engine, store):
             chain.pruner = Pruner(engine, store, spec, retention)
-        await _restore(chain)
+        await _restore(chain, progress)
     except BaseException:
         store.close()
         raise
@@ -183,7 +186,7 @@ def open_engine(path: Path, spec: ChainSpec) -> Engine:
         return Engine(str(path), spec.engine_json())
 
 
-async def _restore(chain: ConsensusChain) -> None:
+async def _restore(chain: ConsensusChain, progress: Callable[[str], None]) -> None:
     """Rebuild the tree from the block store, executing the payloads that the engine lacks."""
     store = chain.store
     tree = chain.tree
@@ -207,7 +210,9 @@ async def _restore(chain: ConsensusChain) -> None:
         _restore_one(chain, stored)
         tree.begin_at(checkpoint)
     again = 0
-    for stored in store.not_final():
+    for count, stored in enumerate(store.not_final(), 1):
+        if count % PROGRESS_BLOCKS == 0:
+            progress(f"loading the blocks that are not final: {count:,} so far")
         if stored.parent not in tree:
             continue
         if engine.header(stored.payload) is not None:

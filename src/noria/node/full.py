@@ -422,7 +422,12 @@ class FullNode:
         runner = PoolRunner(pool, self.programs, cache=self.cache)
         retention = None if self.config.archive else Retention(self.config.keep_blocks_days)
         self.chain = await open_chain(
-            self.execution, self.folder.blocks, wall=time.time, runner=runner, retention=retention
+            self.execution,
+            self.folder.blocks,
+            wall=time.time,
+            runner=runner,
+            retention=retention,
+            progress=self.progress,
         )
         stack.callback(self.chain.store.close)
         # Peers' requests read the store, so close the transport before the store.
@@ -439,7 +444,7 @@ class FullNode:
             lambda: evictor.with_neighbours(self.market.requesters() if self.market else ()),
             lambda: self.gossip.block_sources,
         ]
-        await self.chain.start()
+        await self.chain.start(self.progress)
         stack.push_async_callback(self.chain.stop)
         self.steps = StepService(self.chain, self.transport)
         self.steps.start()
