@@ -86,10 +86,13 @@ class GroupStall:
                 "Finality returns with them, or once the others have run without them for"
                 f" {format_duration(self.leak_seconds)} in all"
             )
-        text = "Finality waits until enough of them vote: start or reconnect their machines"
-        if any(each.is_running for each in self.silent):
-            text += ". If a running one stays silent, `noria network status` there gives the reason"
-        if self.needs_absent and self.seconds >= ADVICE_LEAKS * self.leak_seconds:
+        if not self.needs_absent:
+            return (
+                "Machines with a majority run. If one of them does not vote within three minutes of its"
+                " start, see `noria miner status` there"
+            )
+        text = "Finality waits until enough of them vote: start or reconnect the absent machines"
+        if self.seconds >= ADVICE_LEAKS * self.leak_seconds:
             text += f". If one will never return, run {LOST_COMMAND} on a founder"
         return text
 

@@ -44,6 +44,7 @@ class _Status(msgspec.Struct):
 
     stall: _Described | None = None
     split: _Described | None = None
+    storageProblems: list[str] = []
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +89,7 @@ class UserOverview:
             if (address := miner.address) is not None:
                 url = await self._part(f"the node in {miner.path}", miner.own_url())
                 if url is not None:
-                    await self._part("the miner's finality", self._read_split(url))
+                    await self._part("the miner's finality", self._read_own_node(url))
                 standing = await self._part("the miner's standing", _standing(miner, address))
                 self.miners.append(MinerOverview(miner.path, address, url is not None, standing))
 
@@ -105,9 +106,9 @@ class UserOverview:
             async with RpcAccess(*saved.nodes, genesis_root=saved.genesis_root) as member:
                 await self._read_finality(member)
 
-    async def _read_split(self, url: str) -> None:
+    async def _read_own_node(self, url: str) -> None:
         async with RpcAccess(url) as node:
-            await self._status(node)
+            self.problems += (await self._status(node)).storageProblems
 
     async def _status(self, node: RpcAccess) -> _Status:
         """Return a node's status, and note its split among the problems."""

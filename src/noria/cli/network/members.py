@@ -87,18 +87,19 @@ async def retire(
 async def lost(
     miners: Annotated[list[str], typer.Argument(help="Addresses of miners that `noria status` awaits.")],
     withdraw: Annotated[bool, typer.Option("--withdraw", help="Wait for these machines again.")] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")] = False,
     given: AnyDirOption = None,
 ) -> CliOutput:
     """Declare machines of a group lost, so that finality returns without them. Run this on one founder.
 
-    Only one side may do so. If those machines still run somewhere, the group can split into two chains.
+    Only one side may do so. If those machines still run somewhere, the group can split into two chains. Only
+    this machine knows the declaration, and it covers only the present stall. A majority does not need it.
     """
     addresses = list(dict.fromkeys(address_option(each, "MINERS") for each in miners))
     shown = [checksum_address(each) for each in addresses]
     folder, member = find_folder(given)
     if member is None or member.is_public:
-        raise OperationError(f"{folder} holds no group: run this on a founder's machine, or pass --dir")
+        raise OperationError("this needs a group's member: run it on a founder's machine, or pass --dir")
     declaration = LossDeclaration(folder, member, addresses)
     if withdraw:
         declaration.withdraw()

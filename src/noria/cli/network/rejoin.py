@@ -51,7 +51,9 @@ def rejoin(
     if member is None and (laptop := _laptop_folder(given, peer)):
         done = rejoining.rejoin_laptop(laptop, peer, ask)
     elif peer is None:
-        raise BadArgument("name a node of the chain that stays: `noria network status` shows the peer IDs")
+        raise BadArgument(
+            "name a node of the chain that stays: after a split, `noria network status` shows them"
+        )
     elif member is not None:
         done = rejoining.rejoin_member(folder, member, peer, printer(json_output), ask)
     elif has_network(folder):

@@ -11,10 +11,12 @@ from typing import Final, TypeAlias
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.logs import logs_are_hints
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.events import OPENED_TOPIC, Opened, decode_event, job_topic
 from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_job_on_chain, read_same_job
 from noria.bindings.market.job_search import IncompleteSearch
 from noria.bindings.market.values import JobState
+from noria.bindings.market.views import read_job
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.stored_jobs.charges import with_chain
@@ -26,6 +28,7 @@ from noria.market.requester.journal import DELETED, JobJournal, JournalError, St
 from noria.market.requester.lifecycle.ending import find_stored_job
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
+from noria.primitives.times import format_time
 
 Connect: TypeAlias = Callable[[str | None], AbstractAsyncContextManager[RequesterAccess]]
 """Opens a connection to a node, or to the default network for None. Each stored job names its own node."""
@@ -94,6 +97,8 @@ async def listed_jobs(
             await _settle_all(journal, access, jobs, warn)
             found = await find_jobs(access, owner, ended=limit)
             warn_of_unread(found, warn)
+            if is_in_group(access):
+                await _warn_of_undone(access, jobs, found, warn)
             shown = {stored.id for stored in jobs}
             for each in found.jobs:
                 stored = _own_row(journal, access, each) or await _from_chain(access, each)
@@ -101,6 +106,25 @@ async def listed_jobs(
                     jobs.append(with_chain(stored, each))
     jobs.sort(key=lambda stored: (stored.created, stored.number or 0), reverse=True)
     return [stored for place, stored in enumerate(jobs) if place < limit or stored.state != "closed"], chain
+
+
+async def _warn_of_undone(
+    access: RequesterAccess, jobs: list[StoredJob], found: AccountJobs, warn: Callable[[str], None]
+) -> None:
+    """Name the rows whose charges a group's chain may lack. A settled row is otherwise never read again."""
+    on_chain = {(each.job.number, each.job.session_key) for each in found.jobs}
+    for stored in jobs:
+        if stored.is_alive or stored.number is None or stored.chain != access.genesis_root:
+            continue
+        key = PrivateKey(stored.session_key).address
+        if (stored.number, key) in on_chain:
+            continue
+        job = await read_job(access, stored.number)
+        if job is None or not job.is_of(stored.requester, key):
+            warn(
+                f"job {stored.number} of {format_time(int(stored.created))} ran on a branch that this chain"
+                " lacks: its results are valid, but its charges do not count here"
+            )
 
 
 async def _settle_all(

@@ -133,7 +133,7 @@ class MinerOnboarding:
                 alone_seconds += POLL_SECONDS
             elif missing := full.sync.missing_history:
                 reporter.wait("history", missing, reason=missing)
-            elif full.sync.is_far_behind:
+            elif full.sync.is_far_behind and not full.splits.problem:
                 goal = full.sync.goal
                 reporter.wait("sync", f"syncing: height {at.head_height} of {goal}",
                           height=at.head_height, goal=goal)  # fmt: skip

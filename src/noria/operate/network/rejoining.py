@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -50,6 +51,8 @@ from noria.primitives.times import format_time
 
 ASK_SECONDS: Final = 90.0
 """Time for the dial, and for the twenty or so requests that find where the chains part."""
+_PEER_ID: Final = re.compile(r"[1-9A-HJ-NP-Za-km-z]{46,}")
+"""A multihash in base 58."""
 
 Confirm = Callable[[str], None]
 """Receives what the machine would lose, and raises to prevent that."""
@@ -126,7 +129,7 @@ def rejoin_laptop(folder: Path, peer: str | None, confirm: Confirm) -> Rejoined:
         if not network.spec.is_public:
             (folder / "checkpoint").unlink(missing_ok=True)
         memory.replace_anchor(anchor)
-    return Rejoined(f"The old checkpoint is discarded. The next command follows {source}.")
+    return Rejoined(f"The old checkpoint is discarded. The next command starts from that of {source}.")
 
 
 async def describe_loss(chains: FinalChains, peer: PeerId, status: PeerStatus) -> str:
@@ -138,8 +141,9 @@ async def describe_loss(chains: FinalChains, peer: PeerId, status: PeerStatus) -
         blocks = f"its blocks from number {lost.height} on, since {format_time(seconds)}"
     text = (
         f"this machine gives up {blocks}, and trusts the chain of {peer}. The payments, earnings, bonds, "
-        "jobs and deployments in those blocks no longer count. Keys, signing records and work stay. The old "
-        "chain is kept, with a copy of the applications' data"
+        "jobs and deployments in those blocks no longer count, unless the other chain has included them "
+        "too, so check there before you pay again. Keys, signing records and work stay. The old chain is "
+        "kept, with a copy of the applications' data"
     )
     own = chains.own_final().epoch
     if status.final_epoch + CURRENT_EPOCHS < own:
@@ -222,8 +226,8 @@ async def _anchor_of(rules: ChainRules, named: str, known: Sequence[str]) -> Anc
 
 def _peer_in(text: str) -> PeerId:
     peer = peer_of(text) or PeerId(text)
-    if not (peer.isascii() and peer.isalnum()):
-        raise BadArgument(f"{text!r:.120} is no peer ID from `noria network status`, nor an address with one")
+    if not _PEER_ID.fullmatch(peer):
+        raise BadArgument(f"{text!r:.120} has no peer ID: after a split, `noria network status` shows them")
     return peer
 
 

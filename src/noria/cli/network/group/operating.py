@@ -127,7 +127,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
         peers = ", ".join(found["peers"]) or "no other machine"
         yield f"The node at {found['rpc']} is connected to {peers}."
         if unknown := found.get("unknown_releases"):
-            yield f"It does not know the release of {', '.join(unknown)}. One before 0.7 can split the group."
+            yield f"It has no word from {', '.join(unknown)}, whose release is thus unknown."
         if (split := found.get("split")) and not split["established"]:
             yield f"Note: {split['text']}."
         if found["running"] and (summary := found["reachability"].get("summary")):

@@ -197,7 +197,9 @@ def _report_start(
 
 
 def _report_problems(status: dict[str, Any], report: Report) -> None:
-    """Warn of storage problems and of a miner that earns nothing, because the node has no console."""
+    """Warn of a split, storage problems and a miner that earns nothing, because the node has no console."""
+    if (split := status.get("split")) and split["established"]:
+        report("warning", split["text"])
     for problem in status.get("storageProblems", ()):
         report("warning", problem)
     standing = (status.get("miner") or {}).get("standing")
