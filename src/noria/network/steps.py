@@ -34,6 +34,7 @@ from noria.network.transport import TransportProtocol
 from noria.primitives.times import format_duration
 from noria.primitives.types import Hash32
 
+LACKS_CHECKPOINT: Final = "it does not have the checkpoint"
 PEERS_MAX: Final = 8
 STEPS_KEPT: Final = 32
 FALSE_PROOF_PENALTY: Final = -1000.0
@@ -150,7 +151,7 @@ class StepFollower:
         with self._recording(peer, findings):
             data, _ = await self._ask(peer, wanted)
             if not data:
-                raise Unproven("it does not have the checkpoint")
+                raise Unproven(LACKS_CHECKPOINT)
             anchor = await asyncio.to_thread(read_anchor, self.rules, data, learns_fork=self.learns_fork)
             self._check_epoch(anchor, wanted)
             checked = anchor

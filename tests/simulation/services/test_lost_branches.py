@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import os
 from pathlib import Path
 
 import pytest
@@ -82,6 +83,22 @@ async def the_data_outlives_its_store_and_a_new_lease_for_its_owner_alone(world)
         await stranger.save(pytest.fail, pytest.fail)
 
 
+async def data_that_no_copy_can_hold_is_rescued_as_a_folder(world):
+    world.is_group = True
+    stage = await prepare(world, is_native=True)
+    fork = world.chain.final_number
+    world.chain.stall_finality(math.inf)
+    await stage.play(Deploy(at_once=True), Pause(10))
+    host = (await next_answer(stage)).jail.host
+    stage.is_calm = False
+    # No manifest takes this name, so it does what 256 MiB would.
+    name = os.fsdecode(b"\xff")
+    (stage.group.supervisor(host).data.path / name).touch()
+    await world.chain.lose_branch(fork, replays=False)
+    await stage.play(Pause(30))
+    assert [path.parents[1].name for path in world.folder.rglob(name)] == ["rescued"]
+
+
 async def a_final_application_serves_on_and_a_restore_rescues_nothing(world):
     world.is_group = True
     stage = await begin(world)
@@ -101,6 +118,7 @@ async def a_final_application_serves_on_and_a_restore_rescues_nothing(world):
     [
         the_data_outlives_its_store_and_a_new_lease_for_its_owner_alone,
         a_final_application_serves_on_and_a_restore_rescues_nothing,
+        data_that_no_copy_can_hold_is_rescued_as_a_folder,
     ],
 )
 def test_story(story):

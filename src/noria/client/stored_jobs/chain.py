@@ -11,7 +11,6 @@ from typing import Final, TypeAlias
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.logs import logs_are_hints
-from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.events import OPENED_TOPIC, Opened, decode_event, job_topic
 from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_job_on_chain, read_same_job
 from noria.bindings.market.job_search import IncompleteSearch
@@ -97,7 +96,7 @@ async def listed_jobs(
             await _settle_all(journal, access, jobs, warn)
             found = await find_jobs(access, owner, ended=limit)
             warn_of_unread(found, warn)
-            if is_in_group(access):
+            if access.facts.is_group:
                 await _warn_of_undone(access, jobs, found, warn)
             shown = {stored.id for stored in jobs}
             for each in found.jobs:

@@ -59,6 +59,10 @@ class RescueFolder:
         """Return whether this process has added a state."""
         return state in self._added
 
+    def is_lost(self, lease: Hash32) -> bool:
+        """Return whether this process has rescued a state of a lease."""
+        return any(each.lease == lease for each in self._added)
+
     async def add(self, app: Hash32, source: AppStore, state: RescuedState) -> bool:
         """Copy a state and its version from an application's store. Return False if it `has` that one."""
         if self.has(state):
@@ -72,15 +76,20 @@ class RescueFolder:
 
     async def add_if_lost(self, app: Hash32, source: AppStore, state: RescuedState) -> None:
         """Add what a service has written since its last copy, if that copy's lease was rescued."""
-        if any(each.lease == state.lease for each in self._added):
+        if self.is_lost(state.lease):
             await self.add(app, source, state)
 
     def take_folder(self, app: Hash32, service: Path) -> None:
         """Keep a rescued service's folder from deletion, if it still has files that no copy holds."""
         has_files = any(service.glob("data/*")) or any(service.glob("oversized/*"))
         if has_files and any(self._folder.glob(f"{app.hex()}-*.sqlite")):
-            kept = service.rename(self._folder / f"{app.hex()}-{int(time.time())}")
-            _log.warning("service_folder_rescued", folder=str(kept))
+            self.keep(app, service)
+
+    def keep(self, app: Hash32, folder: Path) -> Path:
+        """Move a rescued service's folder here, and return its new path."""
+        kept = folder.rename(self._folder / f"{app.hex()}-{time.time_ns()}")
+        _log.warning("service_folder_rescued", folder=str(kept))
+        return kept
 
     async def answer(self, app: Hash32, owner: Address, asked: GetRescued) -> Rescued | Chunks:
         """Answer an account about its own data, or raise `Refusal`."""

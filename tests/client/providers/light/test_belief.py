@@ -127,11 +127,11 @@ def test_a_laptop_stays_on_one_branch_until_its_node_leaves_or_is_stuck(tmp_path
     play(tmp_path, story, 3, **SHORT)
 
 
-@pytest.mark.parametrize("hours", [1, 64])
-def test_a_laptop_works_with_a_founder_that_has_missed_the_evenings_blocks(tmp_path, hours):
+@pytest.mark.parametrize(("hours", "epochs"), [(1, 3), (64, 0)])
+def test_a_laptop_works_with_a_founder_that_has_missed_the_evenings_blocks(tmp_path, hours, epochs):
     async def story(group):
         await group.on(0, 1, 2, 3)
-        await group.epochs(3)
+        await group.epochs(epochs)
         await group.on(1, 2, 3)
         assert await group.finality(8) is not None
         assert await group.laptop_job() == "opened"

@@ -146,7 +146,14 @@ class WorkingData:
         try:
             found = await self.scan()
         except ServiceDataTooLarge as error:
-            await self._move_oversized(error)
+            if replica.rescues.is_lost(origin.lease):
+                kept = replica.rescues.keep(replica.app.id, self.path)
+                self._log.remark(
+                    f"this host's newer data cannot be copied ({error}): the miner's owner finds it in"
+                    f" {Path(*kept.parts[-3:])} in the node's folder"
+                )
+            else:
+                await self._move_oversized(error)
         else:
             known = [replica.roots.state]
             # The state from which the folder began is part of the history, unless a restore has replaced it.

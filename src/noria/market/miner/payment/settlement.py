@@ -137,7 +137,7 @@ class Settler:
     @property
     def is_expected_back(self) -> bool:
         """Whether a group's chain has only just lost the assignment."""
-        if not self._is_group or self._gone is None:
+        if not self._is_group or self._gone is None or self.finished:
             return False
         return self._clock() < self._gone_seconds + GROUP_RUN_SECONDS
 
@@ -219,6 +219,8 @@ class Settler:
         record = self.assignment.record
         if self._is_group:
             is_gone = head.timestamp >= max(self._gone.timestamp, record.opened) + GROUP_RETURN_SECONDS
+            # A node that syncs the winning branch passes days of its blocks in seconds.
+            is_gone = is_gone and self._clock() >= self._gone_seconds + GROUP_RETURN_SECONDS
         else:
             # A node that is catching up may have finalised further blocks since the reading.
             final = min(head.number, await self._access.finalised_number())
