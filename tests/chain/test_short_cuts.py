@@ -27,7 +27,7 @@ from tests.chain.harness import PARAMETERS, fast_network, running
 from tests.virtual_time import run_virtually
 
 SHORT = replace(PARAMETERS, epoch_slots=8, window_epochs=8, leak_epochs=8)
-RULES = SimpleNamespace(parameters=SHORT, has_defences=lambda _: True)
+RULES = SimpleNamespace(parameters=SHORT, has_defences=lambda _: True, is_group=False)
 
 
 class RandomTree:

@@ -31,7 +31,10 @@ WALLET = Wallet(key_of(REQUESTER))
 class Access(EngineAccess):
     url = "http://127.0.0.1:1"
     facts = SimpleNamespace(
-        chain_id=1, programs={"python": b""}, parameters={"close_blocks": CLOSE, "slot_seconds": 1}
+        chain_id=1,
+        is_group=False,
+        programs={"python": b""},
+        parameters={"close_blocks": CLOSE, "slot_seconds": 1},
     )
 
     async def finalised_number(self):

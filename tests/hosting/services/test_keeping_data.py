@@ -9,6 +9,7 @@ import pytest
 
 from noria.hosting.client.owner import Owner
 from noria.hosting.heads import Roots
+from noria.hosting.host.rescues import RescueFolder
 from noria.hosting.host.store import AppStore
 from noria.hosting.services import messages as wire
 from noria.hosting.services.client.hosts import ServiceHosts
@@ -36,7 +37,7 @@ async def test_a_copy_that_was_confirmed_late_outlasts_many_failed_ones(tmp_path
 
 
 async def test_folders_that_are_too_large_for_a_copy_stay_side_by_side_for_a_week(tmp_path, monkeypatch):
-    replica = Mock(keep=AsyncMock(), roots=Roots())
+    replica = Mock(keep=AsyncMock(), rescues=RescueFolder(tmp_path), roots=Roots())
     replica.store.record.return_value = None
     log = Mock()
     data = working.WorkingData(tmp_path, replica, log)
@@ -97,6 +98,7 @@ async def test_a_host_sets_a_new_link_aside_but_not_the_times_of_its_own_layout(
         store.save({**chunks, version.id: version.manifest, EMPTY.id: EMPTY.manifest})
         update = Update(1, version.id, is_native=True).encode()
         replica = Mock(keep=AsyncMock(), store=store, versions=(), roots=Roots(state=EMPTY.id))
+        replica.rescues = RescueFolder(tmp_path)
         replica.app.lease = bytes(32)
         data = working.WorkingData(tmp_path, replica, Mock())
         data.origin = DataOrigin(bytes(32), update, (EMPTY.id,))

@@ -84,7 +84,7 @@ class Chain:
     """
 
     def __init__(self, blocks: Sequence[bytes], final: int = FINAL) -> None:
-        self.rules = SimpleNamespace(genesis_root=GENESIS, parameters=PARAMETERS)
+        self.rules = SimpleNamespace(genesis_root=GENESIS, parameters=PARAMETERS, is_group=False)
         self.clock = SimpleNamespace(milliseconds=lambda: 0)
         self.execution = SimpleNamespace(defer_sync=self.idle, sync=self.idle)
         self.importer = SimpleNamespace(check=self.check)
