@@ -217,10 +217,11 @@ def test_a_word_that_no_miner_takes_is_withdrawn(tmp_path):
 
 
 @pytest.mark.parametrize("has_expired", [False, True])
-async def test_a_miner_that_is_alone_in_a_live_pair_takes_later_miners_as_witnesses(has_expired):
+@pytest.mark.parametrize("is_group", [False, True])
+async def test_a_miner_that_is_alone_in_a_live_pair_takes_later_miners_as_witnesses(has_expired, is_group):
     final_set = voters(1, 1)
     founder, joiner = final_set.rows
-    chain = Mock(slot=10 * PARAMETERS.epoch_slots, rules=Mock(parameters=PARAMETERS))
+    chain = Mock(slot=10 * PARAMETERS.epoch_slots, rules=Mock(parameters=PARAMETERS, is_group=is_group))
     chain.importer.thread = asyncio.to_thread
     view = Mock(snapshot=lambda _: final_set, voting_set=lambda _: VotingSet([Snapshot(2, (founder,))]))
     guard = AbsenceGuard(chain, founder.miner, Mock(first_vote_epoch=0, record=SigningRecord()), lambda: True)
@@ -228,4 +229,4 @@ async def test_a_miner_that_is_alone_in_a_live_pair_takes_later_miners_as_witnes
     tally = Tally(Checkpoint(10, b""), Checkpoint(5, b""), 10 if has_expired else 2, pair=Pair(2, 2))
     assert not await guard.allows(tally, view)
     guard.hear(SignedVote(tally.vote, joiner.miner, b""))
-    assert await guard.allows(tally, view) != has_expired
+    assert await guard.allows(tally, view) == (is_group or not has_expired)

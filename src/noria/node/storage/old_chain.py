@@ -8,7 +8,6 @@ finalised a block of the new chain. All functions but `read_rejoining` need the 
 from __future__ import annotations
 
 import itertools
-import os
 import shutil
 from collections.abc import Iterable
 from pathlib import Path
@@ -18,6 +17,7 @@ import msgspec
 
 from noria.node.storage.data_dir import SPEC_FILE, UnusableDataDirectory
 from noria.primitives.disk.files import sync_folder, write_atomically
+from noria.primitives.system.storage import sync_descriptor
 
 MOVING_FILE: Final = "rejoin.moving"
 SYNCING_FILE: Final = "rejoin.json"
@@ -98,4 +98,4 @@ def _copy(source: str, target: str) -> None:
     if Path(source).is_file():
         shutil.copy2(source, target)
         with Path(target).open("rb") as file:
-            os.fsync(file.fileno())
+            sync_descriptor(file.fileno())
