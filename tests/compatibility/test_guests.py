@@ -15,10 +15,10 @@ FILES = {
     "node/programs/pinned/scene.bin": "953a6aead3cb6296",
     "oracle/extract.z": "c699d4bb796c9562",
     "work/pool_guest.py": "eeee4f15e46aaa7c",
-    "work/script_guest.z": "4ec46d488e35d459",
-    "work/script_results_guest.z": "4770f0ece32c86ed",
-    "work/state_guest.py": "e0e1064ff5e52cdd",
-    "work/stream_guest.z": "aef1643c89611846",
+    "work/carried/script_guest.z": "4ec46d488e35d459",
+    "work/carried/script_results_guest.z": "4770f0ece32c86ed",
+    "work/carried/state_guest.py": "e0e1064ff5e52cdd",
+    "work/carried/stream_guest.z": "aef1643c89611846",
     "work/watch_guest.py": "13b0e9a34882e89c",
 }
 """The start of each file's SHA-256. Add the new files after a release."""

@@ -11,7 +11,8 @@ import noria
 SOURCE = Path(noria.__file__).parent
 ALLOWED = re.compile(
     r"primitives/system/|native/(jail/|bootstrap/|gpus/|machine\.py)|enclave/|attestation/simulat"
-    r"|work/(guest/|science_guest/|science_patches/|\w+_guest\.py)|oracle/extract\.py|cli/_example-files/"
+    r"|work/(carried/|guest/|science_guest/|science_patches/|\w+_guest\.py)"
+    r"|oracle/extract\.py|cli/_example-files/"
     r"|hosting/services/jail/"
 )
 NAMES = re.compile(

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
-from noria.work import package_guest
 from noria.work.capture.large.file_writer import VALUES_BYTES_MAX
 from noria.work.capture.recipes import guest_function
 from noria.work.capture.state.survey import CaptureOptions
 from noria.work.capture.versions import NATIVE_CALLS, VersionReport, bundled_modules
+from noria.work.carried import package_guest
 from noria.work.functions import SCIENCE, STANDARD, CannotTravel, CapturedFunction, capture
 from noria.work.preludes.call_setup import NO_SETUP, CallSetup
 from noria.work.runtimes import Runtime, pinned

@@ -8,7 +8,7 @@ inside that sandbox, and the *host* is the ordinary process around it.
 A Python call passes through this package as follows:
 
 1. `functions` and `capture` serialise the function and its arguments as an *archive*, the unit's input.
-2. `preludes` adds the guest code that this call needs, from the files ``*_guest.py`` and `science_patches`.
+2. `preludes` adds the guest code that this call needs, from `carried` and `science_patches`.
 3. `workers` runs the unit in one of the processes of `pool`, on a runtime that `runtimes` has installed.
 4. Inside the runtime, `guest` rebuilds the function, calls it and encodes the result. `science_guest` adds
 arrays and tables.
@@ -21,8 +21,8 @@ and outputs by their hashes. `files` describes the folder that a unit reads, and
 Much of this package is hashed, so an edit can change ids even if it touches only a comment:
 
 - Every byte of `guest` and `science_guest` is part of a runtime's program id.
-- The text, and often the line numbers, of the files ``*_guest.py`` are part of units' inputs. So are the
-  compiled `science_patches`, and the helpers that are marked with `sent_from`.
+- The text, and often the line numbers, of `carried` and ``*_guest.py`` are part of units' inputs. So are
+  the compiled `science_patches`, and the helpers that are marked with `sent_from`.
 - Native calls carry the bytecode of `foreign_errors`, `frequency_names` and `science_forms`.
 
 A call gets extra guest code only if it may need it, so that all other calls keep their unit ids and fuel.

@@ -26,7 +26,6 @@ from typing import Any, Final, TypeVar
 
 from noria.primitives.hashes import blake3
 from noria.primitives.types import Hash32
-from noria.work import state_guest
 from noria.work.capture import archive
 from noria.work.capture.analysis.edits import PASSES_POSITIONS
 from noria.work.capture.analysis.positions import SOURCES
@@ -53,6 +52,7 @@ from noria.work.capture.state.library_state import CHANGES_LIBRARY
 from noria.work.capture.state.sending import unsent_of
 from noria.work.capture.state.survey import GUEST, NO_OPTIONS, CaptureOptions
 from noria.work.capture.versions import LibraryVersionDiffers, VersionPair
+from noria.work.carried import state_guest
 from noria.work.guest.container import FUNCTION_TAG, IMPORT, parse_part
 from noria.work.guest.encoder import is_data
 from noria.work.guest.kinds import UnencodableValue

@@ -7,8 +7,8 @@ import pytest
 from noria import LocalExecutor
 from noria.client.maps.chunk_sizes import ChunkSizer
 from noria.client.maps.input_meter import CHUNK_BYTES
+from noria.work.carried.group_guest import call_together
 from noria.work.guest.kinds import UnencodableValue
-from noria.work.preludes.group_guest import call_together
 from tests.client.network_world import executor, world
 from tests.market.requester.fakes import Behaviour
 

@@ -12,8 +12,8 @@ import pytest
 
 from noria import LocalExecutor, Pool, SandboxWarning
 from noria.work.capture import archive
+from noria.work.carried.globals_guest import observe
 from noria.work.functions import capture
-from noria.work.globals_guest import observe
 from noria.work.guest import container
 from tests.client.runtime import python_runtime
 

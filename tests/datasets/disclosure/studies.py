@@ -9,7 +9,7 @@ import warnings
 from datetime import date, timedelta
 from pathlib import Path
 
-from noria.work.script_results_guest import plain
+from noria.work.carried.script_results_guest import plain
 
 PRELUDE = """\
 import csv, json, math, statistics

@@ -21,11 +21,11 @@ from noria.client.runtime_choice import RuntimeChoice
 from noria.datasets import running
 from noria.datasets.trials.doubts import doubts_before_asking
 from noria.oracle.computations.authoring import function_source
-from noria.work import checks_guest
 from noria.work.capture import versions
 from noria.work.capture.origins import science_packages
 from noria.work.capture.recipes import guest_function
 from noria.work.capture.scripts import read_script
+from noria.work.carried import checks_guest
 from noria.work.frequency_names import with_present_name
 from noria.work.functions import capture, decode_result
 from noria.work.guest.container import Raised, pack_raised

@@ -41,10 +41,10 @@ from noria.client.files.trees import Tree, amount_of
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job, warn_without_raising
 from noria.client.maps.call_kinds import kind_of
+from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import EMPTY_FOLDER, FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments, CannotTravel
-from noria.work.lookup_guest import sent_name
 from noria.work.units.sealing import SEALED_FOLDER_BYTES_MAX
 
 AnyPath: TypeAlias = str | os.PathLike[str]

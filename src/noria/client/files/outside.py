@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.client.files.spellings import relative_name
-from noria.work.lookup_guest import sent_name
+from noria.work.carried.lookup_guest import sent_name
 
 LEVEL: Final = re.compile(r"\.noria-up-([1-9][0-9]?)(?=/|\Z)")
 TAKEN: Final = re.compile(r"/(usr|dev)(/|\Z)|/tmp\Z")

@@ -28,10 +28,10 @@ from noria.client.files.renaming import RENAMED, unaliased
 from noria.client.files.snapshot import RESERVED, steps_of
 from noria.client.files.spellings import real_path, relative_name
 from noria.primitives.errors import InvalidOption
+from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.paths import RESERVED_NAMES
 from noria.work.files.source import FolderSource, version_digest
-from noria.work.lookup_guest import sent_name
 
 T = TypeVar("T")
 Deliver: TypeAlias = Callable[[Mapping[str, Content], bytes], object]

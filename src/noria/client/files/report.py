@@ -12,7 +12,7 @@ from typing import Final
 from noria.client.files.missing import PARTS_MAX, WILD
 from noria.client.files.outside import script_name
 from noria.client.files.renaming import unaliased
-from noria.work import lookup_guest
+from noria.work.carried import lookup_guest
 from noria.work.files.manifest import FILES_MAX
 from noria.work.files.paths import PATH_BYTES_MAX
 

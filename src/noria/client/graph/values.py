@@ -16,8 +16,8 @@ from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, Final, Generic
 
 from noria.client.remote import Remote
+from noria.work.carried.object_guest import is_standard
 from noria.work.guest.encoder import SCALARS
-from noria.work.object_guest import is_standard
 from noria.work.science_guest.libraries import is_library_class
 
 IMMUTABLE: Final = SCALARS | {type(Path()), PurePosixPath, Remote}

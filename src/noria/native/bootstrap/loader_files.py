@@ -11,8 +11,8 @@ from functools import cache
 from typing import Any
 
 from noria.native.bootstrap.lookups import FILES, WORK
-from noria.work import lookup_guest
-from noria.work.lookup_guest import FRESH, MADE, PROBED, SOUGHT
+from noria.work.carried import lookup_guest
+from noria.work.carried.lookup_guest import FRESH, MADE, PROBED, SOUGHT
 
 Listing = dict[str, tuple[int, int, int]]
 

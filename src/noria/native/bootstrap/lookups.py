@@ -26,8 +26,7 @@ from noria.native.bootstrap.references import (
     moved,
 )
 from noria.native.bootstrap.saves import CHECKPOINT, reporting
-from noria.work import lookup_guest
-from noria.work.preludes import folder_link
+from noria.work.carried import folder_link, lookup_guest
 
 SOUGHT: Final = "noria: looked for "
 """Begins a line with a JSON list of glob patterns, or with the whole report, compressed and in Base64."""

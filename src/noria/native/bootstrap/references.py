@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
-from noria.work.object_guest import is_lossy
+from noria.work.carried.object_guest import is_lossy
 
 MODELS_VARIABLE: Final = "NORIA_MODELS_DIGEST"
 """Only a call with models has it."""

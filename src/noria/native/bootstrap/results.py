@@ -16,7 +16,8 @@ from noria.native.bootstrap.references import VALUE_BYTES_MAX, is_returnable
 from noria.native.bootstrap.storages import reduce_storage
 from noria.native.bootstrap.systems import reduce_by_name, reduce_long_double
 from noria.native.bootstrap.torch_state import is_model, with_registration
-from noria.work import object_guest, results_guest, science_forms
+from noria.work import science_forms
+from noria.work.carried import object_guest, results_guest
 from noria.work.guest import container, harness
 from noria.work.guest.encoder import WRITERS, Encoder
 from noria.work.guest.encoder import encode as encode_plainly

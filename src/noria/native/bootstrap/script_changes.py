@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from noria.native.bootstrap import misses
 from noria.native.bootstrap.copies import SCRIPT, namespace
-from noria.work.globals_guest import observe
+from noria.work.carried.globals_guest import observe
 
 
 class ScriptChanges:

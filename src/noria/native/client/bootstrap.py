@@ -19,12 +19,9 @@ PACKAGES: Final = {
         "appendix builds calls chunks copies layers lookups misses modules processes rebuild references "
         "results runner saves script_changes segments settings storages systems tensors zone"
     ),
-    "noria.work": (
-        "foreign_errors globals_guest lookup_guest object_guest restore_guest results_guest science_forms "
-        "watch_guest frequency_names"
-    ),
+    "noria.work": "foreign_errors frequency_names restore_guest science_forms watch_guest",
+    "noria.work.carried": "folder_link globals_guest lookup_guest object_guest results_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
-    "noria.work.preludes": "folder_link",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"
     ),

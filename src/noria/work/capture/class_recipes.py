@@ -15,10 +15,10 @@ import typing
 from types import FunctionType
 from typing import Any, Final
 
-from noria.work import class_guest
 from noria.work.capture.origins import attribute_of
 from noria.work.capture.recipes import Recipe, guest_function, is_standard
 from noria.work.capture.reduction import plain_value
+from noria.work.carried import class_guest
 from noria.work.guest.encoder import SCALARS
 from noria.work.guest.kinds import HEAP_TYPE, is_ordinary
 

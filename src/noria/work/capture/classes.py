@@ -8,7 +8,6 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from noria.work import state_guest
 from noria.work.capture.class_recipes import (
     annotations_of,
     class_recipe,
@@ -31,6 +30,7 @@ from noria.work.capture.origins import (
 )
 from noria.work.capture.recipes import StepRef
 from noria.work.capture.state.survey import GUEST, is_new
+from noria.work.carried import state_guest
 from noria.work.guest import container
 from noria.work.guest.kinds import HEAP_TYPE
 

@@ -31,7 +31,6 @@ from functools import cache, partial
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from noria.work import extend_guest, tuple_guest
 from noria.work.capture import recipes
 from noria.work.capture.aliases import Aliases
 from noria.work.capture.analysis import edits
@@ -75,6 +74,7 @@ from noria.work.capture.state.survey import NO_OPTIONS, CaptureOptions, SentFunc
 from noria.work.capture.state.worker_process import is_current_process, visit_current_process
 from noria.work.capture.toolz import visit_cytoolz
 from noria.work.capture.versions import VersionPair
+from noria.work.carried import extend_guest, tuple_guest
 from noria.work.guest import container
 from noria.work.guest.container import Step
 from noria.work.guest.kinds import HEAP_TYPE, UnencodableValue

@@ -20,7 +20,6 @@ from typing import Final
 
 from noria.primitives.errors import Error
 from noria.primitives.syntax import parse_quietly
-from noria.work import extend_guest, script_guest, script_results_guest
 from noria.work.capture import archive
 from noria.work.capture.analysis import edits
 from noria.work.capture.analysis.clocks import reads_date
@@ -28,6 +27,7 @@ from noria.work.capture.analysis.warnings import SEEDERS, Risk, has_hash, risks_
 from noria.work.capture.origins import SCIENCE_RUNTIME, science_packages
 from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.capture.versions import VersionPair, compare_sources
+from noria.work.carried import extend_guest, script_guest, script_results_guest
 from noria.work.guest import container
 from noria.work.preludes import extension
 from noria.work.preludes.bytecode import assigning, executing, module_steps, storing, stub

@@ -1,4 +1,4 @@
-"""The steps that run in a Python unit before its call, and the guest code that they install.
+"""The steps that run in a Python unit before its call, and install the guest code of `carried`.
 
 A runtime is pinned by its hash, so it cannot gain features. A unit's input therefore carries them as further
 steps of its archive. `streams` gives a call its own random numbers, `objects` lets it return pickles,

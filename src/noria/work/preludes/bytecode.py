@@ -15,23 +15,9 @@ from noria.work.capture.recipes import StepRef, encode_with_refs
 from noria.work.guest import container
 from noria.work.guest.container import Step
 
-_HERE: Final = Path(__file__).parent
-_IN_PRELUDES: Final = (
-    "folder_link",
-    "gap_guest",
-    "group_guest",
-    "object_hook",
-    "outside_guest",
-    "rebuild_guest",
-    "tie_guest",
-)
-_IN_WORK: Final = ("disk", "exit", "extend", "file", "globals", "lookup", "object", "results", "stream")
-_FOR_SCRIPTS: Final = ("script", "script_results")
-GUESTS: Final = {
-    **{name: _HERE / f"{name}.py" for name in _IN_PRELUDES},
-    **{f"{name}_guest": _HERE.parent / f"{name}_guest.py" for name in _IN_WORK + _FOR_SCRIPTS},
-}
-"""The sources of the preludes' guest modules. The bytecode of each lies beside it, with the suffix ``.z``."""
+CARRIED: Final = Path(__file__).parents[1] / "carried"
+GUESTS: Final = {path.stem: path.with_suffix(".py") for path in sorted(CARRIED.glob("[!.]*.z"))}
+"""The sources of the guest modules that have bytecode beside them. A new one begins with an empty ``.z``."""
 
 
 @cache

@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
-from noria.work import object_guest
 from noria.work.capture import archive
+from noria.work.carried import object_guest
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, parse_raised

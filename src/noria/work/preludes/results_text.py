@@ -13,7 +13,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-SOURCE: Final = Path(__file__).parents[1] / "results_guest.py"
+SOURCE: Final = Path(__file__).parents[1] / "carried/results_guest.py"
 PACKED: Final = Path(__file__).with_suffix(".z")
 
 

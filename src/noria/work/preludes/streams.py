@@ -13,9 +13,9 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
-from noria.work import stream_guest
 from noria.work.capture import archive
 from noria.work.capture.recipes import StepRef, encode_with_refs
+from noria.work.carried import stream_guest
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step

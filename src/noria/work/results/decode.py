@@ -14,10 +14,10 @@ from pathlib import Path, PosixPath
 from typing import Any, Final
 
 from noria.primitives.errors import Error
-from noria.work import lookup_guest
 from noria.work.capture.analysis.error_numbers import has_foreign_text
 from noria.work.capture.analysis.warnings import Risk
 from noria.work.capture.large.refusals import name_native_tier
+from noria.work.carried import lookup_guest
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, parse_raised
 from noria.work.guest.decoder import MalformedValue, decode
 from noria.work.guest.encoder import MAX_BYTES, SCALARS

@@ -1,6 +1,6 @@
 """Tell the user about the names that a call looked for in vain, if this process has them.
 
-Such a *miss* comes from the watchers of `noria.work.state_guest`, or is the call's own error. A miner writes
+Such a *miss* comes from the watchers of `state_guest`, or is the call's own error. A miner writes
 both, so they only choose among messages: nothing is ever sent because of them.
 """
 

@@ -1,4 +1,4 @@
-"""Decode the extended results of `noria.work.results_guest`: values with parts that the codec cannot encode.
+"""Decode the extended results of `results_guest`: values with parts that the codec cannot encode.
 
 The input is untrusted. The decoder sets an object's builtin content and attributes directly, without running
 the user's constructors or methods. It instantiates a user's class only if that class was sent.

@@ -22,9 +22,9 @@ import msgspec
 from noria.client.files.output import DIRECTORY
 from noria.primitives.disk.file_lock import LocksUnsupported, release_lock, wait_for_lock
 from noria.primitives.disk.files import atomic_file, write_atomically
+from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.files.source import version_digest
-from noria.work.lookup_guest import sent_name
 from noria.work.units.ids import BlobId, blob_id
 
 REPLACED: Final = ".noria-replaced"

@@ -16,10 +16,10 @@ from numbers import Number
 from typing import Any, Final
 
 from noria.primitives.syntax import parse_quietly
-from noria.work import checks_guest
 from noria.work.capture.analysis.error_numbers import exposed_errors, formatted_errors, passes_error
 from noria.work.capture.analysis.positions import is_int32, passes_positions
 from noria.work.capture.analysis.warnings import READS_MEMORY, SIZES, Risk, callee, name_of
+from noria.work.carried import checks_guest
 from noria.work.preludes.patch_code import FOLDER
 
 ORDER = "_noria_order("

@@ -8,9 +8,9 @@ from functools import partial
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.work import state_guest
 from noria.work.capture.source import SourceMissing, function_source
 from noria.work.capture.state.survey import GUEST, CaptureSummary, attempt, is_new
+from noria.work.carried import state_guest
 from noria.work.guest.encoder import SCALARS
 
 if TYPE_CHECKING:

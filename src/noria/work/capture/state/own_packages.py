@@ -9,9 +9,9 @@ from pathlib import PurePath
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
-from noria.work import state_guest
 from noria.work.capture.origins import CannotTravel, GuestModules
 from noria.work.capture.state.survey import GUEST, is_new
+from noria.work.carried import state_guest
 
 if TYPE_CHECKING:
     from noria.work.capture.graph import FunctionCapture

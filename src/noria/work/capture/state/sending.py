@@ -6,7 +6,6 @@ import os
 import sys
 from typing import TYPE_CHECKING, Final
 
-from noria.work import state_guest
 from noria.work.capture.analysis.state import ENVIRONMENT, CodeBehaviour
 from noria.work.capture.dependencies import bind
 from noria.work.capture.origins import science_packages
@@ -23,6 +22,7 @@ from noria.work.capture.state.own_packages import loaded_modules, locate_modules
 from noria.work.capture.state.settings import send_arguments, send_dask_arrays, send_loggers
 from noria.work.capture.state.survey import GUEST, CaptureSummary, is_new
 from noria.work.capture.versions import compare_versions, words_in
+from noria.work.carried import state_guest
 from noria.work.results.misses import UnsentState
 from noria.work.results.tables import own_tables
 

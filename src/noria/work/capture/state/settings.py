@@ -9,7 +9,6 @@ from pathlib import Path
 from types import MethodType
 from typing import Any, Final
 
-from noria.work import state_guest
 from noria.work.capture.analysis.libraries import (
     FIELD_SIZE,
     PRINT_OPTIONS,
@@ -20,6 +19,7 @@ from noria.work.capture.analysis.libraries import (
 from noria.work.capture.analysis.state import CodeBehaviour
 from noria.work.capture.origins import attribute_of
 from noria.work.capture.state.survey import GUEST, CaptureSummary, SentFunction, is_new
+from noria.work.carried import state_guest
 from noria.work.guest import container
 
 RECURSION_LIMIT: Final = 1000

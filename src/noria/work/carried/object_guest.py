@@ -1,6 +1,6 @@
 """Pickle the parts of a result that the codec refuses.
 
-`preludes.object_hook` loads this module when a result needs it, and `restore_guest` reads the pickles.
+`object_hook` loads this module when a result needs it, and `restore_guest` reads the pickles.
 """
 
 import io
