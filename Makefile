@@ -180,7 +180,7 @@ bench: build tools peers science contract-tools cpython servers $(STAMPS)/bench 
 		program=$$(echo "$${file%.py}" | tr / .); printf '\033[1m==> %s\033[0m\n' "$$program"; \
 		$(BIN)/python -m "$$program" $(BENCH_ARGUMENTS); done
 
-figures: build peers science contract-tools servers $(STAMPS)/figures ## Record the main results in docs/benchmarks/index.md (about 15 minutes on an idle machine; one row needs root)
+figures: build peers science contract-tools servers $(STAMPS)/figures $(STAMPS)/real-pools ## Record the main results in docs/benchmarks/index.md and the README (about 30 minutes on an idle machine; one row needs root)
 	@$(FIGURES_VENV)/bin/python -m benchmarks.figures $(FIGURES_ARGUMENTS)
 
 conformance: build tools peers science contract-tools $(STAMPS)/aave $(STAMPS)/indexer ## Run Hardhat, viem, Foundry, Ponder and Aave's oracle, the full Ethereum suites, ten times as many random programs, real libraries, servers and batch systems, and the checks of portability and deployment

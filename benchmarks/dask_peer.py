@@ -4,6 +4,7 @@ dask_peer.py OWN_ADDRESS SCHEDULER_ADDRESS WORKERS THREADS
 """
 
 import asyncio
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +12,8 @@ from typing import Any, Final
 
 PORT: Final = 8786
 WITHOUT_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
+MALLOC_THRESHOLDS: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+"""Those of Noria's jails. Importing them would add Noria's imports to the time of a cluster's start."""
 
 
 def stay_local() -> None:
@@ -21,17 +24,16 @@ def stay_local() -> None:
 
 
 @contextmanager
-def local_client(workers: int) -> Iterator[Any]:
+def local_client(workers: int, *, has_tls: bool = False) -> Iterator[Any]:
     """Run a cluster on loopback. Its workers import the main module, which must call `stay_local` there."""
     import dask
     from distributed import Client, LocalCluster
-
-    from noria.native.jail.view import MALLOC_THRESHOLDS
 
     stay_local()
     # By default, workers give freed memory back at once, so that each large array costs page faults.
     for name, value in MALLOC_THRESHOLDS.items():
         dask.config.set({f"distributed.nanny.pre-spawn-environ.{name}": value})
+    environment = dict(os.environ)
     cluster = LocalCluster(
         n_workers=workers,
         threads_per_worker=1,
@@ -39,7 +41,12 @@ def local_client(workers: int) -> Iterator[Any]:
         dashboard_address=None,
         scheduler_kwargs=WITHOUT_DASHBOARD,
         silence_logs=50,
+        security=has_tls or None,
     )
+    # Dask sets its workers' variables in this process, from which Noria's nodes would inherit them.
+    for name in os.environ.keys() - environment.keys():
+        del os.environ[name]
+    os.environ.update(environment)
     with cluster, Client(cluster) as client:
         yield client
 

@@ -2,8 +2,8 @@
 
     figure_rounds.py ROW full|quick
 
-A row returns Noria's values and its peer's, one for each round. It imports only the benchmark whose method it
-uses, so a missing package stops no other row. Networks have the default of four nodes, and peers have a
+A row returns Noria's values and each peer's, one for each round. It imports only the benchmark whose method
+it uses, so a missing package stops no other row. Networks have the default of four nodes, and peers have a
 worker for each core. The idle nodes of an open job keep running during the peer's turn.
 """
 
@@ -30,6 +30,7 @@ from benchmarks.compute.market import TURNS, network, pool_seconds
 from benchmarks.dask_peer import local_client, stay_local
 from benchmarks.first_result import start_script
 from benchmarks.peers import CPYTHON, run_anvil, run_noria
+from benchmarks.report import machine
 from benchmarks.targets import alternate, take_turns
 from benchmarks.tasks import timed, trivial
 from noria import Executor, NativeExecutor
@@ -165,10 +166,12 @@ class Rows:
 
         with (
             local_client(CORES) as dask,
+            local_client(CORES, has_tls=True) as encrypted,
             network(NODES, "--native") as node,
             NativeExecutor(BUDGET, node=node, progress=False) as job,
         ):
-            return alternate(self._rounds, partial(seconds, OnNoria(job)), partial(seconds, OnDask(dask)))
+            sides = OnNoria(job), OnDask(dask), OnDask(encrypted)
+            return alternate(self._rounds, *(partial(seconds, side) for side in sides))
 
     def home(self) -> Rounds:
         from benchmarks.networks.links import DASK, LINKS, ROWS, new_site, transfer
@@ -194,7 +197,16 @@ class Rows:
         # llama.cpp's code for batches can crash on processors with AMX. Only the untimed prompt would use it.
         rates = benchmark.rates(self._size(100, 8), self._size(100, 4), self._rounds, n_batch=1)
         _, (ours, *peers) = rates.tolist()
-        return ours, max(peers, key=statistics.median)
+        with_q8 = peers[:2]
+        return ours, max(peers, key=statistics.median), max(with_q8, key=statistics.median)
+
+    def embedding(self) -> Rounds:
+        from benchmarks.compute.embedding import MINERS, embedding_rounds, prepare
+
+        with local_client(MINERS) as dask, network(MINERS, "--native", "--units", "1") as node:
+            batches = prepare(dask, self._size(2_000, 200))
+            ours, theirs, _ = embedding_rounds("global", node, dask, batches, self._rounds)
+        return ours, theirs
 
     def page(self) -> Rounds:
         from benchmarks.compute.hosting import PAGE_CONNECTIONS, Hosted, Server, gunicorn
@@ -245,26 +257,27 @@ class Rows:
         return alternate(self._rounds, partial(seconds, run_noria), partial(seconds, run_anvil))
 
     def children(self) -> Rounds:
+        """Gas does not depend on the machine, so this row and the next need only one round."""
         from benchmarks.chain.simulated_children import GAS_PER_SECOND, MAIN_RATE, ORDINARY, simulate
 
         demand = ORDINARY._replace(seconds=self._size(ORDINARY.seconds, 6))
-        return [GAS_PER_SECOND / simulate(demand, seed).gas for seed in range(self._rounds)], [MAIN_RATE]
+        return [GAS_PER_SECOND / simulate(demand).gas], [MAIN_RATE]
 
     def kept_children(self) -> Rounds:
         from benchmarks.chain.simulated_children import KEPT, MAIN_RATE, RATE_MAX, simulate
 
-        # Children are alike, so each round simulates only one. Its limit on work binds long before the gas.
+        # Children are alike, so only one is simulated. Its limit on work binds long before the gas.
         demand = KEPT._replace(children=1, seconds=self._size(KEPT.seconds, 6))
-        costs = [simulate(demand, seed) for seed in range(self._rounds)]
-        return [KEPT.children * RATE_MAX / each.work for each in costs], [MAIN_RATE]
+        return [KEPT.children * RATE_MAX / simulate(demand).work], [MAIN_RATE]
 
 
 def main() -> None:
     name, size = sys.argv[1:]
     # The nodes are daemons, so they end only if the stack unwinds.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    ours, theirs = getattr(Rows(size == "quick"), name)()
-    Path("rounds.json").write_text(json.dumps({"noria": ours, "peer": theirs}))
+    rounds = getattr(Rows(size == "quick"), name)()
+    sides = dict(zip(("noria", "peer", "second_peer"), rounds, strict=False))
+    Path("rounds.json").write_text(json.dumps({"machine": machine()} | sides))
 
 
 if __name__ == "__main__":

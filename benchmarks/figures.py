@@ -1,4 +1,4 @@
-"""Measure the main results, and record each in ``docs/benchmarks/index.md`` as soon as it ends.
+"""Measure the main results, and record each in ``docs/benchmarks/index.md`` and the README at once.
 
     make figures [FIGURES_ARGUMENTS='--only ROW ...']
 
@@ -23,23 +23,28 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from benchmarks.peers import ROOT
-from benchmarks.report import PAGES, RESULTS, commit, machine, today
+from benchmarks.report import PAGES, RESULTS, commit, today
 
 INDEX: Final = PAGES / "index.md"
+README: Final = ROOT / "README.md"
 RECORDS: Final = RESULTS / "figures.json"
-BEGIN: Final = "<!-- figures: begin -->\n"
-END: Final = "<!-- figures: end -->\n"
-ROW_SECONDS: Final = 300
+BEGIN: Final = "<!-- figures: begin -->\n\n"
+END: Final = "\n<!-- figures: end -->\n"
 STOP_SECONDS: Final = 90
 
 
 class Figure(NamedTuple):
-    """A row's text. `exceptions` names what departs from the defaults, or favours one side."""
+    """A row. `exceptions` names what departs from the defaults, or favours one side."""
 
     title: str
     unit: str
     peer: str
     exceptions: str
+    second_peer: str = ""
+    """A form of the peer that does more nearly what Noria does."""
+    python: str = sys.executable
+    limit_seconds: int = 600
+    """About three times what the longest rows take on two slow cores."""
 
 
 FIGURES: Final = {
@@ -79,9 +84,10 @@ FIGURES: Final = {
     "data": Figure(
         "Sending 16 native arguments of 10 MB",
         "s",
-        "Dask",
-        "The job is already open. Dask does not encrypt. By default, public miners read at most 16.8 MB/s "
+        "Dask without encryption",
+        "The job is already open. Noria always encrypts. By default, public miners read at most 16.8 MB/s "
         "from a connection.",
+        second_peer="Dask with TLS",
     ),
     "home": Figure(
         "16 verified calls on a file of 5 MB, over a home line",
@@ -93,9 +99,20 @@ FIGURES: Final = {
     "tokens": Figure(
         "New tokens of a model with 135 million weights, on one core",
         "per second",
-        "llama.cpp",
-        "No second miner checks the answer. llama.cpp does not sample, and uses the fastest of Q8_0 and "
-        "the less precise Q4_0 and Q4_1. On a newer processor, it can be twice as fast as Noria.",
+        "llama.cpp at its fastest",
+        "No second miner checks the answer, and llama.cpp does not sample. Q8_0 is about as precise as "
+        "Noria's format. The fastest may be the less precise Q4_0 or Q4_1, which can be twice as fast as "
+        "Noria on a newer processor.",
+        second_peer="llama.cpp with Q8_0",
+    ),
+    "embedding": Figure(
+        "Embedding 2,000 sentences with MiniLM in native calls",
+        "s",
+        "Dask",
+        "The model is a global, which is Noria's slowest way. The open job's two miners have "
+        "[installed PyTorch](planning.md#installation). Both sides use the Python that built Noria.",
+        python=str(ROOT / "build/real-pools/bin/python"),
+        limit_seconds=1500,
     ),
     "page": Figure(
         "Requests for a hosted Flask page",
@@ -123,17 +140,27 @@ FIGURES: Final = {
         "Payments of all ordinary child chains together",
         "per second",
         "The main chain alone",
-        "This is no measured throughput. It divides the main chain's whole gas target by the "
-        "[gas of a payment](chain.md#child-chains), if each child gets 20 independent ones a second.",
+        "This rate is calculated, not measured. It divides the main chain's whole gas target by the "
+        "[gas of a payment](planning.md#child-chains), if each child gets 20 independent ones a second.",
     ),
     "kept_children": Figure(
         "Payments of eight child chains with keepers",
         "per second",
         "The main chain alone",
-        "This is no measured throughput. It is eight times what the hub's limit on work allows one child "
-        "in simulated time. Users must trust the keepers.",
+        "This rate is calculated, not measured. It is eight times what the hub's limit on work allows one "
+        "child in simulated time. Users must trust the keepers.",
     ),
 }
+README_TITLES: Final = {
+    "start": FIGURES["start"].title,
+    "call": "The round trip of a trivial verified call in an open job",
+    "tasks": "200 short Python tasks, each verified by two miners",
+    "native": "The same tasks on the native tier",
+    "home": "16 verified calls on a file of 5 MB, over a simulated home line",
+    "children": "Payments of all ordinary child chains, calculated from their gas",
+    "kept_children": "Payments of eight child chains that trust keepers, calculated from a simulation",
+}
+"""The README has no column of exceptions, so its titles name the main one."""
 
 
 def shown(value: float) -> str:
@@ -141,16 +168,25 @@ def shown(value: float) -> str:
     return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
 
+def median(values: Sequence[float], unit: str) -> str:
+    return f"{shown(statistics.median(values))} {unit}"
+
+
 def summary(values: Sequence[float], unit: str) -> str:
-    return f"{shown(statistics.median(values))} {unit} ({shown(min(values))}–{shown(max(values))})"
+    if len(values) == 1:
+        return median(values, unit)
+    return f"{median(values, unit)} ({shown(min(values))}–{shown(max(values))})"
 
 
 def table_row(name: str, record: Mapping[str, Any] | None) -> str:
-    title, unit, peer, exceptions = FIGURES[name]
+    figure = FIGURES[name]
     if record is None:
-        return f"| {title} | Not measured | {peer} | {exceptions} | |"
-    ours, theirs = (summary(record[side], unit) for side in ("noria", "peer"))
-    return f"| {title} | {ours} | {peer}: {theirs} | {exceptions} | `{record['commit']}` |"
+        return f"| {figure.title} | Not measured | {figure.peer} | {figure.exceptions} | |"
+    ours = summary(record["noria"], figure.unit)
+    theirs = f"{figure.peer}: {summary(record['peer'], figure.unit)}"
+    if "second_peer" in record:
+        theirs += f"; {figure.second_peer}: {summary(record['second_peer'], figure.unit)}"
+    return f"| {figure.title} | {ours} | {theirs} | {figure.exceptions} | `{record['commit']}` |"
 
 
 def table(records: Mapping[str, Any]) -> str:
@@ -161,27 +197,41 @@ def table(records: Mapping[str, Any]) -> str:
     return "\n".join(lines) + "\n"
 
 
+def readme_table(records: Mapping[str, Any]) -> str:
+    lines = ["| Measurement | Noria | Peer |", "|---|---|---|"]
+    for name, title in README_TITLES.items():
+        figure = FIGURES[name]
+        ours, theirs = (median(records[name][side], figure.unit) for side in ("noria", "peer"))
+        lines.append(f"| {title} | {ours} | {figure.peer}: {theirs} |")
+    return "\n".join(lines) + "\n"
+
+
 def save(new: Mapping[str, Any]) -> None:
     records = json.loads(RECORDS.read_text()) | new
     RECORDS.write_text(json.dumps(records, indent=1) + "\n")
-    before, rest = INDEX.read_text().split(BEGIN)
-    INDEX.write_text(before + BEGIN + table(records) + END + rest.split(END)[1])
+    for page, text in ((INDEX, table(records)), (README, readme_table(records))):
+        before, rest = page.read_text().split(BEGIN)
+        page.write_text(before + BEGIN + text + END + rest.split(END)[1])
 
 
 def measure(name: str, is_quick: bool) -> dict[str, Any] | None:
     """Run a row as a new user in an empty folder. Return its record, or ``None`` if it fails."""
-    record = {"commit": commit(), "date": today(), "machine": machine(), "load": round(os.getloadavg()[0], 1)}
-    command = [sys.executable, "-m", "benchmarks.figure_rounds", name, "quick" if is_quick else "full"]
+    figure = FIGURES[name]
+    if not Path(figure.python).exists():
+        print(f"{name} needs {figure.python}, which `make figures` installs", file=sys.stderr)
+        return None
+    record = {"commit": commit(), "date": today(), "load": round(os.getloadavg()[0], 1)}
+    command = [figure.python, "-m", "benchmarks.figure_rounds", name, "quick" if is_quick else "full"]
     with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as home:
         variables = {"XDG_DATA_HOME": home, "XDG_STATE_HOME": home}
         variables |= {"PYTHONPATH": str(ROOT), "PYTHONDONTWRITEBYTECODE": ""}
         process = subprocess.Popen(command, cwd=folder, env=os.environ | variables, start_new_session=True)
         try:
-            if process.wait(ROW_SECONDS) == 0:
+            if process.wait(figure.limit_seconds) == 0:
                 return record | json.loads(Path(folder, "rounds.json").read_text())
             print(f"{name} has ended with code {process.returncode}", file=sys.stderr)
         except subprocess.TimeoutExpired:
-            print(f"{name} has not ended within {ROW_SECONDS} s", file=sys.stderr)
+            print(f"{name} has not ended within {figure.limit_seconds} s", file=sys.stderr)
         finally:
             stop(process)
     return None

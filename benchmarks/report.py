@@ -72,4 +72,4 @@ def publish(section: str, tables: Sequence[Table], notes: Sequence[str], *, reco
     if record:
         file = RESULTS / f"{section}.txt"
         file.write_text(f"{text}\n\nThe commit was {commit()}.\n")
-        print(f"\nwritten to {file}; update its summary in {PAGES}")
+        print(f"\nwritten to {file}; update what {PAGES} quotes from it")

@@ -3,17 +3,18 @@
 import json
 import re
 import shutil
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
-from benchmarks import figures, report
+from benchmarks import dask_peer, figures, report
 from benchmarks.targets import Row, alternate, stays_within, verdict
+from noria.native.jail.view import MALLOC_THRESHOLDS
 from tests.documents import CODE_SPAN, REPOSITORY, read, table_rows
 
 GROUPS = ("compute", "chain", "networks")
 FIGURE = re.compile(r"\d+(?:[.,]\d+)+")
-DATE = re.compile(r"\d{4}-\d\d-\d\d")
 RECORD = {"commit": "abc", "date": "2027-01-01", "machine": "a PC", "noria": [9, 1, 2], "peer": [1500]}
 
 
@@ -29,25 +30,42 @@ def test_each_program_has_its_recorded_results() -> None:
     assert published == {file.stem for file in report.RESULTS.glob("*.txt")}
 
 
-@pytest.mark.parametrize("group", GROUPS)
-def test_a_page_gives_the_recorded_dates_figures_and_misses(group: str) -> None:
-    covered = []
-    for section in read(report.PAGES / f"{group}.md").split("\n## ")[1:]:
+def test_the_tables_to_plan_with_give_recorded_figures() -> None:
+    for section in read(report.PAGES / "planning.md").split("\n## ")[1:]:
         title, source, *_ = section.split("\n\n")
-        if source.startswith("No program"):
-            continue
-        names = CODE_SPAN.findall(source.partition(", measured")[0])
-        covered += names
-        files = [file for file in report.RESULTS.glob("*.txt") if file.stem.partition("-")[0] in names]
-        recorded = "".join(map(read, files))
-        assert set(DATE.findall(source)) == set(DATE.findall(recorded)), title
-        assert "**miss" in section or "missed" not in recorded, title
+        recorded = "".join(read(report.RESULTS / f"{name}.txt") for name in CODE_SPAN.findall(source))
+        assert recorded, title
         assert set(FIGURE.findall(str(table_rows(section)))) <= set(FIGURE.findall(recorded)), title
-    assert sorted(covered) == sorted(program.stem for program in programs(group))
 
 
-def test_the_index_shows_the_recorded_rounds() -> None:
-    assert figures.table(json.loads(read(figures.RECORDS))) in read(figures.INDEX)
+def test_each_program_with_a_miss_is_listed_with_recorded_figures() -> None:
+    results: dict[str, str] = defaultdict(str)
+    for file in report.RESULTS.glob("*.txt"):
+        results[file.stem.partition("-")[0]] += read(file)
+    listed = set()
+    for source, case, result, _, _ in table_rows(read(report.PAGES / "targets.md")):
+        names = CODE_SPAN.findall(source)
+        listed.update(names)
+        recorded = "".join(results[name] for name in names)
+        assert recorded, case
+        if not result.startswith(("Calculated", "Unrecorded")):
+            assert set(FIGURE.findall(result)) <= set(FIGURE.findall(recorded)), case
+    assert {name for name, text in results.items() if "missed" in text} <= listed
+
+
+def test_the_index_and_the_readme_show_the_recorded_rounds() -> None:
+    records = json.loads(read(figures.RECORDS))
+    assert figures.table(records) in read(figures.INDEX)
+    assert figures.readme_table(records) in read(figures.README)
+
+
+def test_a_row_shows_both_peers() -> None:
+    row = figures.table_row("data", RECORD | {"second_peer": [3, 5, 4]})
+    assert "| Dask without encryption: 1,500 s; Dask with TLS: 4.00 s (3.00–5.00) |" in row
+
+
+def test_dask_gets_the_malloc_thresholds_of_a_jail() -> None:
+    assert dask_peer.MALLOC_THRESHOLDS == MALLOC_THRESHOLDS
 
 
 @pytest.fixture
@@ -59,7 +77,7 @@ def index(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
             raise KeyboardInterrupt
         return None if name == "start" else RECORD
 
-    for name in ("INDEX", "RECORDS"):
+    for name in ("INDEX", "README", "RECORDS"):
         monkeypatch.setattr(figures, name, Path(shutil.copy(getattr(figures, name), tmp_path)))
     monkeypatch.setattr(figures, "measure", measure)
     return figures.INDEX
@@ -70,7 +88,8 @@ def test_a_failed_row_keeps_its_result_and_stops_no_other(index: Path) -> None:
     with pytest.raises(SystemExit, match=r"--only start$"):
         figures.measure_all(["start", "call"], is_quick=False)
     [(_, ours, theirs, _, commit)] = [row for row in table_rows(read(index)) if row not in before]
-    assert (ours, theirs, commit) == ("2.00 ms (1.00–9.00)", "Dask: 1,500 ms (1,500–1,500)", "`abc`")
+    assert (ours, theirs, commit) == ("2.00 ms (1.00–9.00)", "Dask: 1,500 ms", "`abc`")
+    assert "| 2.00 ms | Dask: 1,500 ms |" in read(figures.README)
 
 
 def test_an_interrupted_run_keeps_its_finished_rows(index: Path) -> None:

@@ -104,7 +104,7 @@ def main() -> None:
     }
     rows = [*ordinary_rows(costs[ORDINARY]), *kept_rows(costs[KEPT]), request_row(4), request_row(31)]
     notes = [
-        "This is no measured throughput. Real operators execute independent payments in simulated time, and "
+        "The rates are only calculated. Real operators execute independent payments in simulated time, and "
         "the gas is that of their commits and finalisations on the real contracts. They take a new anchor "
         "each minute, which ends a batch. Four of five keepers sign, without executing.",
         "Compression is not implemented: its column prices the compressed blocks, and omits decompression. "

@@ -83,7 +83,19 @@ def warm_script(way: str, node: str) -> Iterator[tuple[subprocess.Popen[str], fl
             script.kill()
 
 
-def measure(way: str, node: str, dask: Any, batches: list[list[str]], rounds: int) -> list[Row]:
+def prepare(dask: Any, sentences: int) -> list[list[str]]:
+    """Write the script and its batches into the current folder, and let Dask's workers load the model."""
+    shutil.copy(embedding_script.__file__, "script.py")
+    batches = write_batches(sentences)
+    # Dask's workers import the loader by name, and so keep its cache. They also download the model.
+    dask.run(with_loader, batches[0])
+    return batches
+
+
+def embedding_rounds(
+    way: str, node: str, dask: Any, batches: list[list[str]], rounds: int
+) -> list[list[float]]:
+    """Return Noria's seconds, Dask's seconds, and the megabytes that Noria had sent after each round."""
     results = []
     megabytes = []
 
@@ -106,6 +118,11 @@ def measure(way: str, node: str, dask: Any, batches: list[list[str]], rounds: in
     difference = np.ptp(results, axis=0).max()
     print(f"{way}: Noria {ours}, Dask {theirs}, the vectors differ by {difference:g}", file=sys.stderr)
     assert difference <= DIFFERENCE_MAX, "the results differ"
+    return [ours, theirs, megabytes]
+
+
+def measure(way: str, node: str, dask: Any, batches: list[list[str]], rounds: int) -> list[Row]:
+    ours, theirs, megabytes = embedding_rounds(way, node, dask, batches, rounds)
     timed = row(WAYS[way], statistics.median(ours), "Dask", statistics.median(theirs), "s", RATIO_MAX)
     sent, most = megabytes[0], UPLOAD_MEGABYTES_MAX
     return [
@@ -140,10 +157,7 @@ def main() -> None:
         os.environ.update(XDG_DATA_HOME=home, XDG_STATE_HOME=home, PIP_NO_CACHE_DIR="1", UV_NO_CACHE="1")
         dask = stack.enter_context(local_client(MINERS))
         stack.enter_context(chdir(stack.enter_context(tempfile.TemporaryDirectory())))
-        shutil.copy(embedding_script.__file__, "script.py")
-        batches = write_batches(sentences)
-        # Dask's workers import the loader by name, and so keep its cache. They also download the model.
-        dask.run(with_loader, batches[0])
+        batches = prepare(dask, sentences)
         node = options.node or stack.enter_context(network(MINERS, "--native", "--units", "1"))
         start = first_start(node)
         rows = [] if options.node else start

@@ -258,7 +258,7 @@ DEVNET: Final = ChainParameters(
     window_epochs=64,
     leak_epochs=64,
     grant_epochs=0,
-    # 0.1 to 0.2 s of plain Python (`docs/benchmarks/compute.md`), the length of a typical unit.
+    # 0.1 to 0.2 s of plain Python (`docs/benchmarks/planning.md`), the length of a typical unit.
     unit_fuel_max=4 * 10**9,
     input_bytes_max=256 << 10,
     verify_share_percent=5,
