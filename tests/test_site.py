@@ -98,6 +98,7 @@ def test_each_setting_has_its_default_and_meaning() -> None:
     rows = table_rows(references.settings())
     assert len(rows) == len(fields(NodeConfig))
     assert ["`mdns`, `NORIA_MDNS`", "`false`", "Whether to discover peers on the local network."] in rows
+    assert ["`rpc_port`, `NORIA_RPC_PORT`", "`8545`", "See `rpc_host`."] in rows
 
 
 def test_the_committed_settings_are_current() -> None:

@@ -59,7 +59,11 @@ def python() -> str:
 def settings() -> str:
     """List each field of `NodeConfig` with its variable, its default and its text in the docstring."""
     described = re.findall(r"^(\w[\w, ]*)\n((?: {4}.*\n?)+)", inspect.getdoc(NodeConfig) or "", re.MULTILINE)
-    meanings = {name: text.replace("``", "`") for names, text in described for name in names.split(", ")}
+    meanings = {}
+    for names, text in described:
+        first, *others = names.split(", ")
+        meanings[first] = text.replace("``", "`")
+        meanings |= dict.fromkeys(others, f"See `{first}`.")
     rows = []
     for field in fields(NodeConfig):
         if field.name not in meanings:
