@@ -36,6 +36,7 @@ class Chain:
         self.process = process
         self.final_number = 0
         self.sent: dict[bytes, bytes] = {}
+        self.undone_blocks: set[bytes] = set()
         self.views: dict[tuple, bytes] = {}
         """The results of calls by block, because all processes ask the same."""
         self.dice = dice
@@ -122,6 +123,7 @@ class Chain:
         places = {raw: dev.engine.transaction_location(name) for name, raw in self.sent.items()}
         dropped = [raw for raw, place in places.items() if place and place[1] > kept]
         say(f"a reorganisation drops {height - kept} blocks with {len(dropped)} transactions")
+        self.undone_blocks.update(self.direct._header(number).hash for number in range(kept + 1, height + 1))
         await dev.revert_to(self.direct._header(kept).hash)
         if first is not None:
             await first()

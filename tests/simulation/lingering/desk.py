@@ -80,7 +80,7 @@ class Desk(User):
     unguarded
         The scripts whose guards a fault has killed.
     payments
-        The wei for each receiver, and whether the command has reported success.
+        The wei for each receiver, and the hash of its block once the command has reported success.
     """
 
     def __init__(self, world: World, market: Market) -> None:
@@ -90,7 +90,7 @@ class Desk(User):
         self.turns: list[Turn] = []
         self.closers: list[Program] = []
         self.unguarded: set[Process] = set()
-        self.payments: dict[bytes, tuple[int, bool]] = {}
+        self.payments: dict[bytes, tuple[int, bytes | None]] = {}
         self.boots = 1
 
     async def prepare(self) -> None:

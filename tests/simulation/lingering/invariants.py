@@ -176,10 +176,10 @@ async def audit(desk: Desk) -> None:
     for turn in desk.turns:
         _check_charges(desk, turn, charges)
     sent = 0
-    for receiver, (wei, is_confirmed) in desk.payments.items():
+    for receiver, (wei, block) in desk.payments.items():
         received = await access.balance(receiver)
         # A reorganisation can undo a payment for good, together with the refund that has paid for it.
-        must_arrive = is_confirmed and not _has_reorganised(desk)
+        must_arrive = block is not None and block not in desk.chain.undone_blocks
         require(received == wei or not (received or must_arrive), "a payment arrives once", received)
         sent += received
     left = await access.balance(WALLET.address)

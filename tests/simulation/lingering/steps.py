@@ -116,13 +116,13 @@ class Pay:
     async def play(self, desk: Desk) -> None:
         receiver = PrivateKey.generate().address
         wei = round(self.share * await desk.chain.direct.access.balance(WALLET.address) + self.more * COST)
-        desk.payments[receiver] = wei, False
+        desk.payments[receiver] = wei, None
 
         async def pay() -> None:
             node = ChainView(desk.chain, SimulatedTransport(desk.world.network, current().name, []))
             access = node if self.by_node else (await setup.connect(None)).access
-            await send_transaction(access, WALLET.key, receiver, b"", value=wei)
-            desk.payments[receiver] = wei, True
+            result = await send_transaction(access, WALLET.key, receiver, b"", value=wei)
+            desk.payments[receiver] = wei, result.block_hash
 
         await desk.command(self, pay)
 

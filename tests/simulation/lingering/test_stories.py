@@ -193,7 +193,7 @@ async def two_payments_at_once_unlock_the_money_and_each_pays_once(world, by_nod
     pay = Pay(0.55, by_node=by_node)
     steps = [Market(1), Script(linger=600), Wait(), pay, pay, Wait(), job_is(1, JobState.ENDED)]
     desk = await play(world, steps)
-    assert [is_confirmed for _, is_confirmed in desk.payments.values()] == [True, True]
+    assert [block is not None for _, block in desk.payments.values()] == [True, True]
     assert desk.rows()[0].state == "closed"
 
 
@@ -213,6 +213,13 @@ async def receipts_that_a_miner_never_commits_are_not_listed(world):
     assert found.committed < sum(int(each.view.spent) for each in desk.turns)
     # The listing asks the chain only about rows that are not settled.
     assert not view_of(desk.rows()[-1]).is_settled
+
+
+async def a_confirmed_payment_is_lost_with_its_block(world):
+    desk = await play(world, [Market(1), Pay(), Wait(), LoseBranch(replays=False)])
+    [(receiver, (_, block))] = desk.payments.items()
+    assert block is not None
+    assert await desk.chain.direct.access.balance(receiver) == 0
 
 
 async def a_reorganised_job_is_left_to_its_guard(world):
@@ -310,6 +317,7 @@ async def cancel_repeats_a_failed_closing_once_a_block(world):
         cancel_does_not_call_a_job_closing_that_its_script_could_not_close,
         cancel_closes_a_job_that_its_script_could_not_close,
         receipts_that_a_miner_never_commits_are_not_listed,
+        a_confirmed_payment_is_lost_with_its_block,
         a_reorganised_job_is_left_to_its_guard,
         an_adopted_job_that_is_renumbered_starts_from_zero_and_closes,
         a_group_opens_an_adopted_job_again_that_its_branch_has_lost,

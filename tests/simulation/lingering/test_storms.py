@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.cases import CASES
-from tests.simulation.jobs.steps import Kill, Pause, Wait
+from tests.simulation.jobs.steps import Kill, Pause, Reorganise, Wait
 from tests.simulation.kernel.storms import assert_holds
 from tests.simulation.lingering.desk import Market
 from tests.simulation.lingering.invariants import ONE_USER, TRUE_WORDS
@@ -30,6 +30,7 @@ CATCHES = [
     ("cancel_takes_closing_for_refunded", "what cancel says is true", [*LINGERS, Cancel()]),
     ("each_entry_shows_the_whole_job", "the list of jobs shows what they cost", ADOPTED),
     ("a_payment_is_repeated", "a payment arrives once", [*LINGERS, Pay()]),
+    ("a_payment_carries_no_money", "a payment arrives once", [*LINGERS, Pay()]),
     ("a_guard_gives_money_away", "all balances add up", LINGERS),
 ]
 
@@ -39,6 +40,13 @@ CATCHES = [
 def test_an_invariant_catches_its_variant(variant, invariant, steps):
     outcome = SCENARIO.run(1, steps, variant)
     assert outcome.invariant == invariant, str(outcome)
+
+
+@pytest.mark.long
+def test_a_reorganisation_of_later_blocks_excuses_no_missing_payment():
+    steps = [*LINGERS, Pay(), Wait(), Pause(3), Reorganise(1)]
+    outcome = SCENARIO.run(1, steps, "a_payment_carries_no_money")
+    assert outcome.invariant == "a payment arrives once", str(outcome)
 
 
 def test_every_variant_has_a_story():

@@ -108,6 +108,15 @@ def a_payment_is_repeated() -> None:
     TransactionSender.send_call = send_twice
 
 
+def a_payment_carries_no_money() -> None:
+    send_call = TransactionSender.send_call
+
+    async def send_nothing(sender, to, data, value=0, **options):
+        return await send_call(sender, to, data, value if data else 0, **options)
+
+    TransactionSender.send_call = send_nothing
+
+
 def a_guard_gives_money_away() -> None:
     end = guard.end_stored_job
 
@@ -134,6 +143,7 @@ VARIANTS = {
         cancel_takes_closing_for_refunded,
         each_entry_shows_the_whole_job,
         a_payment_is_repeated,
+        a_payment_carries_no_money,
         a_guard_gives_money_away,
     )
 }
