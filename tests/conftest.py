@@ -35,6 +35,7 @@ from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 from tests.cases import CASES
 from tests.model_download import download_or_skip
+from tests.skips import fail_unexpected_skip
 from tests.tiny_model import install_tiny
 
 GENESIS_TIMESTAMP = 1_700_000_000
@@ -64,6 +65,9 @@ settings.load_profile("noria")
 if settings().derandomize:
     # Hypothesis also draws constants from the modules that are loaded, which depend on the earlier tests.
     pytest.MonkeyPatch().setattr(providers, "_get_local_constants", providers.Constants)
+
+pytest_make_collect_report = fail_unexpected_skip
+pytest_runtest_makereport = fail_unexpected_skip
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -235,12 +239,10 @@ def engine(engine_path: Path, spec: ChainSpec) -> Iterator[Engine]:
 
 @pytest.fixture(scope="session")
 def science() -> Runtime:
-    """The python-science runtime in the user's cache. Only CI insists that it is installed."""
+    """The python-science runtime in the user's cache; the test is skipped if it is not installed."""
     try:
         return installed(SCIENCE)
     except RuntimeProblem as problem:
-        if os.environ.get("CI"):
-            raise
         pytest.skip(str(problem))
 
 

@@ -18,11 +18,11 @@ def download_or_skip(model: BuiltIn) -> Path:
 
     def check_time(stage: str, fraction: float) -> None:
         if time.monotonic() > deadline:
-            pytest.skip(f"{stage} took more than {PATIENCE_SECONDS:g} s")
+            pytest.skip(f"Hugging Face has not delivered: {stage} took more than {PATIENCE_SECONDS:g} s")
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(SILENCE_VARIABLE, str(PATIENCE_SECONDS))
         try:
             return download(model, check_time)
         except DownloadFailed as problem:
-            pytest.skip(str(problem))
+            pytest.skip(f"Hugging Face has not delivered: {problem}")

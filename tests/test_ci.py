@@ -14,6 +14,8 @@ from tests.fixtures import REPOSITORY
 
 pytestmark = pytest.mark.long
 
+INSTALLED = re.findall(r"command -v (\S+)", (REPOSITORY / ".ci/run").read_text())
+"""Each gets a stand-in, so that no test installs a package."""
 MAKEFILE = """
 .PHONY: build
 lint docs tools peers rust-tests science newest models: build
@@ -40,7 +42,7 @@ class Project:
         write(self.clone / ".gitignore", "/build/")
         write(self.clone / "src/source", "right")
         subprocess.run(["git", "init", "--quiet"], cwd=self.clone, check=True)
-        for name in ("chromium", "bwrap", "sbatch", "slurmctld", "slurmd", "munged", "rustc", "cc", "node"):
+        for name in (*INSTALLED, "rustc", "cc", "node"):
             self.add_program(name, "echo 1")
 
     def add_program(self, name, script):

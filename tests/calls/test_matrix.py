@@ -33,8 +33,7 @@ def python(request):
     if request.param == "own":
         return sys.executable
     if not NEWEST_PYTHON.exists():
-        problem = "the newest Python is not installed: make newest, which needs micromamba"
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(problem)
+        pytest.skip("the newest Python is not installed: make newest, which needs micromamba")
     return NEWEST_PYTHON
 
 

@@ -61,12 +61,13 @@ def assert_same_blocks(fork: str, story: Story, path: Path) -> None:
         engine.close()
 
 
+# EIP-7702 begins with Prague.
 @pytest.mark.long
-@pytest.mark.parametrize("fork", FORKS)
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize(
+    ("name", "fork"),
+    [(name, fork) for name in SCENARIOS for fork in FORKS if (name, fork) != ("delegations", "cancun")],
+)
 def test_same_as_the_specification(name: str, fork: str, engine_path: Path) -> None:
-    if name == "delegations" and fork == "cancun":
-        pytest.skip("EIP-7702 begins with Prague")
     assert_same_blocks(fork, build_story(name), engine_path)
 
 

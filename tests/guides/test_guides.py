@@ -32,11 +32,10 @@ RUN_ELSEWHERE = {
 """Examples that are too costly to run twice, each with the page or test that runs it."""
 ONLY_IN_SOAK = {
     *(f"docs/guide/{name}.md" for name in ("accounts", "applications", "confidential", "private-data")),
-    *(f"docs/guide/{name}.md" for name in ("executor", "getting-started", "hosting", "inference")),
+    *(f"docs/guide/{name}.md" for name in ("guarantee", "hosting", "inference", "requesting")),
     *(f"docs/guide/{name}.md" for name in ("light-client", "objects", "oracle", "oracle-mirrors")),
     *(f"docs/guide/{name}.md" for name in ("researchers", "science", "structured-output", "tables")),
     *(f"docs/guide/{name}.md" for name in ("actions", "native", "oracle-gateways")),
-    *(f"docs/guide/{name}.md" for name in ("guarantee", "requesting")),
     *(f"docs/operate/{name}.md" for name in ("clusters", "fast-sync", "mining", "native", "node")),
     *(f"docs/operate/{name}.md" for name in ("oracle-reporting", "several-machines", "upgrades")),
     *(f"examples/{name}/README.md" for name in ("alignment", "digits", "models", "raytrace", "search")),

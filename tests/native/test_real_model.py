@@ -34,7 +34,7 @@ def test_a_jail_embeds_texts_as_this_process_does(monkeypatch):
     pytest.importorskip("onnxruntime")
     hub = pytest.importorskip("huggingface_hub")
     if not all(isinstance(hub.try_to_load_from_cache(MODEL, name), str) for name in FILES):
-        pytest.skip(f"{MODEL} is missing: scripts/fetch-models has not run, or could not reach Hugging Face")
+        pytest.skip(f"Hugging Face has not delivered {MODEL}: run scripts/fetch-models")
     with monkeypatch.context() as patch:
         patch.setattr(hub.constants, "HF_HUB_OFFLINE", True)
         wanted = [embed(text).tolist() for text in TEXTS]

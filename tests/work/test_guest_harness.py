@@ -1,8 +1,6 @@
 """The harness's outputs: values, exceptions with tracebacks, and refusals."""
 
 import json
-import shutil
-import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -17,6 +15,7 @@ from noria.work.capture.values import UnencodableValue, encode
 from noria.work.functions import MalformedResult, RemoteError, RemoteTraceback, capture, decode_result
 from noria.work.guest import harness
 from noria.work.guest.container import OUTPUT_MAGIC, Raised, pack_raised
+from tests.fixtures import REPOSITORY
 from tests.work.functions_project import mixture, shapes, units
 from tests.work.guest_process import Guest, install
 
@@ -355,13 +354,12 @@ def test_functions_are_checked_before_they_are_compiled(change: dict[int, Any], 
         assert archive.parse(data).sources() == {"f.py:1": "def f(): pass"}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("version", ["3.12", "3.13", "3.14", "3.15"])
-def test_newer_interpreters_run_the_same_archive(version: str, tmp_path: Path) -> None:
-    interpreter = shutil.which(f"python{version}")
-    if interpreter is None or subprocess.run([interpreter, "-c", ""], check=False).returncode:
-        pytest.skip(f"python{version} is not installed")
-    newer = install(tmp_path, interpreter)
+@pytest.mark.long
+def test_the_newest_interpreter_runs_the_same_archive(tmp_path: Path) -> None:
+    interpreter = REPOSITORY / "build/cpython/bin/python"
+    if not interpreter.exists():
+        pytest.skip("the newest Python is not installed: make newest, which needs micromamba")
+    newer = install(tmp_path, str(interpreter))
     assert newer.call(mixture.everything, 2) == mixture.everything(2)
     with pytest.raises(ZeroDivisionError) as caught:
         newer.call(divides, 0)
