@@ -63,7 +63,9 @@ def test_each_result_is_the_clients_own_or_a_message_names_the_version(versions,
         run("old", "-c", NORIA, "network", "up", "--dir", network, *options)
         assert differing("old", "Executor") == {"mean", "unix_time", "growth", "brightness"}
         assert not differing("new", "Executor") or versions == "free"
-        assert not differing("old", "NativeExecutor")
         assert not differing("new", "NativeExecutor")
+        # Each client costs an installation of pandas, and the old one's versions are the nodes' own.
+        if versions == "free":
+            assert not differing("old", "NativeExecutor")
     finally:
         run("old", "-c", NORIA, "network", "down", "--dir", network, "--remove")

@@ -54,9 +54,11 @@ def test_a_sample_has_no_fault(python, tier):
 @pytest.mark.parametrize("python", ["newest"], indirect=True)
 @pytest.mark.parametrize("tier", ["native"], indirect=True)
 def test_the_scripts_own_type_variables_travel(python, tier):
-    assert_no_fault(
-        python, tier, "--all", "--only", "^script/generic/assignment/direct/script/submit/no_path"
-    )
+    # `--only` would take longer to search the matrix than this case takes to run.
+    case = Case("script", "generic", "assignment", "direct", "script", "submit")
+    code = f"from tests.calls.matrix import Case, run_cases; print(*run_cases({tier!r}, [{case!r}]))"
+    printed = subprocess.check_output([python, "-c", code], cwd=REPOSITORY, text=True)
+    assert "outcome='same'" in printed
 
 
 @pytest.mark.soak

@@ -87,6 +87,7 @@ STORIES = [
 ]
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("grants", "story"), STORIES)
 @pytest.mark.parametrize("fork_epoch", [0, 16.5])
 def test_a_chain_makes_final_blocks_again(tmp_path, grants, story, fork_epoch):

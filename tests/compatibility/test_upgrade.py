@@ -9,7 +9,7 @@ import tarfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -88,28 +88,20 @@ def await_final_forks(network: Network) -> None:
     assert "lacks the fork" not in run(network, "network", "status", "--dir", network.folder)
 
 
-@pytest.fixture(scope="module")
-def networks(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Network]]:
-    """The network of each release that is present. They run together, because each waits for minutes."""
+@pytest.fixture(params=["0.2.0", pytest.param("0.1.0", marks=pytest.mark.soak)])
+def network(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Network]:
     python_runtime()
-    archives = {"0.2.0": Path(__file__).with_name("archives") / "state-2.tar.xz"}
-    with suppress(pytest.skip.Exception):
-        archives["0.1.0"] = require_released("state.tar.gz")
-    with ExitStack() as stack:
-        yield {
-            release: stack.enter_context(upgraded_network(path, tmp_path_factory.mktemp("release")))
-            for release, path in archives.items()
-        }
+    if request.param == "0.1.0":
+        archive = require_released("state.tar.gz")
+    else:
+        archive = Path(__file__).with_name("archives") / "state-2.tar.xz"
+    with upgraded_network(archive, tmp_path) as upgraded:
+        yield upgraded
 
 
-@pytest.mark.parametrize("release", ["0.2.0", "0.1.0"])
 def test_a_stored_network_finalises_and_settles_a_job_with_the_forks(
-    release: str, networks: dict[str, Network], tmp_path: Path
+    network: Network, tmp_path: Path
 ) -> None:
-    if release == "0.1.0":
-        require_released("state.tar.gz")
-    network = networks[release]
-
     def paid_wei() -> int:
         return sum(int(call(node, "noria_earnings", 0)["totals"]["paidWei"]) for node in network.nodes)
 

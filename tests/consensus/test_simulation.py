@@ -346,10 +346,10 @@ def halves(nodes: int, first: int, start: int, end: int) -> Weather:
 @pytest.mark.parametrize(
     ("first", "epochs"),
     [
-        (2, 8),
+        pytest.param(2, 8, marks=pytest.mark.soak),
         (1, 8),
-        pytest.param(2, DEVNET.leak_epochs // 2, marks=pytest.mark.long),
-        pytest.param(1, DEVNET.leak_epochs // 2, marks=pytest.mark.long),
+        (2, DEVNET.leak_epochs // 2),
+        pytest.param(1, DEVNET.leak_epochs // 2, marks=pytest.mark.soak),
     ],
 )
 def test_a_partition_heals(first: int, epochs: int) -> None:

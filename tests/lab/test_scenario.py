@@ -25,7 +25,7 @@ from tests.lab.wiring import Lab
 CLOSED = "does not accept connections from this machine on port"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_group_works_through_everyday_faults(lab: Lab) -> None:
     ws1, ws2, ws3, ws4 = founders = add_workstations(lab, 4)

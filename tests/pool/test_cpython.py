@@ -14,11 +14,11 @@ from tests.native.jails import require_jail
 pytestmark = pytest.mark.long
 
 SCRIPT = """
-import functools, json, multiprocessing, sys, unittest
+import functools, json, multiprocessing, re, sys, unittest
 import noria
 from test import _test_multiprocessing as source
 
-options, left_out = json.loads(sys.argv[1])
+options, pattern, left_out = json.loads(sys.argv[1])
 multiprocessing.Pool = functools.partial(noria.Pool, **options)
 suite = unittest.TestSuite()
 for base in source._TestPool, source._TestPoolWorkerErrors, source._TestPoolWorkerLifetime:
@@ -27,7 +27,7 @@ for base in source._TestPool, source._TestPoolWorkerErrors, source._TestPoolWork
     for name in {"_test_traceback", "_test_wrapped_exception"} & vars(base).keys():
         members[name] = functools.partial(vars(base)[name].__func__, None)
     kind = type(base.__name__, (base, source.BaseMixin, unittest.TestCase), members)
-    suite.addTests(kind(name) for name in dir(base) if name.startswith("test_") and name not in left_out)
+    suite.addTests(kind(name) for name in dir(base) if re.match(pattern, name) and name not in left_out)
 result = unittest.TextTestRunner(verbosity=2).run(suite)
 print(result.testsRun)
 sys.exit(not result.wasSuccessful())
@@ -66,15 +66,24 @@ def python(tmp_path_factory):
     return folder / "bin/python"
 
 
-@pytest.mark.parametrize("tier", ["sandbox", "native"])
-def test_cpythons_pool_tests_pass(tier, python, tmp_path):
+def count_passed(python, folder, tier, pattern="test_"):
+    """Run the tier's tests whose names begin with the pattern. None may fail."""
     require_jail() if tier == "native" else python_runtime()
     options = {"local": True, "native": tier == "native"}
-    (tmp_path / "script.py").write_text(SCRIPT)
+    (folder / "script.py").write_text(SCRIPT)
 
     left_out = LEFT_OUT if tier == "native" else LEFT_OUT | LEFT_OUT_IN_SANDBOX
-    command = [python, "script.py", json.dumps([options, left_out])]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=280)
+    command = [python, "script.py", json.dumps([options, pattern, left_out])]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=280)
 
     assert done.returncode == 0, done.stderr
-    assert int(done.stdout.splitlines()[-1]) >= 20
+    return int(done.stdout.splitlines()[-1])
+
+
+@pytest.mark.parametrize("tier", ["sandbox", pytest.param("native", marks=pytest.mark.soak)])
+def test_cpythons_pool_tests_pass(tier, python, tmp_path):
+    assert count_passed(python, tmp_path, tier) >= 20
+
+
+def test_those_that_the_sandbox_leaves_out_pass_in_a_jail(python, tmp_path):
+    assert count_passed(python, tmp_path, "native", "|".join(LEFT_OUT_IN_SANDBOX)) == len(LEFT_OUT_IN_SANDBOX)

@@ -86,11 +86,11 @@ def test_a_seed_repeats_after_other_runs_and_in_another_server():
     assert first == again == elsewhere
 
 
-@pytest.mark.sampled(2)
+@pytest.mark.sampled(4)
 @pytest.mark.long
-@pytest.mark.parametrize("first", [1, 11])
+@pytest.mark.parametrize("first", [1, 6, 11, 16])
 def test_fixed_seeds(first):
-    assert_holds(SCENARIO, range(first, first + 10))
+    assert_holds(SCENARIO, range(first, first + 5))
 
 
 @pytest.mark.soak

@@ -56,7 +56,8 @@ CASES: Final = [
     *exceptions.CASES_OF_SYSTEM,
 ]
 OBJECTS: Final = attributes.CASES
-EACH: Final = pytest.mark.parametrize("case", CASES, ids=lambda case: case.name.removeprefix("case_"))
+SANDBOX_STEP: Final = 3
+"""CI runs every third module in the sandbox, and only the others in a process."""
 
 Call: TypeAlias = Callable[..., Any]
 
@@ -90,7 +91,14 @@ def check(case: Case, module: ModuleType, away: Call) -> None:
 
 
 @pytest.mark.long
-@EACH
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param(case, marks=() if at % SANDBOX_STEP else pytest.mark.soak)
+        for at, case in enumerate(CASES)
+    ],
+    ids=lambda case: case.name.removeprefix("case_"),
+)
 def test_a_module_in_a_process(case: Case, guest: GuestServer, tmp_path: Path) -> None:
     with importable(tmp_path, case.others):
         check(case, load(case.name, case.source, tmp_path), guest.call)
@@ -108,7 +116,7 @@ def test_cells_of_a_notebook_in_a_process(case: Case, guest: GuestServer, tmp_pa
         check(case, load_cells(case.name, case.source), guest.call)
 
 
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(SANDBOX_STEP)
 @pytest.mark.parametrize("case", [*CASES, *OBJECTS], ids=lambda case: case.name.removeprefix("case_"))
 @pytest.mark.long
 # Unrelated cases share the executor, and some seed their generators alike.
