@@ -33,12 +33,14 @@ class TemporaryFolder:
         is_usable = "TMPDIR" not in os.environ and os.access(ON_DISK, os.W_OK | os.X_OK)
         self.path = Path(tempfile.mkdtemp(prefix=prefix, dir=ON_DISK if is_usable else None))
         # Under its final name the lock is never free while this process lives.
-        lock = (self.path / "new.lock").open("w")
+        self._lock_path = self.path / "new.lock"
+        lock = self._lock_path.open("w")
         # Locks on a shared file system may not reach other machines, whose folders must therefore stay.
         name = f"{socket.gethostname()}@{LOCK}" if is_on_network(self.path) else LOCK
         with suppress(LocksUnsupported):  # Then no other process ever takes the folder for a leftover.
             try_lock(lock)
-            (self.path / "new.lock").rename(self.path / name)
+            self._lock_path = self._lock_path.rename(self.path / name)
+        self._lock_status = self._lock_path.stat()
         self._remove = weakref.finalize(self, _remove, self.path, lock, os.getpid(), remove_folder)
         for other in self.path.parent.glob(f"{prefix}*"):
             with suppress(OSError):
@@ -49,19 +51,28 @@ class TemporaryFolder:
                     if is_leftover:
                         remove_folder(other)
 
+    def exists(self) -> bool:
+        """Return whether the path still names this folder. After a removal, any user can take the name."""
+        try:
+            return os.path.samestat(self._lock_status, self._lock_path.stat())
+        except OSError:
+            return False
+
     def remove(self) -> None:
         """Remove the folder, which nothing may use any more."""
         self._remove()
 
 
-_OF_PROCESS: Final[dict[int, TemporaryFolder]] = {}
+_OF_PROCESS: Final[dict[int, list[TemporaryFolder]]] = {}
 
 
 def process_folder() -> Path:
-    """Return a private folder that lasts as long as this process."""
-    if os.getpid() not in _OF_PROCESS:
-        _OF_PROCESS.setdefault(os.getpid(), TemporaryFolder("noria-process-", shutil.rmtree))
-    return _OF_PROCESS[os.getpid()].path
+    """Return a private folder that lasts as long as this process, and a new one if a cleaner removes it."""
+    # Earlier folders stay in the list, because another thread may just have made one and still use it.
+    folders = _OF_PROCESS.setdefault(os.getpid(), [])
+    if not folders or not folders[-1].exists():
+        folders.append(TemporaryFolder("noria-process-", shutil.rmtree))
+    return folders[-1].path
 
 
 def _remove(path: Path, lock: IO[str], owner: int, remove_folder: Callable[[Path], None]) -> None:
