@@ -74,7 +74,8 @@ PACKAGES := $(sort $(foreach file,$(wildcard tests/*/test_*.py crates/*/Cargo.to
 # The modules of Rust tests that `make test` leaves to `make test-long`. They take four fifths of the time.
 LONG_RUST_TESTS := engines:: profile:: properties:: random_modules:: v8::
 PYTEST := $(BIN)/python -m pytest -q -n $(PYTEST_WORKERS) --dist worksteal
-PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --require-hashes -r
+# A lock file is complete, and pip would refuse the override in pyproject.toml.
+PIP_INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --quiet --progress-bar on --no-deps --require-hashes -r
 LOCK := $(BIN)/uv pip compile -q --universal --python-version 3.11 --generate-hashes --no-header --no-annotate
 
 # The variables that maturin sets for pyo3. Clippy needs the same, or each would invalidate the other's build.
@@ -94,7 +95,7 @@ need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1;
 conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
 	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave figures free-clients kubernetes models multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests science servers soak wheel
+.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave figures free-clients kubernetes models multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests science sdist servers soak wheel
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -120,6 +121,15 @@ wheel: $(WHEEL_TOOLS) rust ## Build a wheel for this system in dist, and try it 
 		--target-dir target/wheel --out dist
 	$(call say,The wheel in a fresh environment)
 	@scripts/check-wheel $(BIN)/python dist/noria-*.whl
+
+sdist: $(STAMPS)/python rust ## Make the source archive in dist, and try a wheel that pip builds from it
+	$(call say,Source archive)
+	@rm -rf dist/noria-*.tar.gz build/sdist
+	@CARGO=$(CARGO) $(BIN)/maturin sdist --out dist
+	$(call say,A wheel from the archive (the first build takes several minutes))
+	@CARGO=$(CARGO) CARGO_TARGET_DIR="$(abspath target/sdist)" $(BIN)/python -m pip wheel --disable-pip-version-check \
+		--no-cache-dir --no-deps --wheel-dir build/sdist dist/noria-*.tar.gz
+	@scripts/check-wheel $(BIN)/python build/sdist/noria-*.whl
 
 quick: build tools peers ## Run the Python tests that are not marked slow
 	@$(PYTEST) -m 'not slow and not conformance and not soak'
@@ -292,6 +302,7 @@ lock: tools rust ## Update the lock files after a change of dependencies
 	@$(LOCK) --upgrade pyproject.toml --group old-client -o requirements/old-client.lock
 	@$(LOCK) --upgrade pyproject.toml --group new-client -o requirements/new-client.lock
 	@$(CARGO) update --quiet
+	@CARGO=$(CARGO) $(BIN)/python scripts/crate_licences.py
 
 clean: ## Remove everything that was built
 	rm -rf $(VENV) build dist target .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache src/noria/_core*.so
