@@ -306,7 +306,7 @@ def load_eth_account() -> "type[Account]":
 
 # ---------------------------------------------------------------- the usual key file
 
-_Hex = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z")]
+Hex = Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{2})+\Z")]
 
 
 class _Scrypt(msgspec.Struct):
@@ -316,10 +316,10 @@ class _Scrypt(msgspec.Struct):
     n: int
     r: Literal[8]
     p: int
-    salt: _Hex
+    salt: Hex
 
 
-class _Counter(msgspec.Struct):
+class AesCounter(msgspec.Struct):
     """The parameters of a key file's AES-CTR cipher: its initial counter."""
 
     iv: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
@@ -329,18 +329,18 @@ class _UsualCrypto(msgspec.Struct):
     """What Noria and geth write. Only other key files need eth_account, which is slow to import."""
 
     cipher: Literal["aes-128-ctr"]
-    cipherparams: _Counter
-    ciphertext: _Hex
+    cipherparams: AesCounter
+    ciphertext: Hex
     kdf: Literal["scrypt"]
     kdfparams: _Scrypt
-    mac: _Hex
+    mac: Hex
 
 
 def _encrypt(private_key: bytes, password: str, n: int) -> _UsualCrypto:
     scrypt = _Scrypt(32, n, 8, 1, secrets.token_hex(16))
-    counter = _Counter(secrets.token_hex(16))
+    counter = AesCounter(secrets.token_hex(16))
     key = _derive(scrypt, password)
-    ciphertext = _aes_ctr(key[:16], counter, private_key)
+    ciphertext = aes_ctr(key[:16], counter, private_key)
     mac = keccak256(key[16:] + ciphertext)
     return _UsualCrypto("aes-128-ctr", counter, ciphertext.hex(), "scrypt", scrypt, mac.hex())
 
@@ -350,7 +350,7 @@ def _decrypt(crypto: _UsualCrypto, password: str) -> bytes:
     ciphertext = bytes.fromhex(crypto.ciphertext)
     if not hmac.compare_digest(keccak256(key[16:] + ciphertext).hex(), crypto.mac):
         raise ValueError("MAC mismatch")
-    return _aes_ctr(key[:16], crypto.cipherparams, ciphertext)
+    return aes_ctr(key[:16], crypto.cipherparams, ciphertext)
 
 
 def _derive(scrypt: _Scrypt, password: str) -> bytes:
@@ -361,7 +361,8 @@ def _derive(scrypt: _Scrypt, password: str) -> bytes:
     )
 
 
-def _aes_ctr(key: bytes, counter: _Counter, data: bytes) -> bytes:
+def aes_ctr(key: bytes, counter: AesCounter, data: bytes) -> bytes:
+    """Encrypt or decrypt with the cipher of key files."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
     return Cipher(algorithms.AES(key), modes.CTR(bytes.fromhex(counter.iv))).encryptor().update(data)

@@ -20,6 +20,7 @@ from pathlib import Path
 from noria.cli.network.launcher import preload
 limit = sys.getrecursionlimit()
 preload()
+assert "eth_keyfile" not in sys.modules
 print(Path("/proc/self/status").read_text().split("Threads:")[1].split()[0], sys.getrecursionlimit() - limit)
 """
 REPORTER = """

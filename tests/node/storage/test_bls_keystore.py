@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 import stat
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from noria.execution.accounts import load_eth_account
 from noria.node.storage.bls_keystore import (
     DamagedKeystore,
     KeystoreError,
@@ -107,6 +109,43 @@ def test_a_wrong_password_has_its_own_error(tmp_path: Path) -> None:
         read_keystore(path, "zqxj")
     assert "zqxj" not in str(caught.value)
     assert str(path) in str(caught.value)
+
+
+@pytest.fixture
+def eth_keyfile() -> Any:
+    load_eth_account()
+    return sys.modules["eth_keyfile"]
+
+
+@pytest.mark.long
+def test_eth_keyfile_reads_what_noria_writes(tmp_path: Path, eth_keyfile: Any) -> None:
+    key = BlsSecretKey(bytes.fromhex(SECRET))
+    write_keystore(tmp_path / "key.json", key, PASSWORD, rounds=16)
+    document = json.loads((tmp_path / "key.json").read_text())
+    assert eth_keyfile.decode_keyfile_json(document, "testpassword🔑".encode()) == key.secret
+    assert document.keys() == PBKDF2.keys()
+    assert document["pubkey"] == PUBLIC_KEY
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("kdf", "prefix"), [("pbkdf2", ""), ("pbkdf2", "0x"), ("scrypt", "")])
+def test_noria_reads_what_eth_keyfile_writes(tmp_path: Path, eth_keyfile: Any, kdf: str, prefix: str) -> None:
+    key = BlsSecretKey.generate()
+    document = eth_keyfile.create_keyfile_json(key.secret, PASSWORD.encode(), 4, kdf, iterations=16)
+    cipher = document["crypto"]["cipher"]
+    cipher["message"] = prefix + cipher["message"]
+    path = stored(tmp_path, document)
+    assert read_keystore(path, PASSWORD) == key
+    with pytest.raises(WrongKeystorePassword):
+        read_keystore(path, "wrong")
+
+
+def test_the_usual_file_needs_no_slow_import(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("eth_account", "eth_keyfile", "eth_keyfile.keyfile"):
+        monkeypatch.setitem(sys.modules, name, None)
+    key = BlsSecretKey.generate()
+    write_keystore(tmp_path / "key.json", key, PASSWORD, rounds=16)
+    assert read_keystore(tmp_path / "key.json", PASSWORD) == key
 
 
 def changed(**changes: Any) -> dict[str, Any]:

@@ -22,12 +22,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.cli.main import main
-from noria.execution.accounts import load_eth_account
 from noria.node.devnet.processes import write_pid_file
+from noria.primitives.concurrency.collector import collector_paused
 from noria.primitives.system import is_linux
 
 MODULES: Final = (
+    "cryptography.hazmat.primitives.ciphers",
     "noria.cli.node.command",
+    "noria.node.services.hosting",
     "noria.operate.servers.full_node",
     "typer._adapters",
     "uvicorn.protocols.websockets.websockets_sansio_impl",
@@ -37,9 +39,9 @@ MODULES: Final = (
 
 def preload() -> None:
     """Import what the nodes share."""
-    load_eth_account()
-    for name in MODULES:
-        importlib.import_module(name)
+    with collector_paused():
+        for name in MODULES:
+            importlib.import_module(name)
 
 
 def _spawn_nodes() -> None:

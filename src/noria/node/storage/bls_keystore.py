@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import hashlib
+import hmac
 import json
 import os
+import secrets
 import unicodedata
+import uuid
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 
+from noria.execution.accounts import AesCounter, Hex, aes_ctr, load_eth_account
 from noria.primitives.errors import NodeError
 from noria.primitives.keys import BlsSecretKey, InvalidKey
 from noria.primitives.system.storage import sync_descriptor
@@ -51,11 +56,40 @@ class _BlsKeystoreCrypto(msgspec.Struct):
 
 
 class _BlsKeystoreFile(msgspec.Struct):
-    """The fields of an EIP-2335 key file that this module checks itself. A library decrypts the key."""
+    """The fields of an EIP-2335 key file that can be checked without its password."""
 
     crypto: _BlsKeystoreCrypto
     version: int
     pubkey: str = ""
+
+
+class _Pbkdf2(msgspec.Struct):
+    """The parameters of a PBKDF2 derivation. `c` counts its rounds."""
+
+    c: int
+    dklen: Literal[32]
+    prf: Literal["hmac-sha256"]
+    salt: Hex
+
+
+class _UsualKdf(msgspec.Struct):
+    function: Literal["pbkdf2"]
+    params: _Pbkdf2
+    message: str
+
+
+class _UsualCipher(msgspec.Struct):
+    function: Literal["aes-128-ctr"]
+    params: AesCounter
+    message: Hex
+
+
+class _UsualBlsCrypto(msgspec.Struct):
+    """What Noria writes. Only other key files need eth_keyfile, whose import takes a second."""
+
+    kdf: _UsualKdf
+    checksum: _Module
+    cipher: _UsualCipher
 
 
 def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int = ROUNDS) -> None:
@@ -75,18 +109,16 @@ def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int 
     KeystoreError
         If the password is empty, or the file exists or cannot be written.
     """
-    from eth_keyfile.keyfile import create_keyfile_json
-
     if not password:
         raise KeystoreError("a key file needs a password: pass a non-empty one")
-    document = create_keyfile_json(
-        key.secret,
-        _password(password),
-        version=VERSION,
-        kdf="pbkdf2",
-        iterations=rounds,
-        description="noria miner",
-    )
+    document = {
+        "crypto": msgspec.to_builtins(_encrypt(key.secret, _password(password), rounds)),
+        "description": "noria miner",
+        "pubkey": key.public_key.hex(),
+        "path": "",
+        "uuid": str(uuid.uuid4()),
+        "version": VERSION,
+    }
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -108,8 +140,6 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
     WrongKeystorePassword, DamagedKeystore, KeystoreError
         If the file cannot be read or decrypted. Messages never reveal the key or the password.
     """
-    from eth_keyfile.keyfile import decode_keyfile_json
-
     data = as_utf8(_read(path))
     try:
         found = msgspec.json.decode(data, type=_BlsKeystoreFile)
@@ -121,7 +151,7 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
         )
     _check_work(path, found.crypto.kdf)
     try:
-        secret = decode_keyfile_json(json.loads(data), _password(password))
+        secret = _decrypt(json.loads(data), _password(password))
         key = BlsSecretKey(secret)
     except InvalidKey:
         raise DamagedKeystore(f"key file {path}: does not contain a valid BLS key") from None
@@ -186,6 +216,41 @@ def _check_work(path: Path, kdf: _Module) -> None:
             raise DamagedKeystore(f"key file {path}: takes more than 1 GiB to open")
     else:
         raise DamagedKeystore(f"key file {path}: unknown key derivation {kdf.function!r:.40}")
+
+
+def _encrypt(secret: bytes, password: bytes, rounds: int) -> _UsualBlsCrypto:
+    pbkdf2 = _Pbkdf2(rounds, 32, "hmac-sha256", secrets.token_hex(32))
+    counter = AesCounter(secrets.token_hex(16))
+    key = _derive(pbkdf2, password)
+    ciphertext = aes_ctr(key[:16], counter, secret)
+    return _UsualBlsCrypto(
+        _UsualKdf("pbkdf2", pbkdf2, ""),
+        _Module("sha256", {}, _checksum(key, ciphertext)),
+        _UsualCipher("aes-128-ctr", counter, ciphertext.hex()),
+    )
+
+
+def _decrypt(document: dict[str, Any], password: bytes) -> bytes:
+    try:
+        crypto = msgspec.convert(document["crypto"], _UsualBlsCrypto)
+    except msgspec.ValidationError:
+        load_eth_account()  # It imports eth_keyfile too, and protects the recursion limit.
+        from eth_keyfile.keyfile import decode_keyfile_json
+
+        return decode_keyfile_json(document, password)
+    key = _derive(crypto.kdf.params, password)
+    ciphertext = bytes.fromhex(crypto.cipher.message)
+    if not hmac.compare_digest(_checksum(key, ciphertext), crypto.checksum.message):
+        raise ValueError("Checksum mismatch")
+    return aes_ctr(key[:16], crypto.cipher.params, ciphertext)
+
+
+def _derive(pbkdf2: _Pbkdf2, password: bytes) -> bytes:
+    return hashlib.pbkdf2_hmac("sha256", password, bytes.fromhex(pbkdf2.salt), pbkdf2.c, pbkdf2.dklen)
+
+
+def _checksum(key: bytes, ciphertext: bytes) -> str:
+    return hashlib.sha256(key[16:] + ciphertext).hexdigest()
 
 
 def _password(text: str) -> bytes:
