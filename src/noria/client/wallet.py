@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import os
 import secrets
+import shutil
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, cast
 
 from noria.bindings.access import AccountAccess, ChainAccess, TransactionResult
 from noria.client.providers.saved_network import PublicNetwork, load_network
-from noria.execution.accounts import SCRYPT_N, AccountError, Keystore, dev_accounts
+from noria.execution.accounts import SCRYPT_N, AccountError, DuplicateAccount, Keystore, dev_accounts
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount, short_amount
@@ -27,6 +29,8 @@ PASSWORD_VARIABLE: Final = "NORIA_PASSWORD_FILE"
 WALLET_VARIABLE: Final = "NORIA_WALLET"
 """Environment variable that overrides the wallet's folder."""
 PASSWORD_NAME: Final = "password"
+RESERVED_NAME: Final = ".reserved-key"
+"""The subfolder with the key that a missing wallet will get."""
 PASSWORD_BYTES_MAX: Final = 4096
 OWN_SCRYPT_N: Final = SCRYPT_N
 GENERATED_SCRYPT_N: Final = 4096
@@ -108,6 +112,23 @@ def wallet_address() -> Address | None:
     return Address(min(stored, key=lambda account: account.path.name).address) if stored else None
 
 
+def expected_address() -> Address | None:
+    """Return the address that the user's wallet has or will probably get, or None if that is unknown.
+
+    For a missing wallet, this only reserves a key, so the user can still run `noria wallet new` or choose a
+    password. An unusable folder is left to the command that needs the wallet.
+    """
+    folder = wallet_folder()
+    try:
+        address = wallet_address()
+        if address is not None or PASSWORD_VARIABLE in os.environ:
+            return address
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return open_wallet(folder / RESERVED_NAME).address
+    except (AccountError, WalletError, OSError):
+        return None
+
+
 def open_wallet(
     folder: Path | None = None, *, create: bool = True, report: Callable[[str], None] = lambda _: None
 ) -> Wallet:
@@ -163,12 +184,17 @@ def new_wallet(folder: Path | None = None) -> Wallet:
         password = _password(folder, make=True)
         is_user_password = os.environ.get(PASSWORD_VARIABLE) is not None
         keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
-        account = keystore.create(password)
+        # The reserved key has lain beside its password, so the user's own password could not protect it.
+        key = None if is_user_password else _reserved_key(folder)
+        with suppress(DuplicateAccount):
+            keystore.import_key((key or PrivateKey.generate()).secret, password)
         # If another process created an account at the same time, both use the older one.
-        account = min(keystore.list(), key=lambda each: each.path.name, default=account)
+        account = min(keystore.list(), key=lambda each: each.path.name)
         private_key = keystore.unlock(account.address, password)
     except AccountError as error:
         raise WalletError(f"cannot create a wallet in {folder}: {error}") from None
+    if key is not None and key.address == account.address:
+        shutil.rmtree(folder / RESERVED_NAME, ignore_errors=True)
     return Wallet(PrivateKey(private_key), account.path)
 
 
@@ -314,6 +340,13 @@ async def _pay_from_shared(
         f"other machines' payments from {checksum_address(key.address)} displaced this one "
         f"{PAYMENT_ATTEMPTS} times: try again"
     )
+
+
+def _reserved_key(folder: Path) -> PrivateKey | None:
+    try:
+        return open_wallet(folder / RESERVED_NAME, create=False).key
+    except WalletError:
+        return None
 
 
 def _password(folder: Path, *, make: bool) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -38,9 +38,6 @@ from noria.work.workers import WorkerPool
 
 UNITS: Final = 64
 """Default number of genesis units per miner."""
-START_SECONDS: Final = 1.0
-"""Delay from the end of the work to genesis, plus `START_SECONDS_EACH` per node. A late node catches up."""
-START_SECONDS_EACH: Final = 0.5
 DEV_FUNDS: Final = Wei(10_000 * NOR)
 NATIVE_DEV_FUNDS: Final = Wei(10**7 * NOR)
 """A native job locks 10,000 NOR by default."""
@@ -76,6 +73,8 @@ class NetworkPlan:
         The balance of each development account.
     gateway
         The port of the first node's gateway, if it has one. 0 selects a free port.
+    wallets
+        The balances of further accounts. A development account keeps `funds`.
     """
 
     nodes: int = 4
@@ -88,6 +87,7 @@ class NetworkPlan:
     science: bool = False
     funds: Wei = DEV_FUNDS
     gateway: int | None = None
+    wallets: Mapping[Address, Wei] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Raise `NetworkError` if a value is out of bounds, or `NeedsLinux`."""
@@ -122,7 +122,7 @@ class _Member:
 
 
 def make_network(folder: Path, plan: NetworkPlan, progress: Progress = lambda what, share: None) -> Network:
-    """Create a network in a folder. Its genesis time is a few seconds after this function returns.
+    """Create a network in a folder. Its slots begin at once, so start its nodes soon.
 
     Raises
     ------
@@ -208,7 +208,8 @@ def _specification(
     members: Sequence[_Member], batches: Sequence[GenesisBatch], plan: NetworkPlan
 ) -> tuple[ChainSpec, list[GenesisBatch]]:
     name = f"noria-devnet-{secrets.token_hex(4)}"
-    timestamp = int(time.time() + START_SECONDS + START_SECONDS_EACH * len(members))
+    # The first slot after the nodes' start can then have a block. Epoch 0 has no votes to miss.
+    timestamp = int(time.time())
     origin = origin_root(name, DEV_CHAIN_ID, timestamp)
     signed = [
         sign_genesis(origin, batch, member.bls, peer_id(member.seed), cores=1)
@@ -221,7 +222,7 @@ def _specification(
         timestamp=timestamp,
         extra_data=b"noria-devnet",
         parameters=plan.parameters,
-        funds={Address(account.address): plan.funds for account in dev_accounts()},
+        funds=dict(plan.wallets) | {Address(account.address): plan.funds for account in dev_accounts()},
         simulated_enclaves=plan.enclaves,
         hub=plan.hub,
         oracle=plan.oracle,

@@ -12,6 +12,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.client.providers.local_network import pointed_folder, pointer_file
+from noria.client.wallet import (
+    FAUCET_WEI,
+    WalletError,
+    expected_address,
+    open_wallet,
+    wallet_address,
+    wallet_folder,
+)
 from noria.node.config import check_system
 from noria.node.config_file import LIMITS, changes_to, describe_settings, read_settings
 from noria.node.devnet.layout import Network, NodeEntry, has_network, load_network
@@ -31,7 +39,7 @@ from noria.primitives.disk.files import write_atomically
 from noria.primitives.errors import BadArgument
 from noria.primitives.formatting import count_of
 from noria.primitives.system import require_linux
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32, Wei
 from noria.work.runtimes import install_or_warn
 
 WAIT_SECONDS: Final = 180.0
@@ -144,7 +152,6 @@ def split_network(network: Network, groups: Sequence[Sequence[str]]) -> list[lis
 def close_lingering_jobs(network: Network) -> None:
     """Close the wallet's lingering jobs while their miners can still be paid. Their guards then end."""
     from noria.client.linger.closing import close_lingering_at
-    from noria.client.wallet import WalletError, open_wallet, wallet_address
     from noria.market.requester.lifecycle.unlocking import lingered_jobs
 
     with suppress(WalletError):
@@ -252,5 +259,15 @@ def _create(folder: Path, options: LocalOptions, report: Report) -> Network:
         science=options.science,
         gateway=options.gateway,
         funds=NATIVE_DEV_FUNDS if options.is_native else plan.funds,
+        # `admit_wallet` must wait for a block anyway, and fills the wallet meanwhile.
+        wallets={} if options.is_native else _wallet_funds(folder),
     )
     return make_network(folder, plan, lambda what, _: report("note", f"preparing {what}"))
+
+
+def _wallet_funds(folder: Path) -> dict[Address, Wei]:
+    """Return the faucet's first payment for a new genesis, which saves the user's first job a block."""
+    if Path(os.path.realpath(wallet_folder())).is_relative_to(os.path.realpath(folder)):
+        return {}  # A new network needs an empty folder.
+    address = expected_address()
+    return {} if address is None else {address: FAUCET_WEI}

@@ -15,7 +15,10 @@ from noria.operate.reports import Report
 from noria.primitives.disk.file_lock import missing_locks
 from noria.primitives.errors import BadArgument, OperationError
 
+POLL_SECONDS_MIN: Final = 0.1
 POLL_SECONDS: Final = 1.0
+POLL_SHARE: Final = 0.05
+"""A pause takes this share of the wait so far. A short wait then ends promptly, and a long one is cheap."""
 
 
 class Until(StrEnum):
@@ -63,7 +66,7 @@ def node_status(network: Network, node: NodeEntry) -> dict[str, Any]:
 
 def await_milestone(network: Network, until: Until, wait_seconds: float, report: Report) -> None:
     """Wait until every node reaches the milestone, and report progress."""
-    end = time.monotonic() + wait_seconds
+    begin = time.monotonic()
     last_reported = ""
     while True:
         network = load_network(network.folder)  # A node with port 0 learns its port only when it starts.
@@ -90,10 +93,11 @@ def await_milestone(network: Network, until: Until, wait_seconds: float, report:
         if waiting != last_reported:
             report("note", f"waiting: {waiting}")
             last_reported = waiting
-        if time.monotonic() >= end:
+        waited = time.monotonic() - begin
+        if waited >= wait_seconds:
             reason = next((f"{row['name']}: {row['problem']}" for row in rows if row["problem"]), waiting)
             raise OperationError(f"not ready after {wait_seconds:g} s: {reason}; the nodes are still running")
-        time.sleep(POLL_SECONDS)
+        time.sleep(min(max(POLL_SHARE * waited, POLL_SECONDS_MIN), POLL_SECONDS))
 
 
 def _waiting_reason(network: Network, rows: Sequence[dict[str, Any]], until: Until) -> str | None:

@@ -1,0 +1,123 @@
+"""A new local network funds the user's wallet at genesis, but neither creates nor needs one."""
+
+import stat
+import time
+from unittest.mock import MagicMock
+
+import pytest
+
+from noria.client import wallet
+from noria.client.wallet import (
+    FAUCET_WEI,
+    RESERVED_NAME,
+    expected_address,
+    new_wallet,
+    open_wallet,
+    wallet_address,
+)
+from noria.execution.accounts import Keystore, dev_accounts
+from noria.execution.spec.chain_spec import ChainSpec
+from noria.node.devnet.creation import DEV_FUNDS
+from tests.cli.command import noria_here
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    for name in ("XDG_DATA_HOME", "XDG_STATE_HOME", "NORIA_WALLET"):
+        monkeypatch.setenv(name, str(tmp_path / name))
+    monkeypatch.delenv("NORIA_PASSWORD_FILE", raising=False)
+    return tmp_path / "NORIA_WALLET"
+
+
+@pytest.fixture
+def choose_password(tmp_path, monkeypatch):
+    monkeypatch.setattr(wallet, "OWN_SCRYPT_N", 16)
+    (tmp_path / "own").write_text("own password\n")
+    return lambda: monkeypatch.setenv("NORIA_PASSWORD_FILE", str(tmp_path / "own"))
+
+
+@pytest.fixture
+def up(runtime, tmp_path, capsys, monkeypatch):
+    """Run the command without starting its node, and return the chain's specification."""
+    monkeypatch.setattr("noria.operate.network.local.NodeLauncher", MagicMock())
+
+    def run():
+        options = ("--nodes", "1", "--units", "1", "--until", "nothing")
+        outcome = noria_here(capsys, "network", "up", *options, "--dir", tmp_path / "net")
+        assert outcome.returncode == 0, outcome
+        return ChainSpec.load(tmp_path / "net/chain.json")
+
+    return run
+
+
+@pytest.mark.long
+def test_a_wallet_that_is_made_after_the_network_has_money(up, folder, tmp_path, monkeypatch):
+    spec = up()
+    assert spec.timestamp <= time.time()
+    assert wallet_address() is None
+    assert spec.alloc[new_wallet().address].balance == FAUCET_WEI
+
+    monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "other"))
+    assert up() == spec
+    assert not (tmp_path / "other").exists()
+
+
+@pytest.mark.long
+def test_a_wallet_with_a_development_key_keeps_its_larger_balance(up, folder):
+    account = dev_accounts()[0]
+    Keystore(folder, scrypt_n=16).import_key(account.private_key, "password")
+    assert up().alloc[account.address].balance == DEV_FUNDS
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("place", ["file/wallet", "net/wallet"])
+def test_the_wallets_place_does_not_stop_the_network(up, place, tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    monkeypatch.setenv("NORIA_WALLET", str(tmp_path / place))
+    assert FAUCET_WEI not in [account.balance for account in up().alloc.values()]
+
+
+def test_all_networks_expect_the_key_that_the_first_use_takes(folder):
+    assert expected_address() == expected_address() == open_wallet().address == expected_address()
+    assert not (folder / RESERVED_NAME).exists()
+    assert stat.S_IMODE(folder.stat().st_mode) == 0o700
+
+
+def test_two_first_uses_at_once_get_the_same_wallet(folder, monkeypatch):
+    expected = expected_address()
+
+    def overtaken(*arguments):
+        patch.undo()
+        assert new_wallet().address == expected
+        return Keystore.import_key(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Keystore, "import_key", overtaken)
+        assert new_wallet().address == expected
+
+
+def test_a_wallet_with_the_users_password_is_neither_reserved_nor_opened(
+    folder, choose_password, monkeypatch
+):
+    choose_password()
+    assert expected_address() is None
+    assert not folder.exists()
+    made = new_wallet()
+    monkeypatch.delenv("NORIA_PASSWORD_FILE")
+    assert expected_address() == made.address
+    assert list(folder.iterdir()) == [made.path]
+
+
+def test_a_later_password_gets_a_key_that_has_never_lain_open(choose_password):
+    reserved = expected_address()
+    choose_password()
+    assert new_wallet().address == open_wallet().address != reserved
+
+
+def test_a_damaged_reservation_is_passed_over(folder):
+    reserved = expected_address()
+    (folder / RESERVED_NAME / "password").unlink()
+    assert expected_address() is None
+    assert open_wallet().address != reserved
