@@ -18,7 +18,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -28,7 +27,7 @@ from unittest.mock import patch
 
 from benchmarks.compute.market import TURNS, network, pool_seconds
 from benchmarks.dask_peer import local_client, stay_local
-from benchmarks.first_result import start_script
+from benchmarks.first_result import new_network_seconds
 from benchmarks.peers import CPYTHON, run_anvil, run_noria
 from benchmarks.report import machine
 from benchmarks.targets import alternate, take_turns
@@ -51,13 +50,6 @@ if __name__ == "__main__":
 Rounds = Sequence[Sequence[float]]
 
 
-def new_network_seconds() -> float:
-    begin = time.perf_counter()
-    with network(NODES) as folder, ExitStack() as scripts:
-        start_script(Path(folder), "new", scripts)
-        return time.perf_counter() - begin
-
-
 def new_cluster_seconds() -> float:
     Path("new_cluster.py").write_text(NEW_CLUSTER)
     begin = time.perf_counter()
@@ -77,7 +69,7 @@ class Rows:
         return quick if self._is_quick else full
 
     def start(self) -> Rounds:
-        """Both clocks include the interpreters' start. Noria's script has a new wallet."""
+        """Both clocks include the interpreters' start. Noria's user has no wallet yet."""
         return alternate(self._rounds, new_network_seconds, new_cluster_seconds)
 
     def cold_start(self) -> Rounds:

@@ -7,6 +7,7 @@ import random
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 from contextlib import ExitStack
 from functools import partial
@@ -14,9 +15,25 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
+from benchmarks.peers import ROOT
 from benchmarks.report import Table
-from benchmarks.targets import take_turns
+from benchmarks.revisions import export_source
+from benchmarks.targets import alternate, take_turns
 
+RELEASE_6: Final = "7db0d9d2"
+COMMAND_SECONDS: Final = 1800
+"""With empty caches, `network up` downloads and compiles Python."""
+UNSET: Final = ("NORIA_WALLET", "NORIA_PASSWORD_FILE", "NORIA_NODE", "PYTHONDONTWRITEBYTECODE")
+"""A newcomer has none of these variables."""
+NEWCOMER: Final = """
+from noria import Executor
+
+def double(number):
+    return 2 * number
+
+with Executor(budget="2 NOR") as executor:
+    print(executor.submit(double, 21).result(), flush=True)
+"""
 SCRIPT: Final = """
 import sys
 
@@ -31,6 +48,48 @@ with Executor("1 NOR", node=sys.argv[1], replicas=2, miners=named or None) as ex
     print("submitted", flush=True)
     print(future.result(), *(place.miner for place in executor.stats().places), flush=True)
 """
+
+
+def new_network_seconds(source: Path = ROOT / "src") -> float:
+    """Time `noria network up` and a script's first result, for a user who has no wallet yet."""
+    with tempfile.TemporaryDirectory() as home:
+        environment = {name: value for name, value in os.environ.items() if name not in UNSET}
+        environment |= {"XDG_DATA_HOME": home, "XDG_STATE_HOME": home, "PYTHONPATH": str(source)}
+        options = {"cwd": home, "env": environment, "text": True}
+
+        def network(verb: str) -> None:
+            command = [sys.executable, "-m", "noria.cli.main", "network", verb, "--dir", "noria-network"]
+            done = subprocess.run(
+                command, capture_output=True, timeout=COMMAND_SECONDS, check=False, **options
+            )
+            assert done.returncode == 0, done.stderr
+
+        Path(home, "script.py").write_text(NEWCOMER)
+        begin = time.perf_counter()
+        try:
+            network("up")
+            with subprocess.Popen([sys.executable, "script.py"], stdout=subprocess.PIPE, **options) as script:
+                assert script.stdout.readline() == "42\n"
+                return time.perf_counter() - begin
+        finally:
+            network("down")
+
+
+def measure_new_networks(rounds: int) -> Table:
+    """Time this code and release 0.6.0 in turns, after a round that fills their caches."""
+    with tempfile.TemporaryDirectory() as folder:
+        released = partial(new_network_seconds, export_source(RELEASE_6, Path(folder)))
+        ours, theirs = (times[1:] for times in alternate(1 + rounds, new_network_seconds, released))
+    ratio = statistics.median(ours) / statistics.median(theirs)
+    return Table(
+        f"From `noria network up` to the first result, {rounds} rounds",
+        ["", "median", "range", "relative to 0.6.0", "target"],
+        [("this code", *_spread(ours), f"{ratio:.2f} ×", "≤ 0.7 ×"), ("0.6.0", *_spread(theirs), "", "")],
+    )
+
+
+def _spread(times: list[float]) -> tuple[str, str]:
+    return f"{statistics.median(times):.1f} s", f"{min(times):.1f} to {max(times):.1f} s"
 
 
 def start_script(
@@ -82,10 +141,7 @@ def measure_scripts(network: Path, rounds: int) -> Table:
     return Table(
         f"A script on a running network of 4 nodes, {rounds} rounds",
         ["from its start to", "median", "range", "blocks", "target"],
-        [
-            (name, f"{statistics.median(times):.1f} s", f"{min(times):.1f} to {max(times):.1f} s", *rest)
-            for name, times, *rest in rows
-        ],
+        [(name, *_spread(times), *rest) for name, times, *rest in rows],
     )
 
 

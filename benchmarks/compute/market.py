@@ -1,6 +1,6 @@
 """Latency and throughput of a local market, compared with a process pool and Dask.
 
-    python -m benchmarks.compute.market [--quick] [--record] [--only latency|peers|long|start|second|cpu]
+    python -m benchmarks.compute.market [--quick] [--record] [--only latency|peers|long|up|start|second|cpu]
 
 The network has two miners with one worker each, so all executors use the same two cores. The process pool
 runs on the optimised interpreter of `make cpython`, and neither sandboxes functions nor verifies results.
@@ -10,6 +10,8 @@ runs on the optimised interpreter of `make cpython`, and neither sandboxes funct
   sandbox, and no job can be faster than that.
 - `cpu`: Each process's CPU clock is read while a job runs trivial units with two replicas. Between the
   rounds, two processes run the same call in a tight loop, with no pool, node or client. That is the floor.
+- `up`: A new user starts four nodes and runs a script, with this code and with release 0.6.0. It needs the
+  repository's history, and runs only if it is named.
 - `start`: Each script starts at a random point of a slot, and submits one trivial call to two replicas. The
   import loads no code for jobs or the network, so the table also shows what the first `Executor` adds.
 - `second`: Noria's script adopts the lingering job of the round before, and Dask's connects to a running
@@ -35,7 +37,7 @@ from pathlib import Path
 from typing import Final
 
 from benchmarks.dask_peer import stay_local
-from benchmarks.first_result import measure_imports, measure_scripts
+from benchmarks.first_result import measure_imports, measure_new_networks, measure_scripts
 from benchmarks.peers import CPYTHON, ROOT
 from benchmarks.second_script import measure_second_script
 from benchmarks.targets import alternate
@@ -205,10 +207,13 @@ def main() -> None:
     )
     parser.add_argument("--quick", action="store_true", help="run a short smoke test")
     parser.add_argument("--record", action="store_true", help="write the tables to benchmarks/results")
-    parser.add_argument("--only", choices=("latency", "peers", "long", "start", "second", "cpu"))
+    parser.add_argument("--only", choices=("latency", "peers", "long", "up", "start", "second", "cpu"))
     arguments = parser.parse_args()
     from benchmarks.report import Table, publish
 
+    if arguments.only == "up":
+        publish("market-up", [measure_new_networks(1 if arguments.quick else 5)], [], record=arguments.record)
+        return
     if arguments.only in (None, "start"):
         imports = measure_imports(1 if arguments.quick else 10)
         with network(4) as folder:
