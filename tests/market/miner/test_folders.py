@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from noria.consensus.certificate import Certificate
+from noria.market.inline_folders import pack_inline
 from noria.market.messages import PIECE_BYTES_MAX, BytesPart, PutChunks, Stored, Stream, Unit
 from noria.market.miner import self_check
 from noria.market.miner.admission import unit_digest
@@ -99,6 +100,24 @@ async def test_a_unit_reads_its_folder_and_pays_the_royalty_without_weight(miner
     assert (first.weight, second.weight) == (0, 0)
     assert int(requester.last.earned) == (first.fuel + second.fuel) * (PRICE + 7) > 0
     assert pinned_bytes(miner) == 0
+
+
+async def test_files_in_an_order_are_checked_and_bounded_and_carry_no_weight(miner, files, monkeypatch):
+    monkeypatch.setattr("noria.market.miner.assignment.INLINE_QUEUED_MAX", files.folder.size + 10)
+    miner.chain.open(program=CAT)
+    requester = Requester(miner, CAT)
+    await requester.hello()
+    packed = pack_inline(files)
+    forged = msgspec.structs.replace(packed, data=packed.data[:-1] + b"!")
+    units = [
+        msgspec.structs.replace(requester.unit(number, b"b", folder=files.folder.id), files=each)
+        for number, each in enumerate([packed, packed, forged, None])
+    ]
+    refused = await requester.order(*units, voucher=ENOUGH)
+    assert refused == [(1, "full"), (2, "folder-refused"), (3, "folder-missing")]
+    await requester.collect_all(1)
+    assert (stdout(requester, 0), requester.results[0].weight, pinned_bytes(miner)) == (b"short", 0, 0)
+    assert await requester.order(units[1]) == []
 
 
 async def test_a_mixed_batch_keeps_its_weight_and_shows_no_unit_with_a_folder(miner, echo, files) -> None:

@@ -51,10 +51,11 @@ def with_shared(parts: tuple[Part, ...], data: bytes) -> tuple[Part, ...]:
         return parts
     for position, part in enumerate(parts):
         # A blob is already shared, or so large that `data` adds little to it.
-        if part.blob is None and data in part.data:
-            before, _, after = part.data.partition(data)
-            cut = make_part(before), make_part(data, is_shared=True), make_part(after)
-            return *parts[:position], *cut, *parts[position + 1 :]
+        start = -1 if part.blob else part.data.find(data[:SOUGHT_BYTES])
+        if start >= 0 and part.data.startswith(data, start):
+            before = make_part(part.data[:start])
+            after = make_part(part.data[start + len(data) :])
+            return *parts[:position], before, make_part(data, is_shared=True), after, *parts[position + 1 :]
     return parts
 
 

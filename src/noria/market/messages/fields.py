@@ -15,7 +15,7 @@ VERSION: Final = 1
 TRANSFER_VERSION: Final = 2
 """The `Welcome.version` of miners after 0.5.0. Older ones refuse the messages and fields that need it."""
 QUEUE_VERSION: Final = 3
-"""The `Welcome.version` of miners after 0.6.0, which describe their queues."""
+"""The `Welcome.version` of miners after 0.6.0, which describe their queues and take any `Unit.files`."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 PIECE_BYTES_MAX: Final = 1 << 20

@@ -77,7 +77,8 @@ class Unit(Message, frozen=True, omit_defaults=True):
     runtime
         The program id of a runtime that replaces the job's program. See `RUNTIME_KIND`.
     files
-        The content of a native unit's `folder`, in place of an upload. It needs `TRANSFER_VERSION`.
+        The content of `folder`, in place of an upload. It needs `QUEUE_VERSION`, or for a native unit
+        `TRANSFER_VERSION`.
     """
 
     number: Count

@@ -52,6 +52,7 @@ from noria.market.miner.units import (
     unacknowledged_of,
 )
 from noria.primitives.types import Hash32, Signature
+from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId
 from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
@@ -65,7 +66,7 @@ CREDIT_SECONDS: Final = 1.0
 UNACKNOWLEDGED_MAX: Final = 2_048
 UNACKNOWLEDGED_BYTES_MAX: Final = 32 << 20
 INLINE_QUEUED_MAX: Final = 64 << 20
-"""Most bytes of inline input in the unreleased units of one assignment."""
+"""Most bytes of inline input and files in the unreleased units of one assignment."""
 LEAN_RESPONSE_BYTES_MAX: Final = 256 << 10
 """Most bytes of new results in a lean answer: two seconds of a line of 1 Mbit/s."""
 RESPONSE_BYTES_MAX: Final = 3 << 20
@@ -238,7 +239,7 @@ class Assignment:
         unit: Unit,
         *,
         streamed: bool = False,
-        folder: HeldFolder | None = None,
+        folder: HeldFolder | FolderSource | None = None,
         native: NativeOrder | None = None,
     ) -> Refused | None:
         """Queue a unit with pinned blobs and an open folder, or refuse it. A repetition has no effect."""
@@ -260,14 +261,16 @@ class Assignment:
         )
         entry.runtime = unit.runtime
         entry.stream = OutputStream() if streamed else None
-        # A native order holds its inline files itself.
-        if unit.folder is not None and (native is None or unit.files is None):
+        if isinstance(folder, FolderSource):
+            entry.files = folder
+        elif unit.folder is not None:
             assert folder is not None
+            entry.files = folder.source
             entry.folder = folder
             folder.add_unit()
         self.inputs.use(blob_sizes(entry.parts))
         self.units[number] = entry
-        self._inline_bytes += entry.inline_bytes
+        self._inline_bytes += entry.memory_bytes
         self._ordered_fuel += entry.fuel_limit
         entry.native = native
         if native is not None and native.is_known:
@@ -300,7 +303,8 @@ class Assignment:
             or known >= UNIT_NUMBERS_MAX
         ):
             return Refused(number, "full", "too many unacknowledged results: acknowledge them first")
-        if self._inline_bytes + inline_bytes(unit) > INLINE_QUEUED_MAX:
+        file_bytes = 0 if unit.files is None else len(unit.files.data)
+        if self._inline_bytes + inline_bytes(unit) + file_bytes > INLINE_QUEUED_MAX:
             return Refused(number, "full", "too much inline input is queued: upload shared data as a blob")
         # Reserve a range for each unit in flight: a later failure would leave a gap in the receipts.
         if not self.record.spent.has_capacity(len(self.units) + 1):
@@ -478,7 +482,7 @@ class Assignment:
 
     def _weight(self, unit: OrderedUnit, finished: FinishedUnit) -> int:
         """Return a receipt's weight: its fuel if other nodes can repeat the unit, and otherwise 0."""
-        if unit.folder is not None:
+        if unit.files is not None:
             return 0  # No chain pins the unit's program id, and a certificate would publish the unit.
         if unit.runtime is not None:
             return 0  # Other nodes may lack the runtime, and a certificate would name the job's program.
@@ -565,7 +569,7 @@ class Assignment:
 
     def _remove(self, unit: OrderedUnit) -> None:
         del self.units[unit.number]
-        self._inline_bytes -= unit.inline_bytes
+        self._inline_bytes -= unit.memory_bytes
         self._ordered_fuel -= unit.fuel_limit
         self.inputs.leave(blob_sizes(unit.parts))
         if unit.folder is not None:

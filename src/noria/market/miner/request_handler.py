@@ -381,7 +381,7 @@ class WorkRequestHandler:
                 calls = await self._calls(assignment, order.units, lacks)
                 refusal = self._assignments.refusal(order.job, order.k, assignment.record.agreement_hash)
                 for unit, call in zip(order.units, calls, strict=True):
-                    folder = inputs.folders.get(unit.folder)
+                    folder = inputs.folder_of(unit)
                     found = self._check_new(assignment, unit, call, refusal)
                     found = found or self._check_runtime(assignment, unit)
                     if isinstance(call, Refused):

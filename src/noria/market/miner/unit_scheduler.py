@@ -346,7 +346,7 @@ class UnitScheduler:
         blobs = [part for part in unit.parts if isinstance(part, BlobPart)]
         return (
             unit.stream is None
-            and unit.folder is None
+            and unit.files is None
             and unit.input_bytes <= JOIN_BYTES_MAX
             and all(self._uploads.cached(part.blob) is not None for part in blobs)
         )
@@ -508,7 +508,7 @@ class UnitScheduler:
             on_output = partial(self._on_output, unit)
         elif job is None:
             on_log = unit.assignment.logs.setdefault(unit.number, LogBuffer()).write
-        folder = None if unit.folder is None else unit.folder.source
+        folder = unit.files
         future: UnitFuture[FinishedUnit] = UnitFuture(
             source,
             data,
@@ -580,8 +580,8 @@ class UnitScheduler:
             assignment.fail(unit, KEY_MISSING if error.reason == KEY_MISSING else "machine", str(error))
         except ChunkUnavailable as error:
             _log.warning("chunk_lost", job=assignment.record.job, number=unit.number, reason=str(error))
-            assert unit.folder is not None
-            unit.folder.owner.on_lost(unit.folder, error.chunk)
+            if unit.folder is not None:
+                unit.folder.owner.on_lost(unit.folder, error.chunk)
             # The error names a path on this machine, which is not for the requester.
             assignment.fail(unit, FOLDER_MISSING, f"chunk {error.chunk.hex()} is lost: upload it again")
         except InvalidProgram as error:

@@ -15,6 +15,7 @@ from noria.market.miner.storage.journal_records import AssignmentRecord, Receipt
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
+from noria.work.files.source import FolderSource
 from noria.work.pool.unit_future import UnitFuture
 from noria.work.units.ids import BlobId, UnitId
 from noria.work.units.receipts import Receipt, Status, WeightRules
@@ -83,7 +84,9 @@ class OrderedUnit:
     nonce: Hash32 = NO_NONCE
     commitment: Hash32 | None = None
     stream: OutputStream | None = None
+    files: FolderSource | None = None
     folder: HeldFolder | None = None
+    """What keeps the `files` on the disk; None if they came with the order."""
     runtime: bytes | None = None
     repeat: Callable[[FinishedUnit], None] | None = None
     """Passes the result to the self-check or to the check of agents, if one of them wants it."""
@@ -101,6 +104,11 @@ class OrderedUnit:
     def priced_cores(self) -> int:
         """The cores that the unit counts as for fair turns. A GPU counts as the cores that cost as much."""
         return 1 if self.native is None else self.native.priced_cores
+
+    @property
+    def memory_bytes(self) -> int:
+        """The size of the input and the files that came with the order."""
+        return self.inline_bytes + (sum(map(len, self.files.in_memory.values())) if self.files else 0)
 
     @property
     def input_bytes(self) -> int:

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from noria.market.inline_folders import pack_inline
 from noria.market.messages import (
     DISK_FULL,
     FOLDER_MISSING,
@@ -54,7 +55,6 @@ from noria.native.client.connections.repeats import LostCalls, count_interruptio
 from noria.native.client.result import NativeResult, masked_log, masked_output
 from noria.native.client.search import lacks
 from noria.native.client.values.returned import appendix_of
-from noria.native.inline_folders import pack_inline
 from noria.native.outputs import is_checkpoint, split_result, spooled
 from noria.native.shapes import shape_of, usable_gpus
 from noria.primitives.disk.temporary import process_folder

@@ -11,7 +11,6 @@ from dataclasses import replace
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import Job
 from noria.market.messages import (
-    FOLDER_REFUSED,
     NOT_MEMBER,
     PIECE_BYTES_MAX,
     UNIT_NUMBERS_MAX,
@@ -29,7 +28,6 @@ from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.connections.destinations import InvalidDestination, check_canonical
 from noria.native.gpus.devices import sizes_of
-from noria.native.inline_folders import unpack_inline
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.kept import KeptResult, KeptResults, Key
 from noria.native.miner.places import (
@@ -48,7 +46,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.files.manifest import InvalidFolder, folder_program
+from noria.work.files.manifest import folder_program
 from noria.work.files.source import ChunkUnavailable
 from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import BlobId, joined_blob_id, unit_id
@@ -259,10 +257,7 @@ class Host:
         """Check and identify a unit whose input is stored and within the limits."""
         try:
             call = _header_of(unit)
-            files = None if unit.files is None else unpack_inline(unit.files, unit.folder)
             pieces = await load_parts(self.uploads, unit.parts)
-        except InvalidFolder as error:
-            return Refused(unit.number, FOLDER_REFUSED, f"the inline files are invalid: {str(error)!a:.400}")
         except InvalidCall as error:
             return Refused(unit.number, "machine", str(error))
         except BlobStoreError as error:
@@ -279,9 +274,7 @@ class Host:
         problem, input_id = inspect() if is_quick else await asyncio.to_thread(inspect)
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)
-        order = CallOrder(
-            self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit), files
-        )
+        order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
         self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
         if call.connect and (missing := self._settings.connections.allowed.missing(call.connect)):

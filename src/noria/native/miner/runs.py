@@ -31,7 +31,6 @@ from noria.native.shapes import shape_of
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
-from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, UnitId, blob_id
 from noria.work.units.logs import LogBuffer
 from noria.work.units.receipts import Status
@@ -52,7 +51,6 @@ class Running:
     orders: list[CallOrder] = field(default_factory=list)
     run: Run | None = None
     is_stopped: bool = False
-    inline_files: FolderSource | None = None
     log: LogBuffer = field(default_factory=LogBuffer)
     job: int = 0
     begun_seconds: float = field(default_factory=time.monotonic)
@@ -73,7 +71,6 @@ class CallOrder:
     call: Call
     input: BlobId
     input_bytes: int
-    inline_files: FolderSource | None = None
     future: Future[FinishedUnit] = field(default_factory=Future)
     kept: KeptResult | None = None
 
@@ -283,7 +280,6 @@ class Runs:
             return
         if (running := self.running.get(key)) is None:
             running = self.running[key] = Running(order.call, record.id, self.free_gpus(order.call) or ())
-            running.inline_files = order.inline_files
             self._reserved.add(running)
             self._tasks.spawn(self._run(key, running, unit))
         running.assignment = record.id
@@ -356,8 +352,7 @@ class Runs:
         what = call.command[0][:100] if call.command else f"Python {call.python}"
         requester = f"0x{key[0].hex()}"
         log("native_call_started", requester=requester, runs=what, cores=call.cores)
-        folder = running.inline_files if unit.folder is None else unit.folder.source
-        common = record.id, call, payload, folder, spool, running.log.write
+        common = record.id, call, payload, unit.files, spool, running.log.write
         if isinstance(self._machine, MachineCluster):
             running.run = self._machine.start(*common, key[0], lambda: bool(running.orders))
         else:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 from noria._core import MachineFailure
 from noria.primitives.hashes import blake3
@@ -50,7 +51,7 @@ class FolderSource:
     owners: tuple[object, ...] = field(default=(), repr=False, compare=False)
     """References that keep the temporary files in `places` from being deleted."""
     in_memory: Mapping[BlobId, bytes] = field(default_factory=dict, repr=False, compare=False)
-    """Checked chunks that have no place. The sandbox's workers cannot read them."""
+    """Checked chunks that have no place."""
     kept: Path | None = field(default=None, repr=False, compare=False)
     """The folder in which a file that a call's result has replaced lies under its `version_digest`."""
 
@@ -70,9 +71,9 @@ class FolderSource:
 
     @cached_property
     def packed_places(self) -> bytes:
-        """The arguments of `read_chunk` for each chunk, marshalled for a worker of this interpreter."""
+        """Each chunk's bytes or arguments of `read_chunk`, marshalled for a worker of this interpreter."""
         paths: dict[Path, bytes] = {}
-        table = {}
+        table: dict[bytes, Any] = {bytes(chunk): data for chunk, data in self.in_memory.items()}
         for chunk, size in self.folder.chunks.items():
             if (place := self.places.get(chunk)) is not None:
                 path, offset = place

@@ -109,7 +109,7 @@ class Worker:
         self.context_bytes = self.prompt_bytes = 0
         self.prompts: _core.PromptCache | None = None
         self.manifest = b""
-        self.places: dict[bytes, tuple[bytes, int, int]] = {}
+        self.places: dict[bytes, bytes | tuple[bytes, int, int]] = {}
         self.limit_memory()
 
     @cached_property
@@ -204,7 +204,8 @@ class Worker:
         """Read a chunk of the latest folder."""
         if chunk not in self.places:
             raise UnreadableChunk(chunk, "it is missing")
-        return read_chunk(chunk, *self.places[chunk])
+        place = self.places[chunk]
+        return place if isinstance(place, bytes) else read_chunk(chunk, *place)
 
     def send_output(self, offset: int, data: bytes, fuel: int) -> None:
         """Pass on a part of a streaming unit's output."""

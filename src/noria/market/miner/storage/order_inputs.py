@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from noria.market.messages import FOLDER_MISSING, FOLDER_REFUSED, NO_ROOM, Refused, Unit
+from noria.market.inline_folders import unpack_inline
+from noria.market.messages import FOLDER_MISSING, FOLDER_REFUSED, NO_ROOM, InlineFolder, Refused, Unit
 from noria.market.miner.admission import Declined, check_blobs
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.inputs import blob_sizes
 from noria.market.miner.storage.uploads import UploadStore
+from noria.work.files.manifest import InvalidFolder
+from noria.work.files.source import FolderSource
 
 
 class OrderInputs:
@@ -23,11 +26,6 @@ class OrderInputs:
     ----------
     check_takes_folders
         Raises `Declined` if the order's units cannot have files.
-
-    Attributes
-    ----------
-    folders
-        The open folders, by id.
     """
 
     def __init__(
@@ -37,7 +35,8 @@ class OrderInputs:
         check_takes_folders: Callable[[], None],
         uses: ExitStack,
     ) -> None:
-        self.folders: dict[bytes | None, HeldFolder] = {}
+        self._opened: dict[bytes | None, HeldFolder] = {}
+        self._unpacked: dict[bytes | None, FolderSource] = {}
         self._uploads = uploads
         self._assignment = assignment
         self._check_takes_folders = check_takes_folders
@@ -63,6 +62,10 @@ class OrderInputs:
                 self._uses.push(own.pop_all())
             return refused
 
+    def folder_of(self, unit: Unit) -> HeldFolder | FolderSource | None:
+        """Return the open folder or the inline files of a unit that `hold` has accepted."""
+        return self._opened.get(unit.folder) if unit.files is None else self._unpacked.get(unit.folder)
+
     async def _hold_blobs(self, unit: Unit, own: ExitStack) -> Refused | None:
         sizes = {}
         for blob, declared in blob_sizes(unit.parts).items():
@@ -74,8 +77,9 @@ class OrderInputs:
         return check_blobs(unit, sizes)
 
     async def _open_folder(self, unit: Unit, own: ExitStack) -> Refused | None:
-        is_inline = unit.files is not None and self._assignment.is_native
-        if unit.folder is None or is_inline or unit.folder in self.folders:
+        if unit.files is not None:
+            return self._unpack(unit, unit.files)
+        if unit.folder is None or unit.folder in self._opened:
             return None
         if unit.folder not in self._declined:
             try:
@@ -87,11 +91,21 @@ class OrderInputs:
                 self._declined[unit.folder] = declined
             else:
                 own.enter_context(held.in_use())
-                self.folders[unit.folder] = held
+                self._opened[unit.folder] = held
                 return None
         reason = self._declined[unit.folder]
         too_large = self._check_fits(unit) if reason.kind == NO_ROOM else None
         return too_large or Refused(unit.number, reason.kind, reason.explanation)
+
+    def _unpack(self, unit: Unit, files: InlineFolder) -> Refused | None:
+        try:
+            self._check_takes_folders()
+            self._unpacked[unit.folder] = unpack_inline(files, unit.folder)
+        except Declined as declined:
+            return Refused(unit.number, declined.kind, declined.explanation)
+        except InvalidFolder as error:
+            return Refused(unit.number, FOLDER_REFUSED, f"the inline files are invalid: {str(error)!a:.400}")
+        return None
 
     def _check_fits(self, unit: Unit) -> Refused | None:
         """Return a refusal if a unit would lack room even after all others have ended."""

@@ -12,6 +12,8 @@ from itertools import takewhile
 from math import inf
 from typing import Final
 
+from noria.market.inline_folders import fits_inline, pack_inline
+from noria.market.messages import QUEUE_VERSION, InlineFolder
 from noria.market.requester.errors import plain_text
 from noria.market.requester.units import Replica
 from noria.work.files.manifest import Folder, FolderId
@@ -70,6 +72,8 @@ class MinerFolders:
         self.lacks_room = False
         self._clock = clock
         self._refused_bytes = inf
+        self._takes_inline = False
+        self._last_inline: FolderId | None = None
         self._uploaded_at: dict[FolderId, float] = {}
         self._lost_at: dict[FolderId, float] = {}
         self._losses: Counter[FolderId] = Counter()
@@ -92,17 +96,37 @@ class MinerFolders:
 
     # ------------------------------------------------------------ the next step
 
+    def inline_source(self, replica: Replica) -> FolderSource | None:
+        """Return a replica's files if they travel in its order. Those that come again are uploaded once."""
+        source = source_of(replica)
+        if source is None or not self._takes_inline or not fits_inline(source.folder):
+            return None
+        is_repeated = source.folder.id == self._last_inline or source.folder.id in self._uploaded_at
+        return None if is_repeated else source
+
+    def pack(self, replica: Replica) -> InlineFolder | None:
+        """Read the files for a replica's order. If that fails, the replica waits for an upload."""
+        if (source := self.inline_source(replica)) is None:
+            return None
+        self._last_inline = source.folder.id
+        return pack_inline(source)
+
+    def is_ready(self, replica: Replica) -> bool:
+        """Return whether a replica can be ordered without an upload of files."""
+        folder = replica.state.folder
+        return folder is None or folder in self._uploaded_at or self.inline_source(replica) is not None
+
     def orderable(self, queued: Collection[Replica]) -> list[Replica]:
         """Return the replicas that need no upload. None overtakes a unit whose folder waits for room."""
         plain = [each for each in queued if source_of(each) is None]
         if len(plain) == len(queued):
             return plain
-        return [*takewhile(lambda each: each.state.folder in self._uploaded_at, _ranked(queued)), *plain]
+        return [*takewhile(self.is_ready, _ranked(queued)), *plain]
 
     def first_waiting(self, queued: Iterable[Replica]) -> Replica | None:
         """Return the replica whose folder must be uploaded before any other can be ordered."""
         first = next(iter(_ranked(queued)), None)
-        return None if first is None or first.state.folder in self._uploaded_at else first
+        return None if first is None or self.is_ready(first) else first
 
     @property
     def must_wait(self) -> bool:
@@ -111,9 +135,10 @@ class MinerFolders:
 
     # ------------------------------------------------------------ the miner's answers
 
-    def on_welcome(self) -> None:
+    def on_welcome(self, version: int) -> None:
         """Ask about every folder again, because the miner may have restarted."""
         self._uploaded_at.clear()
+        self._takes_inline = version >= QUEUE_VERSION
 
     def on_chunk(self, folder: Folder) -> None:
         """Record that the miner has stored a chunk."""

@@ -65,10 +65,10 @@ class AssignmentOrders:
         self._reuploads_left = PROGRAM_REUPLOADS
         self._order_at = 0.0
 
-    def on_welcome(self) -> None:
+    def on_welcome(self, version: int) -> None:
         """Forget all uploads, because the miner may have restarted."""
         self.uploaded.clear()
-        self.folders.on_welcome()
+        self.folders.on_welcome(version)
         self.runtimes.on_welcome()
 
     # ------------------------------------------------------------ folders
@@ -165,6 +165,8 @@ class AssignmentOrders:
                 self._replicas.forget(replica.number)
                 continue
             size += UNIT_OVERHEAD_BYTES + sum(len(part.data) for part in unit.parts if part.blob is None)
+            if (source := self.folders.inline_source(replica)) is not None:
+                size += len(source.folder.manifest) + source.folder.size
             if chosen and size > min(ORDER_BYTES_MAX, window):
                 break
             chosen.append(replica)
@@ -223,15 +225,20 @@ class AssignmentOrders:
         self.uploaded.add(blob)
 
     def next_order(self, replicas: list[Replica]) -> Order | None:
-        """Return the order for these replicas; None if all were cancelled during the uploads."""
+        """Return the order for these replicas, up to one that needs an upload; None if it would be empty."""
         units = []
         for replica in replicas:
             if (unit := replica.state.unit) is not None and replica.number in self._replicas.to_order:
+                files = self.folders.pack(replica)
+                if files is None and not self.folders.is_ready(replica):
+                    break
                 parts = [part.message() for part in unit.parts]
                 commits = replica.needs_commitment
                 folder = replica.state.folder
                 runtime = replica.state.runtime
-                units.append(messages.Unit(replica.number, unit.fuel_limit, parts, commits, folder, runtime))
+                units.append(
+                    messages.Unit(replica.number, unit.fuel_limit, parts, commits, folder, runtime, files)
+                )
                 replica.sent_at = self._clock()
         self._replicas.ordering = {unit.number for unit in units}
         return (

@@ -351,7 +351,7 @@ class AssignmentState:
             return
         self._pace.workers = max(1, welcome.workers)
         self._pace.window = max(1, welcome.window)
-        self.orders.on_welcome()
+        self.orders.on_welcome(welcome.version)
         self._replicas.on_welcome(set(welcome.known))
         self.channel.wake()
         if self._lacks_key:

@@ -8,10 +8,15 @@ from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import blob_id
 
 
+def fits_inline(folder: Folder) -> bool:
+    """Return whether a folder is small enough for an order."""
+    return len(folder.manifest) <= INLINE_MANIFEST_BYTES_MAX and folder.size <= INLINE_FILES_BYTES_MAX
+
+
 def pack_inline(source: FolderSource) -> InlineFolder | None:
     """Read a small folder, or return None if it must be uploaded."""
     folder = source.folder
-    if len(folder.manifest) > INLINE_MANIFEST_BYTES_MAX or folder.size > INLINE_FILES_BYTES_MAX:
+    if not fits_inline(folder):
         return None
     try:
         return InlineFolder(folder.manifest, b"".join(map(source.read, folder.chunks)))
