@@ -75,15 +75,15 @@ CLIENT_MEGABYTES_MAX: Final = 300
 SCP_TARGET: Final = 2
 COPIES_MAX: Final = 3
 DASK: Final = """
-import json, time
-from distributed import Client, LocalCluster
+import json, sys, time
+import distributed
+
+sys.path.append({root!r})
+from benchmarks.dask_peer import local_client
 
 {function}
 begin = time.perf_counter()
-with LocalCluster(
-    n_workers={workers}, threads_per_worker=1, host="127.0.0.1", dashboard_address=None, silence_logs=50,
-    scheduler_kwargs={{"dashboard": False, "dashboard_address": "127.0.0.1:0"}},
-) as cluster, Client(cluster) as client:
+with local_client({workers}) as client:
     results = [client.submit(fit, 0, 1).result()]
     if {calls}:
         client.run(fit, 0, 1)
@@ -301,7 +301,9 @@ def load_xgboost() -> None:
 def on_dask(calls: int, trees: int) -> Timed:
     """Time the calls on a warm cluster or, without calls, the cluster's start and its first result."""
     # A script of its own, because Dask's workers would import this module and Noria.
-    script = DASK.format(function=inspect.getsource(fit), workers=MINERS, calls=calls, trees=trees)
+    script = DASK.format(
+        root=str(ROOT), function=inspect.getsource(fit), workers=MINERS, calls=calls, trees=trees
+    )
     seconds, results = json.loads(output_of(sys.executable, "-c", script).splitlines()[-1])
     return seconds, results
 

@@ -14,8 +14,8 @@ rounds. The targets against Dask hold for one replica.
 - `map`, `science`: Each call adds one to a number. Noria gets no chunk size, and Dask gets pickled groups of
   4,096 calls.
 - `submits`: The same calls, with one `submit` each.
-- `files`: Each call of a map reads a new file of 4 KiB. Dask has no files, so its client reads them and sends
-  the bytes.
+- `files`, `sandbox-files`: Each call of a map reads a new file of 4 KiB. Dask has no files, so its client
+  reads them and sends the bytes.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ from benchmarks.networks.transfers import (
     sandbox_job,
     write_small_files,
 )
+from benchmarks.peers import ROOT
 from benchmarks.targets import Row
 
 RATIO_MAX: Final = 1.15
@@ -87,18 +88,14 @@ with noria.NativeExecutor("500 NOR", node=sys.argv[1], progress=False) as execut
         list(executor.map(work, range(8), [35] * 8, chunksize=1, timeout=120))
     serve(lambda function, items: list(executor.map(function, items, timeout=120)))
 """
-DASK: Final = """
-import distributed.utils
-from distributed import Client, LocalCluster
+DASK: Final = f"""
+sys.path.append({str(ROOT)!r})
+from benchmarks.dask_peer import local_client, stay_local
 
-# Dask would look up its route to a public address.
-distributed.utils._get_ip = lambda *_, **__: "127.0.0.1"
+stay_local()
 
 if __name__ == "__main__":
-    with LocalCluster(
-        n_workers=int(sys.argv[2]), threads_per_worker=1, host="127.0.0.1", dashboard_address=None,
-        silence_logs=50, scheduler_kwargs={"dashboard": False, "dashboard_address": "127.0.0.1:0"},
-    ) as cluster, Client(cluster) as client:
+    with local_client(int(sys.argv[2])) as client:
         serve(lambda function, items: client.gather(client.map(function, items, pure=False)))
 """
 
@@ -234,6 +231,7 @@ ROWS: Final[dict[str, Callable[[Run], list[Row]]]] = {
     "science": measure_science,
     "submits": Contest("{:,} native submits", submits, 500, 1.5),
     "files": Contest("{:,} native calls with one small file each", file_each, 200, 2),
+    "sandbox-files": Contest("{:,} verified calls with one small file each", file_each, 200, 4, sandbox_job),
 }
 """The first has a network and a cluster of its own, which end before the shared ones start."""
 
