@@ -31,9 +31,14 @@ def install() -> None:  # noqa: D103
         sys.stdout = sys.stderr
         atexit._run_exitfuncs()
         objects = gc.get_objects()
-        kinds = dict(zip(map(id, map(type, objects)), map(type, objects), strict=True))
-        plans = {key: plan for key, kind in kinds.items() if (plan := steps(kind))}
-        ended.extend(compress(objects, map(plans.__contains__, map(id, map(type, objects)))))
+        types = list(map(type, objects))
+        keys = list(map(id, types))
+        kinds = dict(zip(keys, types, strict=True))
+        # Every stream has a finaliser, and most other classes have none.
+        plans = {
+            key: plan for key, kind in kinds.items() if hasattr(kind, "__del__") and (plan := steps(kind))
+        }
+        ended.extend(compress(objects, map(plans.__contains__, keys)))
         work = [(*step, each) for each in ended for step in plans[id(type(each))]]
         for _, method, each in sorted(work, key=lambda step: step[0]):
             with suppress(Exception):
