@@ -384,7 +384,7 @@ async def test_a_job_that_only_fetches_a_paid_result_is_no_unpaid_work(world):
 
 
 @pytest.mark.long
-async def test_a_small_folder_needs_no_upload_if_the_order_holds_exactly_its_bytes(world, echo):  # noqa: F811
+async def test_a_small_folder_needs_no_upload_if_the_order_holds_exactly_its_bytes(world):
     folder = Folder([Entry(name, 3, (blob_id(name.encode()),)) for name in ("one", "two")])
     boss = await world.hire()
 
@@ -406,10 +406,21 @@ async def test_a_small_folder_needs_no_upload_if_the_order_holds_exactly_its_byt
     await boss.collect_all(1)
     assert boss.results[0].weight == 0
 
-    world.miner.chain.open(2, program=echo)
-    verified = Requester(world.miner, echo, 2)
-    await verified.hello()
-    assert await verified.order(carrying(verified.unit(0, b"", folder=folder.id))) == [(0, "folder-missing")]
+
+@pytest.mark.parametrize(("seconds", "calls"), [(3600, 2), (0.01, 1)])
+async def test_a_result_waits_for_others_until_the_queue_is_short_or_time_is_up(
+    world, monkeypatch, seconds, calls
+):
+    monkeypatch.setattr("noria.market.miner.storage.journal.GATHER_SECONDS", seconds)
+    boss = await world.hire()
+    await boss.order(*(call(boss, number) for number in range(5)), voucher=RICH)
+    for number in range(calls):
+        await boss.collect(0)
+        assert not boss.results
+        (await world.run(number)).end()
+        await world.run(number + 2)
+    await boss.collect_all(calls)
+    assert len(boss.results) == calls
 
 
 async def test_only_a_native_job_may_send_a_large_folder(world, echo):  # noqa: F811

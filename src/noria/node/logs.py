@@ -5,6 +5,7 @@ from __future__ import annotations
 import faulthandler
 import logging
 import os
+import re
 import sys
 from collections.abc import MutableMapping
 from contextlib import suppress
@@ -21,16 +22,7 @@ LEVELS: Final = ("debug", "info", "warning", "error")
 CRASH_LOG: Final = "crash.log"
 CRASH_LOG_BYTES_MAX: Final = 1 << 20
 """Room for about a hundred crashes. A service manager may restart a crashing node for ever."""
-_SECRETS: Final = (
-    "private_key",
-    "secret",
-    "password",
-    "passphrase",
-    "mnemonic",
-    "seed",
-    "token",
-    "authorization",
-)
+_SECRETS: Final = re.compile("private_key|secret|password|passphrase|mnemonic|seed|token|authorization")
 _LONGEST: Final = 500
 """Maximum characters per value, so that untrusted input cannot flood the log."""
 
@@ -125,7 +117,7 @@ def _name_storage_fault(_: Any, __: str, event: MutableMapping[str, Any]) -> Mut
 def sanitise(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
     """Hide secrets, format bytes as hexadecimal, truncate long values and replace control characters."""
     for key, value in event.items():
-        if any(secret in key.lower() for secret in _SECRETS):
+        if _SECRETS.search(key.lower()):
             event[key] = "(hidden)"
         elif isinstance(value, bytes | bytearray):
             event[key] = "0x" + value[: _LONGEST // 2].hex()

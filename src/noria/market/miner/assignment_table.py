@@ -343,6 +343,10 @@ class AssignmentTable:
         assignment_id = assignment.record.id
         statements = [journal_records.insert_receipt(assignment_id, record) for record in records]
         written = self._journal.write_soon(*statements, journal_records.update_sums(assignment.record))
+        # While each core has its next call, results share a write, and so also an answer and the next order.
+        # Together, these cost more than a short call.
+        has_backlog = assignment.queued > self.scheduler.workers
+        self._journal.expect_more(assignment.is_native and has_backlog)
         written.add_done_callback(lambda done: self._on_written(assignment, records, done))
         return written
 
@@ -351,7 +355,9 @@ class AssignmentTable:
     ) -> None:
         if not done.cancelled() and done.exception() is None:
             assignment.released(records)
-            self.scheduler.fill()
+            # The released inputs make room for outputs, for which no native call waits.
+            if not assignment.is_native:
+                self.scheduler.fill()
 
     async def _settle(self, active: ActiveAssignment) -> None:
         assignment = active.assignment

@@ -18,6 +18,7 @@ from typing import Any, Final, NoReturn
 
 from noria.native.bootstrap.references import FOLDER
 from noria.native.bootstrap.saves import CHECKPOINT
+from noria.work.carried import lookup_guest
 
 HOLE: Final = "hole"
 """The call used a value that did not travel."""
@@ -136,7 +137,8 @@ def reported() -> Iterator[None]:
     try:
         yield
     finally:
-        if os.getpid() == process:
+        # Most calls have no such file, and the watch over lookups would examine a failed `open`.
+        if os.getpid() == process and lookup_guest._exists(FILE):
             with suppress(OSError, ValueError), FILE.open() as file:
                 FILE.unlink()
                 _report({tuple(json.loads(line)) for line in islice(file, 64 * COUNT_MAX)})

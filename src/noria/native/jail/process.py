@@ -33,6 +33,8 @@ from noria.primitives.text import mask_unprintable
 from noria.work.faults import NodeFault
 
 TICK_SECONDS: Final = 0.25
+AHEAD_BYTES: Final = 4096
+"""A read takes up to this much more than it needs, which covers all frames of a short call."""
 START_SECONDS: Final = 60
 DEATH_SECONDS: Final = 30
 THREADS_MAX: Final = 512 + 16 * (os.cpu_count() or 1)
@@ -186,6 +188,7 @@ class Jail:
         self._meter: Meter | None = None
         self._niceness = niceness
         self._autogroup: int | None = None
+        self._unread = memoryview(b"")
         self._stack = ExitStack()
         if not is_linux() or platform.machine() not in ARCHITECTURES:
             raise JailUnavailable("native calls need Linux on x86-64 or AArch64", "use another machine")
@@ -271,11 +274,15 @@ class Jail:
             return True
 
     def _read(self, length: int) -> bytes:
-        data = bytearray(length)
-        rest = memoryview(data)
-        while rest:
-            rest = rest[self._transfer(self._socket.recv_into, rest) :]
-        return bytes(data)
+        if (filled := len(self._unread)) < length:
+            room = memoryview(bytearray(length + AHEAD_BYTES))
+            room[:filled] = self._unread
+            while filled < length:
+                filled += self._transfer(self._socket.recv_into, room[filled:])
+            self._unread = room[:filled]
+        data = bytes(self._unread[:length])
+        self._unread = self._unread[length:]
+        return data
 
     def _transfer(self, move: Callable[[memoryview], int], data: memoryview) -> int:
         self.lower_priority()

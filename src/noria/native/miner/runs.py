@@ -333,8 +333,10 @@ class Runs:
             if self.running.get(key) is running:
                 del self.running[key]
             self._reserved.remove(running)
-            # Later, so that the scheduler has charged the call's time before it gives the next turn.
-            asyncio.get_running_loop().call_soon(self._on_change)
+            # The scheduler reacts to an answered order by itself.
+            if not (is_kept and running.orders):
+                # Later, so that the scheduler has charged the call's time before it gives the next turn.
+                asyncio.get_running_loop().call_soon(self._on_change)
         if not is_kept:
             await asyncio.to_thread(self.kept.remove, spool)
 

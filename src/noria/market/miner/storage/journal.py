@@ -41,6 +41,8 @@ WAITING_MAX: Final = 100_000
 ASSIGNMENTS_MAX: Final = 10_000
 """Most ended assignments that keep their own earnings record."""
 RETRY_SECONDS: Final = 1.0
+GATHER_SECONDS: Final = 0.02
+"""The longest wait for further writes. Several short calls end in this time, but no full queue of them."""
 
 _SUMS: Final = ("earned", "paid", "gas", "fuel", "credited", "jobs")
 
@@ -101,6 +103,8 @@ class MinerJournal:
         self._broken: MinerJournalError | None = None
         self._stalled = ""
         self._closing = asyncio.Event()
+        self._is_due = asyncio.Event()
+        self._is_due.set()
         self._write_to: sqlite3.Connection | None = None
         self._read_from: sqlite3.Connection | None = None
 
@@ -189,7 +193,15 @@ class MinerJournal:
         MinerJournalError
             If the write fails for good. The caller must not send or rely on the data.
         """
+        self.expect_more(False)
         await asyncio.shield(self.write_soon(*statements))
+
+    def expect_more(self, is_expected: bool) -> None:
+        """Let the next transaction wait up to `GATHER_SECONDS` for further writes, or end that wait."""
+        if is_expected:
+            self._is_due.clear()
+        else:
+            self._is_due.set()
 
     def write_soon(self, *statements: Statement) -> asyncio.Future[None]:
         """Queue statements in call order. The future completes when they are on disk."""
@@ -209,6 +221,10 @@ class MinerJournal:
     async def _flush(self) -> None:
         error: MinerJournalError | None = None
         while self._waiters:
+            if not self._is_due.is_set():
+                timer = asyncio.get_running_loop().call_later(GATHER_SECONDS, self._is_due.set)
+                await self._is_due.wait()
+                timer.cancel()
             statements = self._waiting
             self._waiting = []
             waiters = self._waiters
