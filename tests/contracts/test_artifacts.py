@@ -16,6 +16,7 @@ RELEASED = {
     "ChainHub.applications": "d32b905b9e878f52",
     "ChainHub.defences": "9fcd4914ba5b3650",
     "ChainHub": "ebfef300cdd407c9",
+    "ChainHub.keepers": "fb544205e278dca8",
     "ChainHub.safeguards": "604ce69b7ac39aa7",
     "ChildPortal": "4770e50765681615",
     "Consensus.handover": "2fdbd90178e93089",
@@ -35,6 +36,7 @@ RELEASED = {
     "JobMarket.defences": "eaf962d0b4ecc188",
     "JobMarket": "af940e8b3cd29a6e",
     "JobMarket.wages": "c26aa707808f0d7b",
+    "Keepers": "c737407d5cdeafd9",
     "Members": "09fac7e2065faa82",
     "Members.repairs": "d799c8acb5e6f508",
     "MinerRegistry.defences": "07018b304ba9c991",
@@ -46,6 +48,7 @@ RELEASED = {
     "OracleHub": "0e1e39442de5bc52",
     "Portal.defences": "c8d6f0800a917bec",
     "Portal": "6584f468110ea903",
+    "Portal.keepers": "7e84865a4c64a14c",
     "Portal.repairs": "43d2be3a03adc8e7",
     "PortalToken": "8f50f24b5a846c5a",
     "ProgramRegistry": "dbd38bb84e8698da",
@@ -63,7 +66,7 @@ RELEASED = {
     "WorkLedger.wages": "af5f6074acd575d2",
     "WrongChain": "4c6d494b94e08efe",
 }
-"""The start of each file's SHA-256. Add the new files after a release."""
+"""The start of each file's SHA-256. Add the new files for a release."""
 INSTALLED = installed_versions()
 
 
