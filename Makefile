@@ -126,8 +126,9 @@ sdist: $(STAMPS)/python rust ## Make the source archive in dist, and try a wheel
 	$(call say,Source archive)
 	@rm -rf dist/noria-*.tar.gz build/sdist
 	@CARGO=$(CARGO) $(BIN)/maturin sdist --out dist
-	$(call say,A wheel from the archive (the first build takes several minutes))
-	@CARGO=$(CARGO) CARGO_TARGET_DIR="$(abspath target/sdist)" $(BIN)/python -m pip wheel --disable-pip-version-check \
+	$(call say,A wheel from the archive (every build takes several minutes))
+	@# The archive's files have a fixed time, so Cargo would take an earlier build for current.
+	@unset CARGO_TARGET_DIR; CARGO=$(CARGO) $(BIN)/python -m pip wheel --disable-pip-version-check \
 		--no-cache-dir --no-deps --wheel-dir build/sdist dist/noria-*.tar.gz
 	@scripts/check-wheel $(BIN)/python build/sdist/noria-*.whl
 

@@ -61,6 +61,29 @@ def test_a_crate_without_any_text_of_its_licence_is_refused(tmp_path):
         crate_licences.render([crate])
 
 
+@pytest.mark.parametrize("texts", ["current", "outdated", "missing"])
+def test_only_a_wheel_with_the_current_licences_passes_the_check(tmp_path, texts):
+    installed = tmp_path / "venv/lib/python3.11/site-packages/noria-1.dist-info/licenses"
+    (installed / "requirements").mkdir(parents=True)
+    shutil.copy(REPOSITORY / "LICENSE", installed)
+    if texts != "missing":
+        content = crate_licences.OUTPUT.read_bytes() if texts == "current" else b"MIT"
+        (installed / "requirements/crate-licences.txt").write_bytes(content)
+    # This Python makes an environment that has the wheel already, and whose programs always succeed.
+    scripts = {"python": 'mv venv "$3"', "venv/bin/python": "", "venv/bin/noria": ""}
+    (tmp_path / "venv/bin").mkdir()
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    (tmp_path / "noria.whl").touch()
+
+    command = [REPOSITORY / "scripts/check-wheel", "./python", "noria.whl"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+
+    assert done.returncode == (texts != "current"), done
+    assert ("lacks this clone's requirements/crate-licences.txt" in done.stderr) == (texts != "current")
+
+
 def test_the_tests_run_on_the_versions_that_users_get():
     assert pins("runtime") <= pins("build") <= pins("dev")
 

@@ -34,6 +34,7 @@ jobs:
           # Tests run the code of earlier releases.
           fetch-depth: 0
           persist-credentials: false
+      # The tests of the pool need CPython's own tests, which conda's Python lacks.
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
