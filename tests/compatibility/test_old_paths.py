@@ -13,14 +13,14 @@ from noria.old_paths import FORMER_NAMES, MOVED, new_path
 
 RECORDS = Path(__file__).parent.glob("modules-*.txt")
 RELEASED = sorted({name for record in RECORDS for name in record.read_text().split()})
-ONLY_IN_THE_JAIL = ("noria.native.kit.results", "noria.native.kit.runner")
+ONLY_IN_GUESTS = ("noria.native.kit.results", "noria.native.kit.runner", "noria.work.results_guest")
 SPLIT = [old for old, new in MOVED.items() if len(new) > 1 or new[0].startswith(f"{old}.")]
 
 
 def test_each_moved_module_is_the_same_object_under_both_paths():
     moved = {old: new for old in RELEASED if (new := new_path(old)) and old not in SPLIT}
     assert len(moved) > 300
-    for old in ONLY_IN_THE_JAIL:
+    for old in ONLY_IN_GUESTS:
         assert find_spec(old).origin == find_spec(moved.pop(old)).origin
     assert [old for old, new in moved.items() if import_module(old) is not import_module(new)] == []
     assert all(import_module(old).__spec__.name == new for old, new in moved.items())
