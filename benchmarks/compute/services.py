@@ -62,7 +62,8 @@ from noria.node.devnet import processes
 from noria.node.devnet.layout import Network, NodeEntry, load_network
 
 LATENCY_TARGET_MILLISECONDS: Final = 20
-DOWNLOAD_TARGET: Final = 0.5
+DOWNLOAD_TARGET_MEGABYTES: Final = 120
+"""So many a second fill gigabit Ethernet. The cipher and TCP alone keep the rate far below uvicorn's."""
 GROWTH_TARGET_MEBIBYTES: Final = 100
 TAKEOVER_TARGET_SECONDS: Final = 30
 FILE_MEGABYTES: Final = 1_000
@@ -206,8 +207,9 @@ def download_rounds(service: Service, megabytes: int, rounds: int) -> list[list[
 def download(service: Service, quick: bool) -> Iterator[Row]:
     megabytes, rounds = (50, 1) if quick else (FILE_MEGABYTES, 3)
     a, b = map(statistics.median, download_rounds(service, megabytes, rounds))
-    cells = f"{a:.1f} MB/s", "uvicorn directly", f"{b:.1f} MB/s", f"{a / b:.2f} ×", f"≥ {DOWNLOAD_TARGET} ×"
-    yield Row(f"download of {megabytes:,} MB", *cells, a / b >= DOWNLOAD_TARGET)
+    cells = f"{a:.1f} MB/s", "uvicorn directly", f"{b:.1f} MB/s", f"{a / b:.2f} ×"
+    target = DOWNLOAD_TARGET_MEGABYTES
+    yield Row(f"download of {megabytes:,} MB", *cells, f"≥ {target} MB/s", a >= target)
 
 
 async def converse(server: Server, seconds: float, pids: list[int]) -> tuple[int, list[int]]:

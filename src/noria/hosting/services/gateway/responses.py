@@ -77,7 +77,8 @@ class ResponseReader:
         self._method = method
         self._parts = _StreamedResponseParts()
         self._parser = httptools.HttpResponseParser(self._parts)
-        self._is_framed = True
+        self._is_chunked = False
+        self._missing_bytes: int | None = None
 
     async def head(self) -> ResponseHead:
         """Return the first head that is final, or that switches protocols."""
@@ -88,15 +89,35 @@ class ResponseReader:
         else:
             raise _malformed()
         codings = [value.lower() for value in head.values(b"transfer-encoding")]
+        lengths = head.values(b"content-length")
         if self._method == "HEAD" or head.status in (SWITCHING, 204, 304):
             self._parts.is_complete = True
         elif codings not in ([], [b"chunked"]):
             raise _malformed()
-        self._is_framed = bool(codings or head.values(b"content-length"))
+        elif lengths and not codings:
+            # The parser has accepted only one number of 64 bits, but `int` refuses thousands of zeros.
+            self._missing_bytes = int(lengths[0].lstrip(b"0") or b"0")
+        self._is_chunked = bool(codings)
         return head
 
     async def piece(self) -> bytes:
         """Return more of the body as soon as there is any, or nothing if it is certainly complete."""
+        if self._missing_bytes is None:
+            return await self._parsed_piece()
+        if not self._missing_bytes:
+            return b""
+        # The connection reports a slow visitor only after a turn of the loop.
+        await asyncio.sleep(0)
+        # A body of known length needs no parser, which would only copy it.
+        data = bytes(self.rest) or await self._channel.read()
+        if not data:
+            raise _ended_early()
+        self.rest = memoryview(b"")
+        piece = data[: self._missing_bytes]
+        self._missing_bytes -= len(piece)
+        return piece
+
+    async def _parsed_piece(self) -> bytes:
         parts = self._parts
         overhead = 0
         while not parts.pieces and not parts.is_complete:
@@ -108,8 +129,8 @@ class ResponseReader:
                 self.rest = memoryview(await self._channel.read())
             if not self.rest:
                 # Only a response without a length or chunks may end with its connection.
-                if self._is_framed:
-                    raise HttpError(502, "The service has ended its response too early.")
+                if self._is_chunked:
+                    raise _ended_early()
                 parts.is_complete = True
                 break
             data = self.rest[:_SLICE_BYTES]
@@ -153,6 +174,10 @@ class ResponseReader:
         if not (self._parts.has_head and data.startswith(b"HTTP/1.") and 100 <= status <= 599):
             raise _malformed()
         return ResponseHead(status, self._parts.headers)
+
+
+def _ended_early() -> HttpError:
+    return HttpError(502, "The service has ended its response too early.")
 
 
 def _malformed() -> HttpError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from io import BytesIO
 from typing import Final
 
 from noria.hosting.services.pipe.frames import DATA_BYTES_MAX, PipeViolation
@@ -56,27 +57,34 @@ class ReceiveBuffer:
         self._pool = pool
         self._credit = window
         self._granted_at = loop_time()
-        self._bytes = bytearray()
+        self._size = 0
+        self._blocks: list[BytesIO] = []
 
     def __len__(self) -> int:
         """Return the number of unread bytes."""
-        return len(self._bytes)
+        return self._size
 
     @property
     def owes_credit(self) -> bool:
         """Whether half of the window has been read since the last grant."""
-        return 2 * (self._credit + len(self._bytes)) <= self._window
+        return 2 * (self._credit + self._size) <= self._window
 
-    def put(self, data: bytes) -> None:
-        """Add the sender's bytes, or raise `PipeViolation`."""
+    def put(self, data: bytes | memoryview) -> None:
+        """Add a frame's bytes, or raise `PipeViolation`. They are copied, as a view would keep its batch."""
         if len(data) > self._credit:
             raise PipeViolation(f"it has sent {len(data)} bytes with a credit of {self._credit}")
         self._credit -= len(data)
-        self._bytes += data
+        self._size += len(data)
+        if not self._blocks or self._blocks[-1].tell() + len(data) > READ_BYTES_MAX:
+            self._blocks.append(BytesIO())
+        self._blocks[-1].write(data)
 
     def take(self) -> bytes:
-        """Remove and return the oldest bytes."""
-        return _cut(self._bytes, READ_BYTES_MAX)
+        """Remove and return the oldest bytes. The buffer must not be empty."""
+        # Unlike a `bytearray`, a `BytesIO` turns into bytes without a copy.
+        data = self._blocks.pop(0).getvalue()
+        self._size -= len(data)
+        return data
 
     def grant(self) -> int:
         """Return new credit for the sender, which may be 0. Call this only if it `owes_credit`."""
@@ -88,13 +96,14 @@ class ReceiveBuffer:
         elif now - self._granted_at > _SLOW_SECONDS:
             self._shrink(max(self._base, self._window // 2))
         self._granted_at = now
-        more = self._window - self._credit - len(self._bytes)
+        more = self._window - self._credit - self._size
         self._credit += more
         return more
 
     def discard(self) -> None:
         """Drop the bytes, and give back what is borrowed."""
-        self._bytes.clear()
+        self._blocks.clear()
+        self._size = 0
         self._shrink(self._base)
 
     def _shrink(self, window: int) -> None:
@@ -106,17 +115,23 @@ class SendBuffer:
     """The bytes that a channel has written and that wait for a batch.
 
     It takes only bytes for which the receiver has given credit, so all of them can be sent.
+
+    A large write that fits is kept without a copy. The others are joined in a tail, so that tiny writes take
+    no further memory. A block counts against the pool until its last byte has left.
     """
 
     def __init__(self, credit: int, pool: PipeBufferPool) -> None:
         self._credit = credit
         self._pool = pool
         self._borrowed = 0
-        self._bytes = bytearray()
+        self._blocks: list[memoryview] = []
+        self._tail = bytearray()
+        self._held = 0
+        self._offset = 0
 
     def __len__(self) -> int:
         """Return the number of waiting bytes."""
-        return len(self._bytes)
+        return self._held - self._offset
 
     def add_credit(self, more: int) -> None:
         """Count the receiver's grant, or raise `PipeViolation`."""
@@ -126,35 +141,49 @@ class SendBuffer:
 
     def put(self, data: memoryview) -> int:
         """Add as many bytes as credit and room allow, and return how many."""
-        count = min(len(data), self._credit, QUEUE_BYTES_MAX - len(self._bytes))
-        room = QUEUE_BYTES + self._borrowed - len(self._bytes)
+        count = min(len(data), self._credit, QUEUE_BYTES_MAX - self._held)
+        room = QUEUE_BYTES + self._borrowed - self._held
         if count > room:
             more = self._pool.borrow(count - room)
             self._borrowed += more
             count = room + more
-        self._bytes += data[:count]
+        if isinstance(data.obj, bytes) and count == len(data.obj) >= DATA_BYTES_MAX:
+            self._close_tail()
+            self._blocks.append(data)
+        else:
+            self._tail += data[:count]
+        self._held += count
         self._credit -= count
         return count
 
-    def take(self) -> bytes:
-        """Remove and return the bytes of one frame."""
-        data = _cut(self._bytes, DATA_BYTES_MAX)
-        self._settle()
+    def take(self) -> memoryview:
+        """Remove and return the bytes of one frame. The buffer must not be empty."""
+        if not self._blocks:
+            self._close_tail()
+        block = self._blocks[0]
+        data = block[self._offset : self._offset + DATA_BYTES_MAX]
+        self._offset += len(data)
+        if self._offset == len(block):
+            del self._blocks[0]
+            self._held -= len(block)
+            self._offset = 0
+            self._settle()
         return data
 
     def discard(self) -> None:
         """Drop the bytes, and give back what is borrowed."""
-        self._bytes.clear()
+        self._blocks.clear()
+        self._tail.clear()
+        self._held = 0
+        self._offset = 0
         self._settle()
 
+    def _close_tail(self) -> None:
+        if self._tail:
+            self._blocks.append(memoryview(self._tail))
+            self._tail = bytearray()
+
     def _settle(self) -> None:
-        needed = max(0, len(self._bytes) - QUEUE_BYTES)
+        needed = max(0, self._held - QUEUE_BYTES)
         self._pool.give_back(self._borrowed - needed)
         self._borrowed = needed
-
-
-def _cut(buffer: bytearray, count: int) -> bytes:
-    with memoryview(buffer) as view:
-        data = bytes(view[:count])
-    del buffer[:count]
-    return data

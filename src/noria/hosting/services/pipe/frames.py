@@ -49,7 +49,7 @@ class PipeFrame(NamedTuple):
 
     kind: PipeFrameKind
     channel: int
-    body: bytes = b""
+    body: bytes | memoryview = b""
 
 
 _SIZES: Final[dict[int, range]] = {
@@ -64,18 +64,19 @@ _SIZES: Final[dict[int, range]] = {
 
 def encode_frames(frames: list[PipeFrame]) -> bytes:
     """Return the batch of these frames."""
-    parts = []
+    parts: list[bytes | memoryview] = []
     for kind, channel, body in frames:
         parts.append(HEADER.pack(kind, channel, len(body)))
         parts.append(body)
     return b"".join(parts)
 
 
-def decode_frames(batch: bytes) -> list[PipeFrame]:
-    """Return the frames of a peer's batch, or raise `PipeViolation`."""
+def decode_frames(batch: bytes | memoryview) -> list[PipeFrame]:
+    """Return the frames of a peer's batch, or raise `PipeViolation`. Their bodies are views of it."""
     if len(batch) > BATCH_BYTES:
         raise PipeViolation(f"a batch has {len(batch)} bytes, but at most {BATCH_BYTES} are allowed")
     frames: list[PipeFrame] = []
+    view = memoryview(batch)
     offset = 0
     while offset < len(batch):
         if len(frames) == FRAMES_MAX:
@@ -89,7 +90,7 @@ def decode_frames(batch: bytes) -> list[PipeFrame]:
         offset = start + length
         if offset > len(batch):
             raise PipeViolation("a batch ends inside a frame")
-        frames.append(PipeFrame(PipeFrameKind(kind), channel, batch[start:offset]))
+        frames.append(PipeFrame(PipeFrameKind(kind), channel, view[start:offset]))
     return frames
 
 
@@ -98,9 +99,9 @@ def refusal_body(status: int, reason: str) -> bytes:
     return status.to_bytes(2) + reason.encode(errors="replace")[:REASON_BYTES_MAX]
 
 
-def read_refusal(body: bytes) -> tuple[int, str]:
+def read_refusal(body: bytes | memoryview) -> tuple[int, str]:
     """Return the status and the reason of a refusal, or raise `PipeViolation`."""
     status = int.from_bytes(body[:2])
     if not 400 <= status <= 599:
         raise PipeViolation(f"a refusal has the status {status}, which is no error")
-    return status, body[2:].decode(errors="ignore")
+    return status, str(body[2:], errors="ignore")

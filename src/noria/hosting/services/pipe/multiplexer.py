@@ -111,7 +111,7 @@ class Multiplexer:
             self.has_frames.clear()
         return encode_frames(frames)
 
-    def receive(self, batch: bytes, room: int | None = None) -> list[tuple[PipeChannel, bytes]]:
+    def receive(self, batch: bytes | memoryview, room: int | None = None) -> list[tuple[PipeChannel, bytes]]:
         """Apply a batch, or raise `PipeViolation`. Return the new channels with their openings.
 
         A host gives its `room` for new channels, and the others are refused. A gateway gives none.
@@ -121,7 +121,7 @@ class Multiplexer:
             if frame.kind is PipeFrameKind.OPEN and room is not None:
                 self._count_opening(frame.channel)
                 if len(opened) < room:
-                    opened.append((self._admit(frame.channel), frame.body))
+                    opened.append((self._admit(frame.channel), bytes(frame.body)))
                 else:
                     self._turned_away[frame.channel] = None
                     self.has_frames.set()
