@@ -10,6 +10,7 @@ import pytest
 
 from noria._core import MachineFailure
 from noria.market.call_usage import without_usage
+from noria.native.bootstrap.segments import FOLDER
 from noria.native.calls import Call
 from noria.native.jail import worker
 from noria.native.jail.cores import claim_cores
@@ -79,6 +80,22 @@ def test_a_large_file_is_assembled_once(bench, tmp_path):
     assert bench.stdout("stat -Lc %i big", files=source, owner="second") == first
     with pytest.raises(ChunkUnavailable):
         bench.run("true", files=FolderSource(source_of({"a": b"a"}, tmp_path / "in").folder, {}))
+
+
+@pytest.mark.parametrize(("name", "counts"), [(f"{FOLDER}/v", [1, 1, 1, 2, 2]), ("f", [1, 2, 2, 2, 2])])
+def test_a_value_outlasts_its_call_only_once_it_has_come_back(tmp_path, name, counts):
+    for folder in "kept", "jail":
+        (tmp_path / folder).mkdir()
+    inputs = Inputs(tmp_path / "kept", 9 * CHUNK_BYTES)
+    old = EMPTY_FOLDER
+    for turn, count in enumerate(counts):
+        content = bytes([turn % 2]) * CHUNK_BYTES
+        source = source_of({name: content}, tmp_path / "in")
+        inputs.lay_out(source, tmp_path / "jail", lambda: None, old)
+        old = source.folder
+        assert (tmp_path / "jail" / name).read_bytes() == content
+        assert len(list((tmp_path / "kept").iterdir())) == count
+        assert inputs.trim(9 * CHUNK_BYTES) == count * CHUNK_BYTES
 
 
 @pytest.mark.parametrize("is_by_age", [False, True])

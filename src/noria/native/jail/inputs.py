@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from noria.native.bootstrap.segments import FOLDER
 from noria.primitives.disk.files import write_all
 from noria.primitives.hashes import blake3
 from noria.work.blobs.store import BLOCK_BYTES
@@ -21,6 +23,8 @@ CHECKED_BYTES: Final = 256 << 10
 """A check asks for the disk's free space, which would take as long as writing a small file."""
 UNUSED_SECONDS: Final = 120
 """How long a file outlasts its last jail. Each call with a GPU gets a new jail, and should find it ready."""
+DROPPED_MAX: Final = 1024
+"""So many dropped values are remembered. Calls that take turns with more than these assemble each again."""
 
 
 class Inputs:
@@ -34,6 +38,7 @@ class Inputs:
         self._bytes_max = bytes_max
         self._sizes: dict[Path, int] = {}
         self._writing: set[Path] = set()
+        self._dropped = deque[str](maxlen=DROPPED_MAX)
         self._changed = threading.Condition()
 
     def lay_out(
@@ -53,6 +58,7 @@ class Inputs:
                 check()
 
         _make_way(target, old, source.folder)
+        self._drop_values(entries_only_in(old, source.folder))
         for entry in entries_only_in(source.folder, old):
             # For small files, `Path` objects cost more than the system calls.
             path = f"{target}/{entry.path}"
@@ -98,8 +104,27 @@ class Inputs:
                     del self._sizes[path]
             self._changed.notify_all()
 
+    def _drop_values(self, entries: list[Entry]) -> None:
+        """Drop the large arguments that have left their last jail, unless they have come back before.
+
+        Most serve one call. Their files then never reach the disk, and the next ones reuse their pages, which
+        a virtual machine fills several times faster than new pages.
+        """
+        for entry in entries:
+            if entry.size < SHARED_BYTES_MIN or not entry.path.startswith(f"{FOLDER}/"):
+                continue
+            path = self._path(entry)
+            with self._changed:
+                if path in self._sizes and path.name not in self._dropped and path.stat().st_nlink == 1:
+                    path.unlink()
+                    del self._sizes[path]
+                    self._dropped.append(path.name)
+
+    def _path(self, entry: Entry) -> Path:
+        return self._folder / blake3(b"".join(entry.chunks)).hex()
+
     def _link(self, source: FolderSource, entry: Entry, target: str, check: Callable[[], None]) -> None:
-        kept = self._folder / blake3(b"".join(entry.chunks)).hex()
+        kept = self._path(entry)
         with self._changed:
             while kept in self._writing:
                 self._changed.wait(0.25)
