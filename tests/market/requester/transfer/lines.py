@@ -25,13 +25,14 @@ class Wire:
     rate: float = 1e9
     carried: int = 0
     longest_wait: float = 0.0
+    delay: float = 0.02
     _free_at: float = 0.0
 
     async def carry(self, data):
         self._free_at = max(self._free_at, loop_time()) + len(data) / self.rate
         self.carried += len(data)
         self.longest_wait = max(self.longest_wait, self._free_at - loop_time())
-        await asyncio.sleep(self._free_at - loop_time() + 0.02)
+        await asyncio.sleep(self._free_at - loop_time() + self.delay)
 
 
 @dataclass

@@ -188,6 +188,17 @@ async def test_a_pause_of_a_fast_line_does_not_start_compression():
     assert line.up.carried - before > SIZE
 
 
+@pytest.mark.parametrize(("delay", "is_whole"), [(0.0002, True), (0.02, False)])
+@virtually
+async def test_only_a_near_miner_gets_whole_chunks_at_a_moderate_rate(tmp_path, delay, is_whole):
+    source = source_of(tmp_path, {"data": noise(12 * CHUNK_BYTES)}, CHUNK_BYTES)
+    line = Line(Wire(50 * MEGABIT, delay=delay), Wire(delay=delay))
+    only = LineMiner(0, line, own=Line(Wire(delay=0), Wire(delay=0)))
+    async with job_of(only, replicas=1) as job:
+        await outputs(job.order(b"unit", folder=source))
+    assert (PutChunks in only.received) == is_whole
+
+
 @virtually
 async def test_small_files_share_a_request(tmp_path):
     source = source_of(tmp_path, {str(number): noise(100, number) for number in range(500)}, CHUNK_BYTES)

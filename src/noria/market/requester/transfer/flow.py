@@ -25,6 +25,8 @@ PIECE_BYTES_MIN: Final = 16 << 10
 """At this size, a request's overhead is still only a few per cent."""
 QUICK_PIECE_BYTES: Final = BUFFERED_BYTES - 1024
 """A larger piece needs further round trips, so it is used only if `REQUESTS_MAX` cannot fill the window."""
+NEAR_SECONDS: Final = 0.005
+"""Below this latency, those round trips cost less than joining a chunk from pieces on the miner's disk."""
 PIECES_PER_WINDOW: Final = 4
 """While one request ends and the next begins, the others keep the line busy."""
 WINDOW_BYTES_MIN: Final = 2 * PIECE_BYTES_MIN
@@ -75,6 +77,7 @@ class TransferFlow:
         self._answered_at = -inf
         self._fast_at = -inf
         self._is_queued = False
+        self._is_near = False
         self._carried_bytes = 0
         self._wire_bytes = 0
         self._copies: Counter[Hashable] = Counter()
@@ -96,7 +99,7 @@ class TransferFlow:
     @property
     def piece_bytes(self) -> int:
         """The size of the next piece."""
-        quick = min(self.window // PIECES_PER_WINDOW, QUICK_PIECE_BYTES)
+        quick = min(self.window // PIECES_PER_WINDOW, PIECE_BYTES_MAX if self._is_near else QUICK_PIECE_BYTES)
         return max(PIECE_BYTES_MIN, quick, self.window // REQUESTS_MAX)
 
     # ------------------------------------------------------------ progress
@@ -166,6 +169,7 @@ class TransferFlow:
                 return
             self._answered_at = self._clock()
             seconds = self._answered_at - began_at
+            self._is_near = latency_seconds < NEAR_SECONDS
             self._is_queued = seconds > max(QUEUED_SECONDS, 2 * latency_seconds)
             if self._wire_bytes - wire_before >= FAST_BYTES_PER_SECOND * max(seconds, FAST_REQUEST_SECONDS):
                 self._fast_at = self._answered_at

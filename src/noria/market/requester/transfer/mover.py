@@ -87,10 +87,16 @@ class Mover:
 
     async def ask(self, flow: TransferFlow, request: WorkRequest, kind: type[Answer]) -> Answer:
         """Send a step's request and return the answer. Both are compressed where that pays."""
-        plain = encode_message(request)
+        is_read = isinstance(request, Read | ReadChunks)
+        return await self.ask_encoded(flow, encode_message(request), kind, is_read=is_read)
+
+    async def ask_encoded(
+        self, flow: TransferFlow, plain: bytes, kind: type[Answer], *, is_read: bool = False
+    ) -> Answer:
+        """Act like `ask` for an encoded request. If it `is_read`, the data comes in its answer."""
         deflated = None
         if flow.wants_compression and self.channel.has_transfers:
-            if isinstance(request, Read | ReadChunks):
+            if is_read:
                 deflated = deflate(plain)  # This asks for a compressed answer.
             else:
                 deflated = await asyncio.to_thread(deflate_if_smaller, plain)

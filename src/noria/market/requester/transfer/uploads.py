@@ -17,6 +17,7 @@ from noria.market.messages import (
     Put,
     PutChunks,
     Stored,
+    encode_message,
     missing_chunks,
 )
 from noria.market.requester.transfer.flow import PIECE_BYTES_MIN
@@ -132,9 +133,12 @@ class Uploader:
             begun.pop(chunk, None)
             on_chunk()
 
+        def encoded(batch: dict[BlobId, int]) -> bytes:
+            # The chunks are copied while the processor's cache has them, and do not wait for the answer.
+            return encode_message(PutChunks(self._job, self._index, [source.read(chunk) for chunk in batch]))
+
         async def put_whole(batch: dict[BlobId, int]) -> None:
-            chunks = await asyncio.to_thread(lambda: [source.read(chunk) for chunk in batch])
-            await self._mover.ask(self._flow, PutChunks(self._job, self._index, chunks), Stored)
+            await self._mover.ask_encoded(self._flow, await asyncio.to_thread(encoded, batch), Stored)
             for chunk, size in batch.items():
                 self._flow.on_moved(transfer, chunk, size, size)
                 on_stored(chunk)
