@@ -32,6 +32,7 @@ from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_pr
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
 from noria.work.preludes.file_setup import with_observers
+from noria.work.preludes.shortcuts import script_with_shortcuts
 from noria.work.preludes.streams import HOME as STREAMS
 from noria.work.units.ids import ProgramId
 
@@ -167,11 +168,11 @@ class UnitFolder:
         return called
 
     def observed(self, archive: bytes, streams: RandomStreams) -> bytes:
-        """Return a script's input with the steps that observe it. The id of its line's record omits them."""
+        """Return a script's input with observers and shortcuts. The id of its line's record omits them."""
         subjects = "files" if self.lookups and self.lookups.may_look else ""
         if self.places and not (streams.is_seeded or streams.is_secret) and STREAMS.encode() in archive:
             subjects = "files draws script"
-        return with_observers(archive, subjects) if subjects else archive
+        return script_with_shortcuts(with_observers(archive, subjects) if subjects else archive)
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""

@@ -35,6 +35,7 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.gaps import watcher_of
 from noria.work.preludes.observers import observed
 from noria.work.preludes.patch_code import packed_modules
+from noria.work.preludes.shortcuts import with_shortcuts
 from noria.work.preludes.streams import KeyWriter, may_draw
 from noria.work.results.positions import positions_finisher
 from noria.work.runtimes import SCIENCE
@@ -242,7 +243,8 @@ class PreparedFunction:
         if call.changeable:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
-        return observed(call, watcher.subjects(call, self._draw_subjects if watches_draws else frozenset()))
+        subjects = watcher.subjects(call, self._draw_subjects if watches_draws else frozenset())
+        return with_shortcuts(observed(call, subjects))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""

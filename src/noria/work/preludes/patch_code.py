@@ -10,6 +10,7 @@ After a change, regenerate them::
 from __future__ import annotations
 
 import marshal
+import pickle
 import re
 import warnings
 import zlib
@@ -43,9 +44,9 @@ def packed_modules() -> bytes:
     return marshal.dumps(codes, 2)
 
 
-def patch_steps(first: int = 0) -> tuple[container.Step, ...]:
-    """Return the steps that install the patches, numbered from `first`."""
-    return call_steps(first, "pickle", "loads", _installer())
+def patch_steps(first: int = 0, *, then: bytes = b"") -> tuple[container.Step, ...]:
+    """Return the steps that install the patches, numbered from `first`. `then` continues their pickle."""
+    return call_steps(first, "pickle", "loads", _installer() + then + pickle.STOP)
 
 
 def warn_if_unpatched(archive: bytes) -> None:
@@ -64,7 +65,7 @@ def _installer() -> bytes:
     start = zlib.decompress((FOLDER / "start.z").read_bytes())
     # This pickle runs `exec(marshal.loads(start), {"PACKED": ...})`. Each call of a group repeats the steps,
     # and the same in further steps would cost more fuel. Only the sandbox loads it.
-    template = b"cbuiltins\nexec\n(cmarshal\nloads\n(%btR}VPACKED\n%bstR."
+    template = b"cbuiltins\nexec\n(cmarshal\nloads\n(%btR}VPACKED\n%bstR"
     return template % (pickled(start), pickled(packed_modules()))
 
 
