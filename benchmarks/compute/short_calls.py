@@ -27,7 +27,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from importlib.util import find_spec
+from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Final
 
@@ -172,16 +172,27 @@ def new_numbers(count: int) -> range:
     return range(first, first + count)
 
 
-def trivial_map(side: OnNoria | OnDask, count: int) -> Work:
+def trivial_map(side: OnNoria | OnDask, count: int, function: Callable = increment) -> Work:
     numbers = new_numbers(count)
 
     def work() -> int:
         if isinstance(side, OnNoria):
-            return sum(side.map(increment, numbers))
+            return sum(side.map(function, numbers))
         groups = [pickle.dumps(list(numbers[at : at + GROUP_CALLS])) for at in range(0, count, GROUP_CALLS)]
         return sum(sum(pickle.loads(group)) for group in side.map(increment_all, groups))
 
     return work, sum(numbers) + count
+
+
+def first_map(side: OnNoria | OnDask, count: int) -> Work:
+    """Map a function that no executor has measured. The sandbox needs its source in a file."""
+    name = f"increment_{secrets.token_hex(8)}"
+    path = Path(f"{name}.py").absolute()
+    path.write_text(f"def {name}(number):\n    return number + 1\n")
+    spec = spec_from_file_location(name, path)
+    module = sys.modules[name] = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return trivial_map(side, count, getattr(module, name))
 
 
 def submits(side: OnNoria | OnDask, count: int) -> Work:
@@ -214,6 +225,7 @@ def measure_map(run: Run) -> list[Row]:
 def measure_science(run: Run) -> list[Row]:
     open_job = partial(sandbox_job, runtime="python-science")
     contest = Contest("a scientific map of {:,} trivial calls", trivial_map, 5000, 15, open_job)
+    first = Contest("a function's first scientific map of {:,} trivial calls", first_map, 5000, 15, open_job)
     size = run.size(contest.size)
     rows = []
     for job, replicas in contest.warm_jobs(run):
@@ -222,6 +234,7 @@ def measure_science(run: Run) -> list[Row]:
         fuel = (job.stats().fuel - before) / (run.rounds * size)
         name = f"fuel per call of {contest.name(size, replicas)}"
         rows.append(row(name, fuel / 1e6, "release 0.5.0", RELEASED_FUEL / 1e6, "million", 0.1))
+        rows.append(first.beside_dask(run, job, replicas))
     return rows
 
 

@@ -163,12 +163,13 @@ def test_sizes_grow_with_what_is_known_and_keep_far_from_the_limit() -> None:
     sizer = ChunkSizer(unit_fuel_max=4 * 10**9)
     assert (sizer.size(), sizer.window()) == (1, 8)
     sizer.note(1, 7_000_000, 1)
-    assert sizer.window() > 8
+    assert sizer.window() == 8
     first = sizer.size()
     assert 50 < first < 300
     for _ in range(20):
         sizer.note(first, first * 1_000, 1)
     assert sizer.size() == CHUNK_MAX
+    assert sizer.window() > 8
 
 
 @pytest.mark.long

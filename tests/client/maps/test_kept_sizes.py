@@ -44,6 +44,19 @@ def test_short_calls_soon_get_full_chunks():
     assert len(sizes_of(1_000_000, 10_000)) < 10 * units
 
 
+def test_the_first_chunk_replaces_the_single_calls_that_measured_only_their_start():
+    sizes = sizes_of(5_000, 10_000)
+    assert sizes[16] == max(sizes)
+    assert len(sizes) < 25
+
+
+def test_a_first_chunk_of_short_calls_does_not_hide_an_earlier_long_call():
+    sizer = ChunkSizer(UNIT_FUEL_MAX)
+    sizer.note(1, 2 * 10**9, 0)
+    sizer.note(100, START_FUEL, 0)
+    assert sizer.size() == 1
+
+
 def test_one_long_call_outweighs_many_short_ones_and_opens_the_whole_window():
     sizer = ChunkSizer()
     for _ in range(8):

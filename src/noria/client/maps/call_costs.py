@@ -14,6 +14,8 @@ UNITS_REMEMBERED: Final = 8
 """After this many units, a worker's first imports no longer count as the time of a call."""
 SLOWDOWN: Final = 2
 """A unit replaces the earlier times if both it and its calls took this many times as long as usual."""
+GROWTH: Final = 2
+"""A unit with this many times the calls of all earlier ones together is a better sample than they are."""
 DECAY: Final = 0.7
 """The share of a peak that remains after each further unit."""
 
@@ -46,6 +48,10 @@ class CallCosts:
             # In the mean, thousands of earlier short calls would hide that the calls have become long.
             if seconds > SLOWDOWN * max(self._unit_seconds, calls * self.seconds):
                 self._units.clear()
+            elif calls > GROWTH * self.calls and self._unit_seconds < SLOWDOWN * seconds:
+                # So many more calls in about the same time show that the earlier units measured their start.
+                self._units.clear()
+                self._peak_fuel = 1.0
             self._units.append((calls, seconds))
             spent = sum(each for _, each in self._units)
             self._unit_seconds = spent / len(self._units)

@@ -121,8 +121,9 @@ class ChunkSizer:
         if self.costs.calls_in(self._seconds, self.unit_fuel) == 1:
             return widen(WINDOW)
         # The first units of short calls measure mostly their own start. A wide window would fill with chunks
-        # that are far too small, so it only doubles with each round of results.
-        return min(widen(WINDOW), max(WINDOW_UNKNOWN, 2 * self._units_at_once()) + self._ended_units)
+        # that are far too small, so it only doubles with each round of results after the first.
+        growth = max(0, self._ended_units - WINDOW_UNKNOWN)
+        return min(widen(WINDOW), max(WINDOW_UNKNOWN, 2 * self._units_at_once()) + growth)
 
     def size(self) -> int:
         """Return the number of calls for the next unit: 1 until the first measurement."""

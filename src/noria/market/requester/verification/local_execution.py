@@ -87,6 +87,7 @@ class PoolExecution:
         self._lock = threading.Lock()
         self._pool: WorkerPool | None = None
         self._is_closed = False
+        self._is_compiled = False
 
     async def is_ready(self) -> bool:
         """Return whether the program is compiled.
@@ -96,7 +97,14 @@ class PoolExecution:
         CacheFailure, MachineFailure
             If the cache is unusable.
         """
-        return await asyncio.to_thread(lambda: Sandbox(self._cache).load_cached(self._program.id) is not None)
+        # Each new function waits for this answer, and loading hashes all code: 450 MB for python-science.
+        # A worker still verifies the code that it runs, and compiles it again if it is gone.
+        if not self._is_compiled:
+            self._is_compiled = await asyncio.to_thread(self._is_cached)
+        return self._is_compiled
+
+    def _is_cached(self) -> bool:
+        return Sandbox(self._cache).load_cached(self._program.id) is not None
 
     async def run(
         self,
