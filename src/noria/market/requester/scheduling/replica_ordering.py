@@ -362,6 +362,7 @@ class ReplicaOrdering:
         funds = self._reservations.funds()
         usual = self._stragglers.timeout(others_wait=bool(self._table.backlog))
         patient = self._stragglers.timeout(others_wait=True)
+        behind = self._miners_owing_since(now - usual)
         for state in list(self._table.active):
             if state.ended or (straggler := self._straggler(state, now)) is None:
                 continue
@@ -370,6 +371,9 @@ class ReplicaOrdering:
             if (late := now - since - (patient if waits_for_files else usual)) <= 0:
                 continue
             willing = [each for each in free if late > OVERDUE_SECONDS or not each.is_at_cover]
+            if now - since <= patient:
+                # When calls become longer, all miners seem late, and would run each other's units again.
+                willing = [each for each in willing if each.index not in behind]
             if straggler.is_drawn:
                 successor = next(self._next_in_order(state), None)
                 willing = [each for each in willing if each is successor]
@@ -382,6 +386,11 @@ class ReplicaOrdering:
             elif now - since > patient and untried(state, free):
                 # The other miners may be full of units that all wait for this straggler.
                 self._table.reveal_committed(state, now)
+
+    def _miners_owing_since(self, moment: float) -> set[int]:
+        """Return the assignments that still owe an answer which was requested before `moment`."""
+        replicas = (replica for state in self._table.active for replica in state.live())
+        return {each.index for each in replicas if each.waits_since is not None and each.waits_since < moment}
 
     def _straggler(self, state: UnitState, now: float) -> Replica | None:
         """Return the replica that has kept a unit waiting longest, among those that may get a duplicate."""

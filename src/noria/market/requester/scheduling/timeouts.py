@@ -23,6 +23,8 @@ FUEL_PER_SECOND_MIN: Final = 5 * 10**8
 """The slowest pace that explains a long run: that of a juror, which is a twentieth of the usual one."""
 DURATION_SAMPLES: Final = 128
 """Number of recent replicas from which the median is taken."""
+LATEST_SAMPLES: Final = 7
+"""The median of so few follows calls that have become longer, but not the replicas of one long unit."""
 
 
 class StallTimer:
@@ -114,6 +116,9 @@ class StragglerDetector:
     def timeout(self, *, others_wait: bool) -> float:
         """Return the seconds to wait for a replica before also ordering the unit from another miner."""
         usual = self.usual_seconds
+        stuck = max(STUCK_SECONDS, STUCK_FACTOR * usual)
         if others_wait or self.is_line_busy or not self._durations:
-            return max(STUCK_SECONDS, STUCK_FACTOR * usual)
-        return max(STRAGGLER_SECONDS, STRAGGLER_FACTOR * usual)
+            return stuck
+        latest = statistics.median(list(self._durations)[-LATEST_SAMPLES:])
+        # One slow miner can supply all of the latest times, so they never extend the wait beyond `stuck`.
+        return min(stuck, max(STRAGGLER_SECONDS, STRAGGLER_FACTOR * max(usual, latest)))
