@@ -159,7 +159,7 @@ def open_wallet(
                 f"there is no wallet in {folder}: set {WALLET_VARIABLE} to the folder of yours, or make one "
                 "with `noria wallet new`"
             )
-        made = new_wallet(folder)
+        made = _create(folder, _reserved_key(folder))
         report(f"created a new wallet in {folder}")
         return made
     except AccountError as error:
@@ -167,14 +167,17 @@ def open_wallet(
 
 
 def new_wallet(folder: Path | None = None) -> Wallet:
-    """Create a wallet.
+    """Create a wallet with a fresh key. A reserved one may have been copied with a disk image.
 
     Raises
     ------
     WalletError
         If the folder already has one or is not writable.
     """
-    folder = folder or wallet_folder()
+    return _create(folder or wallet_folder(), None)
+
+
+def _create(folder: Path, reserved: PrivateKey | None) -> Wallet:
     try:
         if there := Keystore(folder).list():
             raise WalletError(
@@ -185,7 +188,7 @@ def new_wallet(folder: Path | None = None) -> Wallet:
         is_user_password = os.environ.get(PASSWORD_VARIABLE) is not None
         keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
         # The reserved key has lain beside its password, so the user's own password could not protect it.
-        key = None if is_user_password else _reserved_key(folder)
+        key = None if is_user_password else reserved
         with suppress(DuplicateAccount):
             keystore.import_key((key or PrivateKey.generate()).secret, password)
         # If another process created an account at the same time, both use the older one.

@@ -57,7 +57,7 @@ def test_a_wallet_that_is_made_after_the_network_has_money(up, folder, tmp_path,
     spec = up()
     assert spec.timestamp <= time.time()
     assert wallet_address() is None
-    assert spec.alloc[new_wallet().address].balance == FAUCET_WEI
+    assert spec.alloc[open_wallet().address].balance == FAUCET_WEI
 
     monkeypatch.setenv("NORIA_WALLET", str(tmp_path / "other"))
     assert up() == spec
@@ -90,12 +90,12 @@ def test_two_first_uses_at_once_get_the_same_wallet(folder, monkeypatch):
 
     def overtaken(*arguments):
         patch.undo()
-        assert new_wallet().address == expected
+        assert open_wallet().address == expected
         return Keystore.import_key(*arguments)
 
     with monkeypatch.context() as patch:
         patch.setattr(Keystore, "import_key", overtaken)
-        assert new_wallet().address == expected
+        assert open_wallet().address == expected
 
 
 def test_a_wallet_with_the_users_password_is_neither_reserved_nor_opened(
@@ -113,7 +113,7 @@ def test_a_wallet_with_the_users_password_is_neither_reserved_nor_opened(
 def test_a_later_password_gets_a_key_that_has_never_lain_open(choose_password):
     reserved = expected_address()
     choose_password()
-    assert new_wallet().address == open_wallet().address != reserved
+    assert open_wallet().address != reserved
 
 
 def test_a_damaged_reservation_is_passed_over(folder):
@@ -121,3 +121,8 @@ def test_a_damaged_reservation_is_passed_over(folder):
     (folder / RESERVED_NAME / "password").unlink()
     assert expected_address() is None
     assert open_wallet().address != reserved
+
+
+def test_an_explicitly_new_wallet_has_a_fresh_key():
+    reserved = expected_address()
+    assert new_wallet().address == open_wallet().address != reserved

@@ -64,7 +64,7 @@ def read_setters_once(inspector: Any) -> None:
             return parse(self, attr)
         key = setter, setter.__doc__
         if key not in known:
-            known[key] = parse(self, attr)
+            known[key] = parse(self, attr)  # type: ignore[misc]
         return known[key]
 
     inspector.get_valid_values = get_valid_values
