@@ -209,11 +209,13 @@ def test_stopping_a_call_resets_its_connections(new_site, how):
 
 
 @pytest.mark.long
-def test_stopping_a_call_ends_the_wait_for_its_last_bytes(new_site, monkeypatch):
+@pytest.mark.parametrize("tick_seconds", [0.001, 10 * PATIENCE], ids=["tick first", "reset first"])
+def test_stopping_a_call_ends_the_wait_for_its_last_bytes(new_site, monkeypatch, tick_seconds):
     may_read = threading.Event()
     is_waiting = threading.Event()
     finish = call_relay.CallRelay.finish
     monkeypatch.setattr(call_relay, "FLUSH_SECONDS", 10 * PATIENCE)
+    monkeypatch.setattr(call_relay, "TICK_SECONDS", tick_seconds)
     monkeypatch.setattr(call_relay.CallRelay, "finish", lambda self: is_waiting.set() or finish(self))
     site = new_site(deaf_until(may_read))
     run = site.start(FILL)

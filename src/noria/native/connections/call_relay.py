@@ -74,6 +74,9 @@ class CallRelay:
         while not wait([paused], TICK_SECONDS).done:
             self._jail.tick()
         paused.result()
+        # A stop resets the connections, which can end the wait before its next tick. The call has then lost
+        # its last bytes, and must not pass for a success.
+        self._jail.tick()
 
     def close(self) -> None:
         """Reset all connections, for good."""
