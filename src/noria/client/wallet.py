@@ -9,20 +9,30 @@ from __future__ import annotations
 import os
 import secrets
 import shutil
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, cast
 
 from noria.bindings.access import AccountAccess, ChainAccess, TransactionResult
 from noria.client.providers.saved_network import PublicNetwork, load_network
-from noria.execution.accounts import SCRYPT_N, AccountError, DuplicateAccount, Keystore, dev_accounts
+from noria.execution.accounts import (
+    SCRYPT_N,
+    AccountError,
+    DuplicateAccount,
+    Keystore,
+    StoredAccount,
+    dev_accounts,
+)
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount, short_amount
+from noria.primitives.disk.file_lock import LocksUnsupported, wait_for_lock
+from noria.primitives.disk.files import PRIVATE, write_all
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
+from noria.primitives.system.storage import sync_descriptor
 from noria.primitives.types import NOR, Address, Wei
 
 PASSWORD_VARIABLE: Final = "NORIA_PASSWORD_FILE"
@@ -31,6 +41,9 @@ WALLET_VARIABLE: Final = "NORIA_WALLET"
 PASSWORD_NAME: Final = "password"
 RESERVED_NAME: Final = ".reserved-key"
 """The subfolder with the key that a missing wallet will get."""
+LOCK_NAME: Final = ".lock"
+LOCK_SECONDS: Final = 60
+"""Longest wait for another creator, whose key derivation takes seconds on a busy machine."""
 PASSWORD_BYTES_MAX: Final = 4096
 OWN_SCRYPT_N: Final = SCRYPT_N
 GENERATED_SCRYPT_N: Final = 4096
@@ -108,8 +121,8 @@ def wallet_folder() -> Path:
 
 def wallet_address() -> Address | None:
     """Return the address of the user's wallet without its password, or None if there is no wallet."""
-    stored = Keystore(wallet_folder()).list()
-    return Address(min(stored, key=lambda account: account.path.name).address) if stored else None
+    account = _oldest_account(wallet_folder())
+    return Address(account.address) if account else None
 
 
 def expected_address() -> Address | None:
@@ -150,20 +163,20 @@ def open_wallet(
     """
     folder = folder or wallet_folder()
     try:
-        stored = sorted(Keystore(folder).list(), key=lambda account: account.path.name)
-        if stored:
-            private_key = Keystore(folder).unlock(stored[0].address, _password(folder, make=False))
-            return Wallet(PrivateKey(private_key), stored[0].path)
-        if not create:
+        if create and not Keystore(folder).list() and _create(folder, takes_reserved=True):
+            report(f"created a new wallet in {folder}")
+        account = _oldest_account(folder)
+        if account is None:
             raise WalletError(
                 f"there is no wallet in {folder}: set {WALLET_VARIABLE} to the folder of yours, or make one "
                 "with `noria wallet new`"
             )
-        made = _create(folder, _reserved_key(folder))
-        report(f"created a new wallet in {folder}")
-        return made
+        private_key = Keystore(folder).unlock(account.address, _password(folder))
     except AccountError as error:
         raise WalletError(f"the wallet in {folder} cannot be opened: {error}") from None
+    # A reservation has its password beside it. Each use removes it, because the first may have been killed.
+    shutil.rmtree(folder / RESERVED_NAME, ignore_errors=True)
+    return Wallet(PrivateKey(private_key), account.path)
 
 
 def new_wallet(folder: Path | None = None) -> Wallet:
@@ -174,31 +187,49 @@ def new_wallet(folder: Path | None = None) -> Wallet:
     WalletError
         If the folder already has one or is not writable.
     """
-    return _create(folder or wallet_folder(), None)
+    folder = folder or wallet_folder()
+    if not _create(folder, takes_reserved=False) and (there := _oldest_account(folder)):
+        raise WalletError(
+            f"{folder} has a wallet already, {checksum_address(there.address)}: name another folder "
+            f"with {WALLET_VARIABLE}"
+        )
+    return open_wallet(folder, create=False)
 
 
-def _create(folder: Path, reserved: PrivateKey | None) -> Wallet:
+def _oldest_account(folder: Path) -> StoredAccount | None:
+    return min(Keystore(folder).list(), key=lambda account: account.path.name, default=None)
+
+
+def _create(folder: Path, *, takes_reserved: bool) -> bool:
+    """Write a wallet's key, or return False if the folder has one."""
+    is_user_password = bool(os.environ.get(PASSWORD_VARIABLE))
+    keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
     try:
-        if there := Keystore(folder).list():
-            raise WalletError(
-                f"{folder} has a wallet already, {checksum_address(there[0].address)}: name another folder "
-                f"with {WALLET_VARIABLE}"
-            )
-        password = _password(folder, make=True)
-        is_user_password = os.environ.get(PASSWORD_VARIABLE) is not None
-        keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
-        # The reserved key has lain beside its password, so the user's own password could not protect it.
-        key = None if is_user_password else reserved
-        with suppress(DuplicateAccount):
-            keystore.import_key((key or PrivateKey.generate()).secret, password)
-        # If another process created an account at the same time, both use the older one.
-        account = min(keystore.list(), key=lambda each: each.path.name)
-        private_key = keystore.unlock(account.address, password)
-    except AccountError as error:
-        raise WalletError(f"cannot create a wallet in {folder}: {error}") from None
-    if key is not None and key.address == account.address:
-        shutil.rmtree(folder / RESERVED_NAME, ignore_errors=True)
-    return Wallet(PrivateKey(private_key), account.path)
+        with _creation_lock(folder):
+            if keystore.list():
+                return False
+            if not is_user_password:
+                _generate_password(folder / PASSWORD_NAME)
+            # The reserved key has lain beside its password, so the user's own password could not protect it.
+            key = _reserved_key(folder) if takes_reserved and not is_user_password else None
+            with suppress(DuplicateAccount):
+                keystore.import_key((key or PrivateKey.generate()).secret, _password(folder))
+    except (AccountError, OSError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise WalletError(f"cannot create a wallet in {folder}: {reason}") from error
+    return True
+
+
+@contextmanager
+def _creation_lock(folder: Path) -> Iterator[None]:
+    """Exclude other creators, which could show an address that the wallet never opens again."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (folder / LOCK_NAME).open("a") as lock:
+        # A wallet must also work on a file system without locks. The oldest key then counts.
+        with suppress(LocksUnsupported):
+            if not wait_for_lock(lock, LOCK_SECONDS, pause_seconds=0.02):
+                raise WalletError(f"another process is creating a wallet in {folder}: try again")
+        yield
 
 
 async def faucet(
@@ -352,19 +383,27 @@ def _reserved_key(folder: Path) -> PrivateKey | None:
         return None
 
 
-def _password(folder: Path, *, make: bool) -> str:
+def _generate_password(path: Path) -> None:
+    """Write a missing password. It must reach the disk before the key, which is lost without it."""
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE)
+    except FileExistsError:
+        return
+    try:
+        write_all(descriptor, f"{secrets.token_hex(32)}\n".encode())
+        sync_descriptor(descriptor)
+    except OSError:
+        # An empty file would stop every later attempt.
+        path.unlink()
+        raise
+    finally:
+        os.close(descriptor)
+
+
+def _password(folder: Path) -> str:
     named = os.environ.get(PASSWORD_VARIABLE)
     path = Path(named).expanduser() if named else folder / PASSWORD_NAME
     try:
-        if make and not named:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            try:
-                handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-            except FileExistsError:
-                pass
-            else:
-                with os.fdopen(handle, "w") as file:
-                    file.write(secrets.token_hex(32) + "\n")
         with path.open("rb") as file:
             lines = file.read(PASSWORD_BYTES_MAX).decode().splitlines()
     except (OSError, UnicodeDecodeError) as error:

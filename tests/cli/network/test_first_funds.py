@@ -1,7 +1,10 @@
 """A new local network funds the user's wallet at genesis, but neither creates nor needs one."""
 
+import errno
 import stat
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import MagicMock
 
 import pytest
@@ -85,17 +88,58 @@ def test_all_networks_expect_the_key_that_the_first_use_takes(folder):
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
 
 
-def test_two_first_uses_at_once_get_the_same_wallet(folder, monkeypatch):
-    expected = expected_address()
+@pytest.mark.parametrize("is_reserved", [False, True])
+def test_first_uses_at_once_get_one_key(folder, is_reserved):
+    expected = {expected_address()} if is_reserved else set()
+    start = threading.Barrier(8, timeout=60)
+    lines = []
 
-    def overtaken(*arguments):
+    def use(_):
+        start.wait()
+        return open_wallet(report=lines.append).address
+
+    with ThreadPoolExecutor(start.parties) as pool:
+        addresses = set(pool.map(use, range(start.parties)))
+    [stored] = Keystore(folder).list()
+    assert addresses | expected == {stored.address}
+    assert len(lines) == 1
+
+
+def test_a_new_wallet_is_refused_if_a_first_use_overtakes_it(monkeypatch):
+    reserved = expected_address()
+
+    def overtaken(*arguments, **options):
         patch.undo()
-        assert open_wallet().address == expected
-        return Keystore.import_key(*arguments)
+        assert open_wallet().address == reserved
+        return wallet.wait_for_lock(*arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Keystore, "import_key", overtaken)
-        assert open_wallet().address == expected
+        patch.setattr(wallet, "wait_for_lock", overtaken)
+        with pytest.raises(wallet.WalletError, match="has a wallet already"):
+            new_wallet()
+
+
+def test_the_next_use_removes_the_reservation_that_a_killed_one_has_left(folder, monkeypatch):
+    reserved = expected_address()
+    with monkeypatch.context() as patch:
+        patch.setattr("shutil.rmtree", MagicMock())
+        open_wallet()
+    assert (folder / RESERVED_NAME).exists()
+    assert open_wallet().address == reserved
+    assert not (folder / RESERVED_NAME).exists()
+
+
+def test_a_full_disk_does_not_stop_the_next_attempt(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(wallet, "write_all", MagicMock(side_effect=OSError(errno.ENOSPC, "No space left")))
+        with pytest.raises(wallet.WalletError, match="No space left"):
+            open_wallet()
+    assert open_wallet().address == wallet_address()
+
+
+def test_a_wallet_needs_no_file_locks(monkeypatch):
+    monkeypatch.setattr("fcntl.flock", MagicMock(side_effect=OSError(errno.ENOLCK, "No locks")))
+    assert expected_address() == open_wallet().address
 
 
 def test_a_wallet_with_the_users_password_is_neither_reserved_nor_opened(
@@ -107,7 +151,7 @@ def test_a_wallet_with_the_users_password_is_neither_reserved_nor_opened(
     made = new_wallet()
     monkeypatch.delenv("NORIA_PASSWORD_FILE")
     assert expected_address() == made.address
-    assert list(folder.iterdir()) == [made.path]
+    assert set(folder.iterdir()) == {made.path, folder / wallet.LOCK_NAME}
 
 
 def test_a_later_password_gets_a_key_that_has_never_lain_open(choose_password):
