@@ -228,11 +228,23 @@ def arrays_and_tables():
     return small, float(stats.ttest_ind(table.a, table.b).pvalue)
 
 
+def support_vectors():
+    import numpy as np
+    from sklearn import svm
+
+    x = np.random.default_rng(2).normal(size=(900, 24))
+    y = x[:, 0] * x[:, 1] + x[:, 2]
+    labels = np.digitize(y, [-1, 0, 1])
+    scores = [svm.SVC(kernel=kernel).fit(x, labels).score(x, labels) for kernel in ("rbf", "linear", "poly")]
+    return float(sum(scores) + svm.SVR().fit(x, y).score(x, y))
+
+
 def main():
     name = sys.argv[1]
     units = [numbers, containers, texts, classes, *[trivial] * 30]
     if name == "python-science":
-        archives = [capture(unit, SCIENCE).call().archive for unit in (*units, arrays_and_tables)]
+        units += [arrays_and_tables, support_vectors]
+        archives = [capture(unit, SCIENCE).call().archive for unit in units]
     else:
         archives = [capture(unit).call().archive for unit in units]
     build = [
