@@ -10,7 +10,7 @@ import os
 import secrets
 import shutil
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, cast
@@ -28,7 +28,7 @@ from noria.execution.accounts import (
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount, short_amount
-from noria.primitives.disk.file_lock import LocksUnsupported, wait_for_lock
+from noria.primitives.disk.file_lock import LocksUnsupported, release_lock, wait_for_lock
 from noria.primitives.disk.files import PRIVATE, write_all
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
@@ -134,7 +134,7 @@ def expected_address() -> Address | None:
     folder = wallet_folder()
     try:
         address = wallet_address()
-        if address is not None or PASSWORD_VARIABLE in os.environ:
+        if address is not None or os.environ.get(PASSWORD_VARIABLE):
             return address
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         return open_wallet(folder / RESERVED_NAME).address
@@ -163,7 +163,7 @@ def open_wallet(
     """
     folder = folder or wallet_folder()
     try:
-        if create and not Keystore(folder).list() and _create(folder, takes_reserved=True):
+        if create and _oldest_account(folder) is None and _create(folder, takes_reserved=True):
             report(f"created a new wallet in {folder}")
         account = _oldest_account(folder)
         if account is None:
@@ -205,6 +205,9 @@ def _create(folder: Path, *, takes_reserved: bool) -> bool:
     is_user_password = bool(os.environ.get(PASSWORD_VARIABLE))
     keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
     try:
+        # An existing wallet's folder may be read-only, so the first look takes no lock.
+        if keystore.list():
+            return False
         with _creation_lock(folder):
             if keystore.list():
                 return False
@@ -224,11 +227,12 @@ def _create(folder: Path, *, takes_reserved: bool) -> bool:
 def _creation_lock(folder: Path) -> Iterator[None]:
     """Exclude other creators, which could show an address that the wallet never opens again."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with (folder / LOCK_NAME).open("a") as lock:
+    with (folder / LOCK_NAME).open("a") as lock, ExitStack() as held:
         # A wallet must also work on a file system without locks. The oldest key then counts.
         with suppress(LocksUnsupported):
             if not wait_for_lock(lock, LOCK_SECONDS, pause_seconds=0.02):
                 raise WalletError(f"another process is creating a wallet in {folder}: try again")
+            held.callback(release_lock, lock)
         yield
 
 
@@ -387,7 +391,10 @@ def _generate_password(path: Path) -> None:
     """Write a missing password. It must reach the disk before the key, which is lost without it."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE)
-    except FileExistsError:
+    except FileExistsError as error:
+        # Where locks do not work, another process may be about to fill it, so it is not replaced.
+        if path.stat().st_size == 0:
+            raise WalletError(f"{path} is empty, and no key needs it: delete it, and try again") from error
         return
     try:
         write_all(descriptor, f"{secrets.token_hex(32)}\n".encode())

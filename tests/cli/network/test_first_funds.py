@@ -137,6 +137,13 @@ def test_a_full_disk_does_not_stop_the_next_attempt(monkeypatch):
     assert open_wallet().address == wallet_address()
 
 
+def test_the_empty_password_of_a_killed_attempt_is_named_with_its_remedy(folder):
+    folder.mkdir(exist_ok=True)
+    (folder / "password").touch()
+    with pytest.raises(wallet.WalletError, match="no key needs it: delete it"):
+        open_wallet()
+
+
 def test_a_wallet_needs_no_file_locks(monkeypatch):
     monkeypatch.setattr("fcntl.flock", MagicMock(side_effect=OSError(errno.ENOLCK, "No locks")))
     assert expected_address() == open_wallet().address
