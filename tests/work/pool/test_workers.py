@@ -550,3 +550,20 @@ def test_the_memory_of_who_starts_a_worker_is_not_the_workers(tmp_path: Path) ->
         assert pool.submit(place(tmp_path, NOTHING), b"", 10**6).result(PATIENCE).status == Status.OK
         assert pool.stats().processes == 1, "compiling a small program made no large process"
     del large
+
+
+def test_closing_stops_a_unit_that_starts_just_before_its_cancellation(single, folder, monkeypatch):
+    first = endless(single, folder)
+    second = single.submit(place(folder, SPIN), turns(2**62), MUCH)
+
+    def overtaken(unit):
+        patch.undo()
+        first.stop()
+        until(unit.running)
+        return unit.cancel()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(UnitFuture, "cancel", overtaken)
+        single.close(wait=False, cancel_queued=True, stop_running=True)
+    assert second.is_stopping
+    until(second.cancelled)

@@ -218,9 +218,11 @@ class PoolState:
             self.work.notify_all()
             self.not_full.notify_all()
             queued = [unit for *_, unit in self.heap] if cancel_queued else []
-            running = list(self.running) if stop_running else []
         for unit in queued:
             unit.cancel()
+        # A queued unit may have started before its cancellation, so the running ones are listed only now.
+        with self.lock:
+            running = list(self.running) if stop_running else []
         for unit in running:
             self.stop(unit)
         if wait and threading.current_thread() not in self.threads:
