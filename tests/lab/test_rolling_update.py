@@ -1,4 +1,4 @@
-"""A native group updates from release 0.6.0, one machine at a time, while two users' sweeps run."""
+"""A native group updates from release 0.7.0, one machine at a time, while two users' sweeps run."""
 
 import json
 import re
@@ -10,7 +10,7 @@ import pytest
 
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
-from tests.compatibility.released_code import COMMIT_6, unpack_release
+from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.lab.group import FOLDER, add_workstations, start_founding
 from tests.lab.machines import Command, Machine, wait_for
 from tests.lab.wiring import Lab
@@ -41,10 +41,7 @@ with noria.NativeExecutor(memory="256 MiB") as executor:
 def test_no_call_fails_while_a_group_updates_one_machine_at_a_time(tmp_path: Path) -> None:
     require_jail()
     python_runtime()
-    released = str(unpack_release(COMMIT_6, tmp_path / "release"))
-    # Without this, the released code would report the installed version.
-    (metadata := Path(released, "noria-0.6.0.dist-info")).mkdir()
-    (metadata / "METADATA").write_text("Name: noria\nVersion: 0.6.0\n")
+    released = str(unpack_release(COMMIT_7, tmp_path / "release"))
     with Lab(tmp_path, cache_folder()) as lab:
         founders = add_workstations(lab, 3)
         old_laptop, _ = laptops = lab.add("old", "10.77.0.20"), lab.add("new", "10.77.0.21")
