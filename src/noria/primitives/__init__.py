@@ -8,6 +8,7 @@ This is the lowest layer, which imports no other package of Noria. Each module c
 - Errors and logs: `errors` has the base classes, and `error_text` describes any error in one line.
   `line_budget` limits repeated log lines, `lazy_log` delays an import, and `checks` is a check's result.
 - HTTP and other untrusted input: `http_post`, `retry_after`, `backoff`, `proxies`, `json_limits` and `seals`.
+- Other machines: `releases` says how old their Noria may be.
 - Inside a user's script: `syntax` parses source without warnings, and `global_generators` imports modules
   without changing the script's random numbers.
 
