@@ -4,7 +4,7 @@ import pytest
 
 from noria.market.inline_folders import pack_inline, unpack_inline
 from noria.market.messages import INLINE_FILES_BYTES_MAX
-from noria.native.client.attempts import NativeUnit
+from noria.native.client.assignment.attempts import NativeUnit
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import blob_id
@@ -33,10 +33,10 @@ def test_only_a_small_and_unchanged_folder_is_packed(tmp_path):
 async def test_a_repeated_folder_and_one_for_an_older_miner_are_uploaded(tmp_path, is_current, uploads):
     async with native_job(Miner(1, is_current=is_current)) as world:
         await world.run(call_of())
-        (assignment,) = world.job._assignments
+        (assignment,) = world.job.lifecycle.roster.current
         for name, is_uploaded in zip("abb", uploads, strict=True):
             unit = Submitted(call_of(), source_of(tmp_path / name, name.encode()))
             assignment.start(NativeUnit(unit.unit, unit.call))
             attempt = assignment.attempts[assignment.started]
-            assert assignment.needs_upload(attempt) is is_uploaded
+            assert assignment.outbox.needs_upload(attempt) is is_uploaded
             assignment.cancel(attempt)

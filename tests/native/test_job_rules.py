@@ -15,7 +15,7 @@ from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, No
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import explain
 from noria.market.requester.transfer.flow import REQUESTS_MAX
-from noria.native.client import assignment, session
+from noria.native.client.assignment import session, state
 from noria.native.outputs import split_output, spooled
 from noria.primitives.hashes import blake3
 from noria.primitives.types import NOR
@@ -300,7 +300,7 @@ async def test_a_restarted_miner_gets_its_call_again_but_not_for_ever():
         assert (await unit).cost == 10 * CORE_SECOND
         assert len(miner.begun) == 2
         (unit,) = world.submit(call_of(10))
-        for _ in range(assignment.REPEATS_MAX + 2):
+        for _ in range(state.REPEATS_MAX + 2):
             await asyncio.sleep(5)
             await restart(miner)
     assert "restarts during the call" in str(unit.error)
@@ -371,7 +371,7 @@ async def test_a_job_whose_only_miner_is_gone_ends_with_the_reason():
 
 @virtual
 async def test_a_call_that_never_ends_is_given_up(monkeypatch):
-    monkeypatch.setattr(assignment, "SETUP_SECONDS", 10)
+    monkeypatch.setattr(state, "SETUP_SECONDS", 10)
     async with native_job(Miner(1)) as world:
         (unit,) = await world.run(call_of(1000, limit=5))
     assert "long after its time limit" in str(unit.error)
@@ -379,7 +379,7 @@ async def test_a_call_that_never_ends_is_given_up(monkeypatch):
 
 @virtual
 async def test_a_miner_with_agents_gets_time_to_start_a_call_again(monkeypatch):
-    monkeypatch.setattr(assignment, "SETUP_SECONDS", 10)
+    monkeypatch.setattr(state, "SETUP_SECONDS", 10)
     miner = Miner(1, slowness=20.0)
     miner.machine = msgspec.structs.replace(miner.machine, has_agents=True)
     async with native_job(miner) as world:

@@ -9,7 +9,7 @@ import pytest
 
 from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent
-from noria.native.client import assignment
+from noria.native.client.assignment import state
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
 from tests.native.fake_miners import CORE_SECOND, Miner, Submitted, call_of, ended, native_job, now
@@ -93,7 +93,7 @@ async def test_a_prepaid_call_leaves_a_miner_that_is_busy_with_other_jobs():
 
 @virtual
 async def test_a_waiting_call_is_not_running_costs_nothing_and_keeps_its_time_limit(monkeypatch):
-    monkeypatch.setattr(assignment, "SETUP_SECONDS", 0)
+    monkeypatch.setattr(state, "SETUP_SECONDS", 0)
     miner = current(1)
     async with native_job(miner) as world:
         await warm_up(world)

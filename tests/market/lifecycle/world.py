@@ -21,7 +21,7 @@ from noria.market.requester.journal import JobJournal
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.native.calls import PROGRAM, Call, pack_header
-from noria.native.client.job import NativeJob
+from noria.native.client.job.runner import NativeJob
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, STRANGER, Market, key_of, market_spec

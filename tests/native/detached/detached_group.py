@@ -5,7 +5,7 @@ import pytest
 from noria.market.miner import assignment_table
 from noria.market.requester.assignment import session
 from noria.market.requester.lifecycle import job as lifecycle
-from noria.native.client import assignment
+from noria.native.client.assignment import outbox
 from noria.native.client.detached import hiring, job
 from tests.market.lifecycle.world import Native, a_world
 from tests.native.detached.world import Group
@@ -19,7 +19,7 @@ async def group(tmp_path, pool, monkeypatch):
     monkeypatch.setattr(session, "RETRY_SECONDS", (0.05, 0.2))
     monkeypatch.setattr(assignment_table, "STOP_APPROVAL_SECONDS", 0.05)
     monkeypatch.setattr(assignment_table, "PAUSE_SECONDS", 0.01)
-    monkeypatch.setattr(assignment, "RETRY_SECONDS", 0.05)
+    monkeypatch.setattr(outbox, "RETRY_SECONDS", 0.05)
     monkeypatch.setattr(hiring, "RETRY_SECONDS", 0.05)
     async with a_world(tmp_path, pool, None, Native()) as world:
         yield Group(world)

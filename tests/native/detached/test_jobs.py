@@ -22,7 +22,7 @@ from noria.market.requester.errors import FundingUnknown, JobClosed, JobStalled,
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import top_ups
 from noria.market.requester.transfer.uploads import Uploader
-from noria.native.client import assignment
+from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.detached import job
 from noria.native.client.detached.book import OrderBook, OrderBookError
 from noria.native.client.values.stored import store, with_values
@@ -67,7 +67,7 @@ def count_lines(monkeypatch, kind, name):
 
 
 async def test_an_order_takes_no_more_work_in_a_long_queue(group, monkeypatch):
-    chosen = count_lines(monkeypatch, assignment.NativeAssignment, "next_order")
+    chosen = count_lines(monkeypatch, NativeOutbox, "next_order")
     taken = count_lines(monkeypatch, miners_assignment.Assignment, "order")
     await group.start(1)
     await group.detach(range(64), budget=64 * LIMIT)

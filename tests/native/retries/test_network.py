@@ -15,7 +15,7 @@ from noria.client.stored_jobs.store import failure_values, usage_values
 from noria.client.wallet import open_wallet
 from noria.market.requester.journal import JobJournal
 from noria.native.calls import FUEL_PER_CORE_SECOND
-from noria.native.client import attempts
+from noria.native.client.assignment import attempts
 from noria.node.config_sources import load_config
 from noria.node.devnet.processes import kill_node, running, start_nodes
 from noria.node.devnet.settings import change_settings

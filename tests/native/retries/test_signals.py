@@ -5,14 +5,12 @@ import signal
 import sys
 import time
 from pathlib import Path
-from typing import Annotated
 
 import msgspec
 import pytest
 
 from noria import FileNotWritten, NativeExecutor, ProgramFailed
 from noria.native.calls import FUEL_PER_CORE_SECOND, Call, InvalidCall, pack_header
-from noria.native.client.assignment import _failure
 from noria.native.client.limits import NativeCallOptions
 from noria.native.client.retries.series import AttemptSeries
 from tests.native.jails import require_jail
@@ -121,17 +119,3 @@ def test_a_wrong_signal_is_named(given):
 def test_a_miner_refuses_a_signal_that_no_client_would_order(name, seconds):
     with pytest.raises(InvalidCall):
         pack_header(Call(1, 1 << 30, 10, b"", ("true",), signal=name, signal_seconds=seconds))
-
-
-class OlderCall(msgspec.Struct, forbid_unknown_fields=True):
-    checkpoint: Annotated[str, msgspec.Meta(pattern=r"\A[\w.]*\Z")] = ""
-
-
-@pytest.mark.parametrize(
-    ("fields", "lack"),
-    [({"signal": "USR1"}, "no signal="), ({"checkpoint": "run/"}, "no folder or subfolder")],
-)
-def test_the_refusal_of_an_older_miner_names_the_option(fields, lack):
-    with pytest.raises(msgspec.ValidationError) as refusal:
-        msgspec.convert(fields, OlderCall)
-    assert f"older release, which takes {lack}" in _failure("bad", f"invalid native call: {refusal.value}")

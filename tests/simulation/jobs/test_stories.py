@@ -12,7 +12,7 @@ import pytest
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.units import UnitStage
 from noria.market.requester.errors import BudgetSpent, JobStalled
-from noria.native.client.job import NativeJob
+from noria.native.client.job.units import NativeUnitTable
 from tests.simulation.jobs.invariants import locked_wei
 from tests.simulation.jobs.scenario import play
 from tests.simulation.jobs.shared_stories import ONE_PAID_AND_ONE_LATE, check, errors_of, has_said
@@ -95,7 +95,7 @@ class LeaveKeptResults:
 
     async def play(self, user):
         if self.are_paid:
-            with patch.object(NativeJob, "_deliver"):
+            with patch.object(NativeUnitTable, "_deliver"):
                 assert await user.world.until(lambda: len(user.paid_calls()) == len(user.numbers), 60)
                 await Kill().play(user)
         else:

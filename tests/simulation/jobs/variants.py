@@ -14,13 +14,13 @@ from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.scheduling.replica_ordering import ReplicaOrdering
 from noria.market.requester.scheduling.scheduler import Scheduler
-from noria.native.client.attempts import Attempt
+from noria.native.client.assignment.attempts import Attempt
 from noria.native.client.detached import scheduler as detached_scheduler
-from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import OrderBook
 from noria.native.client.detached.funding import DetachedFunding
 from noria.native.client.detached.hiring import DetachedOpener
-from noria.native.client.job import NativeJob
+from noria.native.client.detached.payment import PrepaidPayment
+from noria.native.client.job.placement import NativePlacement
 from noria.native.miner.host import Host
 from noria.native.miner.runs import CallOrder
 from tests.hosting.chain import STRANGER
@@ -42,7 +42,7 @@ def paid_results_reserve_money() -> None:
         if funding.may_lock or not funding.missing():
             advance(funding, unpaid)
             return
-        lacking = {each: -each.slack for each in funding._assignments if each.slack < 0}
+        lacking = {each: -each.payment.slack for each in funding._assignments if each.payment.slack < 0}
         share = funding._lifecycle.budget.available / sum(lacking.values())
         funding._raise_caps({each: int(wei * share * 0.999) for each, wei in lacking.items()})
 
@@ -103,8 +103,8 @@ def the_book_forgets_receipts() -> None:
 
 
 def vouchers_do_not_run_ahead() -> None:
-    PrepaidAssignment._advance = lambda _: 0
-    PrepaidAssignment.is_prepaid = property(lambda self: all(each.is_accepted for each in self.pending))
+    PrepaidPayment._advance = lambda _: 0
+    PrepaidPayment.is_prepaid = property(lambda it: all(one.is_accepted for one in it._assignment.pending))
 
 
 def top_ups_go_astray() -> None:
@@ -125,7 +125,7 @@ def a_key_alone_names_a_job() -> None:
 
 
 def no_call_is_placed() -> None:
-    NativeJob._fill = lambda _: None
+    NativePlacement._fill = lambda _: None
 
 
 def closing_hangs() -> None:

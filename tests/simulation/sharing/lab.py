@@ -35,7 +35,7 @@ from noria.market.miner.assignment import Assignment
 from noria.market.miner.scheduling.turns import FairShare
 from noria.market.requester.assignment import log_poller, session
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.native.client import job, waits
+from noria.native.client.job import runner, watchdog
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, now
 from tests.simulation.sharing.chain import BLOCK_SECONDS, Ledger, answering
@@ -52,7 +52,7 @@ class Pace:
     """How often things happen while nothing changes."""
 
     holds_polls: bool = False
-    tick_seconds: float = job.TICK_SECONDS
+    tick_seconds: float = runner.TICK_SECONDS
     gather_seconds: float = 0
     dial_seconds: float = session.RETRY_SECONDS[1]
     client_head_seconds: float = BLOCK_SECONDS
@@ -161,7 +161,7 @@ def _timers(lab: SharedLab) -> Iterator:
         lab.ledger.members[assignment.on_chain.miner].machine.port.stir()
 
     clock = asyncio.get_running_loop().time
-    stretch = lab.pace.tick_seconds - job.TICK_SECONDS
+    stretch = lab.pace.tick_seconds - runner.TICK_SECONDS
     yield patch("time.monotonic", clock)
     yield patch.object(FairShare.__init__, "__defaults__", (clock,))
     yield patch.object(AbandonedUnits.__init__, "__defaults__", (clock,))
@@ -173,5 +173,9 @@ def _timers(lab: SharedLab) -> Iterator:
     yield patch.object(session, "RETRY_SECONDS", (session.RETRY_SECONDS[0], lab.pace.dial_seconds))
     if lab.pace.gather_seconds:
         yield from PassMemory().patches()
-    for module, name in ((job, "TICK_SECONDS"), (job, "TICK_SECONDS_MAX"), (waits, "BLOCK_SECONDS_MAX")):
+    for module, name in (
+        (runner, "TICK_SECONDS"),
+        (watchdog, "TICK_SECONDS_MAX"),
+        (watchdog, "BLOCK_SECONDS_MAX"),
+    ):
         yield patch.object(module, name, getattr(module, name) + stretch)

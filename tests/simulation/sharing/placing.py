@@ -5,10 +5,18 @@ from collections.abc import Iterator
 from unittest.mock import patch
 
 from noria.market.requester.budget import JobBudget
-from noria.native.client.assignment import NativeAssignment
-from noria.native.client.job import NativeJob
+from noria.native.client.assignment.payment import NativePayment
+from noria.native.client.assignment.room import NativeRoom
+from noria.native.client.assignment.state import NativeAssignment
+from noria.native.client.job.funding import NativeFunding
+from noria.native.client.job.placement import NativePlacement
 
-SUMS = {NativeAssignment: ("reserved", "slack", "room", "is_busy"), NativeJob: ("_spare",)}
+SUMS = {
+    NativeAssignment: ("is_busy",),
+    NativeRoom: ("left",),
+    NativePayment: ("reserved", "slack"),
+    NativeFunding: ("_spare",),
+}
 CHANGES = {NativeAssignment: ("start", "cancel", "recall"), JobBudget: ("begin_raise",)}
 """The methods by which a pass changes those sums."""
 CHECK_INTERVAL = 97
@@ -35,7 +43,7 @@ class PassMemory:
         self._hits = 0
 
     def patches(self) -> Iterator:
-        yield patch.object(NativeJob, "_fill", self._with_memory(NativeJob._fill))
+        yield patch.object(NativePlacement, "_fill", self._with_memory(NativePlacement._fill))
         yield patch.object(NativeAssignment, "objection", self._by_size(NativeAssignment.objection))
         for methods, wrap in ((SUMS, self._remembered), (CHANGES, self._without_memory)):
             for kind, names in methods.items():

@@ -8,7 +8,7 @@ import pytest
 from noria.client.job.warnings import CallRetried
 from noria.market.requester.errors import JobStalled, NoMachine
 from noria.native.client import thread
-from noria.native.client.assignment import REPEATS_MAX
+from noria.native.client.assignment.state import REPEATS_MAX
 from tests.native.fake_miners import CORE_SECOND, now
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.chain import answering

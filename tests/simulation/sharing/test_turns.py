@@ -169,7 +169,7 @@ async def test_jobs_that_never_use_their_holds_waste_little():
         await sweep.submit(HEAD_START_SECONDS).ended.wait()
         for liar in [lab.job("ben") for _ in range(4)]:
             await liar.submit(0.1).ended.wait()
-            liar.runner._seek_room = lambda: None
+            liar.runner._placement.seek_room = lambda: None
             liar.runner.lifecycle.roster.current[0].set_wanted(Shape(1, 0))
         sweep.sweep(60, 5)
         await asyncio.sleep(3 * PAUSE_SECONDS)

@@ -144,7 +144,7 @@ class UserJob:
             self._running = None
             return
         if seconds := self._lab.pace.gather_seconds:
-            self.runner._changed = GatheringEvent(seconds)
+            self.runner._units.changed = GatheringEvent(seconds)
         self._thread._runner = self.runner
         self._thread._add_early(self.runner)
         await self.runner.run()

@@ -8,7 +8,7 @@ Terms:
 
 - An *assignment* is one miner's part of the job. Its *cap* is the most that it can charge, and a *voucher*
   lets it charge up to a total. Money that is in a cap cannot move to another miner.
-- An *attempt* is the order of a unit at one miner (`attempts.py`). In `retries/`, it is one try of a call.
+- An *attempt* is the order of a unit at one miner. In `retries/`, it is one try of a call.
 - An ordered call *reserves* the price of its whole time limit. *Slack* is what a cap has beyond that.
 - A miner *holds* a result until a voucher covers it. It *keeps* a result until the client acknowledges it, so
   a later job can fetch it. Such a unit may be *presumed paid*, and then reserves nothing.
@@ -18,9 +18,8 @@ The flow of a call:
 - `backend.py` and `functions.py` turn it into a unit, with an image of the user's modules (`image/`) and a
   list of packages (`requirements.py`). This runs in the thread that submits the call.
 - `thread.NativeJobThread` finds miners (`search.py`), and opens the job on a background event loop.
-- On that loop, `job.NativeJob` places units and raises caps. `assignment.NativeAssignment` holds the state of
-  one miner, and `session.NativeSession` carries its messages. `moves.py` says where a waiting call should go,
-  and `recruiting.py` hires the machines that come later.
+- On that loop, `job/` places units and raises caps. `assignment/` holds the state of one miner, and carries
+  its messages.
 - `future.NativeFuture` decodes the result (`results.py`), saves its files or orders a retry, in the thread
   that delivers results.
 
@@ -31,6 +30,6 @@ Invariants:
 
 - An order leaves only when the miner's cap covers all that its calls reserve.
 - The client acknowledges a result only after it has saved or discarded it, except for replicas (see
-  `job.REPEATED_BYTES_MAX`).
+  `job.units.REPEATED_BYTES_MAX`).
 - A miner's output is decoded without unpickling, unless the user has set ``trust_results``.
 """

@@ -34,10 +34,11 @@ from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
-from noria.native.client.ahead import AHEAD_CALLS, may_go_ahead
-from noria.native.client.job import QUEUE_SECONDS, WARN_SECONDS, NativeJob
+from noria.native.client.assignment.ahead import AHEAD_CALLS, may_go_ahead
+from noria.native.client.job.recruiting import LateHiring
+from noria.native.client.job.runner import NativeJob
+from noria.native.client.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
 from noria.native.client.logs import native_publisher
-from noria.native.client.recruiting import LateHiring
 from noria.native.client.search import (
     SWITCHED_OFF,
     MinerOffer,

@@ -6,7 +6,7 @@ from typing import Final
 
 from noria.client.job.warnings import CallRetried, warn_without_raising
 from noria.native.calls import Call
-from noria.native.client.attempts import NativeUnit
+from noria.native.client.assignment.attempts import NativeUnit
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 

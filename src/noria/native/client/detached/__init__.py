@@ -7,7 +7,7 @@ folder, and must neither lose a paid result nor pay for a call twice.
 Terms:
 
 - The program submits a *unit*, which is the input of one run, and is also called a call here. An *order* asks
-  one miner to run it, and an `Attempt` holds that order's state. `assignment.py` explains the payments.
+  one miner to run it, and an `Attempt` holds that order's state. `payment.py` explains the payments.
 - The *order book* stores the job, its open orders and its collected results. It knows a call by its *nonce*,
   which is derived from the resume folder and the call, and so is the same in each run of the script.
 - A miner's *cap* is the most that it can charge, and money in a cap cannot move. A call *reserves* the price

@@ -1,11 +1,4 @@
-"""The requester's state for one miner of a detached job, which is paid in advance.
-
-Work is measured in *fuel*, and each miner has a price for it in wei. With each result, a miner sends a
-*receipt* that states its fuel. It gets its pay by *committing* receipts on chain, up to its cap and up to the
-latest *voucher*, a total that the client has signed with the job's own *session key*. A miner *holds* a
-finished result back until a voucher covers it. From its last report, `NativeAssignment` keeps the number of
-held results in `_held`, and the voucher that releases the next one in `_needed`.
-"""
+"""The requester's state for one miner of a detached job, which is paid in advance."""
 
 from __future__ import annotations
 
@@ -14,21 +7,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from noria.market.messages import (
-    NATIVE_WINDOW,
-    Allow,
-    Collect,
-    Collected,
-    NativeOffer,
-    Result,
-    Welcome,
-)
+from noria.market.messages import NATIVE_WINDOW, Collect, Collected, NativeOffer, Result, Welcome
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
-from noria.native.client.assignment import RETRY_SECONDS, NativeAssignment
-from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.attempts import Attempt, NativeUnit, OrderStage
+from noria.native.client.assignment.inbox import NativeInbox
+from noria.native.client.assignment.outbox import RETRY_SECONDS
+from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
+from noria.native.client.detached.payment import PrepaidPayment
 from noria.primitives.addresses import checksum_address
 from noria.work.units.receipts import Receipt
 
@@ -37,6 +25,40 @@ KEPT_SECONDS: Final = 10.0
 DOWNLOADS_MAX: Final = 4
 """Most large outputs of one miner that wait in memory, for their rest or for their files."""
 OUTDATED: Final = "it knows calls that the folder lacks, so the folder may be an old copy"
+
+
+class PrepaidInbox(NativeInbox):
+    """The inbox of a detached job, which may find thousands of finished results at its miner.
+
+    Attributes
+    ----------
+    has_caught_up
+        Whether the results that the miner had finished at some time since its greeting are all saved.
+    """
+
+    has_caught_up = False
+
+    def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
+        """Apply the answer to a poll, and return the results whose output must be downloaded."""
+        downloads = super().on_collected(poll, answer)
+        # All remaining calls still run or wait, so no finished result is left to fetch.
+        if len(self._attempts) <= answer.running + answer.queued:
+            self.has_caught_up = True
+        return downloads
+
+    def _on_result(self, result: Result) -> bool:
+        """Take a result, and return whether its output must be downloaded."""
+        if result.number in self._attempts or result.number in self._unsaved:
+            # The miner repeats an unacknowledged result, so a later poll brings a postponed one again.
+            is_postponed = result.output is None and len(self._fetching) + len(self._unsaved) >= DOWNLOADS_MAX
+            return not is_postponed and super()._on_result(result)
+        # The book has no such order. With its receipt, the result was saved and only the acknowledgement was
+        # lost. Without one, the book is out of date.
+        if self.channel.receipts.has(result.index):
+            self.channel.to_acknowledge.add(result.number)
+        else:
+            self.channel.close(OUTDATED)
+        return False
 
 
 class PrepaidAssignment(NativeAssignment):
@@ -49,8 +71,6 @@ class PrepaidAssignment(NativeAssignment):
     ----------
     window
         How many calls the miner takes.
-    has_caught_up
-        Whether the results that it had finished at some time since its greeting are all saved.
     blocked_seconds
         For how long it has been unreachable or full.
     presumed_seconds
@@ -67,25 +87,26 @@ class PrepaidAssignment(NativeAssignment):
         warn: Callable[[str], None],
     ) -> None:
         super().__init__(channel, writer, machine, book.spools, on_change)
+        self.payment: PrepaidPayment = PrepaidPayment(self, book)
+        self.inbox: PrepaidInbox = PrepaidInbox(self, book.spools)
         self._book = book
         self._warn = warn
         self.started = book.last_unit(channel)
         self.window = 0
-        self.has_caught_up = False
         self.blocked_seconds = 0.0
         self.presumed_seconds = 0.0
-        self._confirmed_total = 0
-        """The highest voucher, in wei, that the miner has confirmed since its last greeting."""
         self._last_saved = 0
 
     def restore(self, order: OpenOrder) -> None:
         """Take an order of an earlier process. One of an earlier job gets a new number."""
         unit = order.unit
-        unit.began_at = self._clock()
+        unit.began_at = self.channel.clock()
         if order.channel == channel_id(self.channel):
             is_kept = unit.work.unit_id in self.kept
             # The earlier process stored the order before sending it, so it may have arrived.
-            attempt = Attempt(unit, self, order.number, is_kept, is_presumed_paid=is_kept, is_sent=True)
+            attempt = Attempt(
+                unit, self, order.number, is_kept, is_presumed_paid=is_kept, stage=OrderStage.SENT
+            )
             self.attempts[attempt.number] = attempt
             unit.attempts.append(attempt)
         else:
@@ -103,7 +124,7 @@ class PrepaidAssignment(NativeAssignment):
     @property
     def takes_calls(self) -> bool:
         """Whether the miner may get further calls now."""
-        return self.channel.is_ready and not (self.is_closing or self.lacks_room)
+        return self.channel.is_ready and not (self.is_closing or self.outbox.lacks_room)
 
     def takes(self, unit: NativeUnit) -> bool:
         """Return whether the miner may get a unit now. A closing one is still asked for a kept result."""
@@ -114,42 +135,15 @@ class PrepaidAssignment(NativeAssignment):
     @property
     def is_full(self) -> bool:
         """Whether the miner has its whole window, or keeps refusing. Its node may see a new cap late."""
-        is_refusing = self.lacks_room and self.blocked_seconds > 2 * RETRY_SECONDS
+        is_refusing = self.outbox.lacks_room and self.blocked_seconds > 2 * RETRY_SECONDS
         return is_refusing or 0 < self.window <= sum(each.is_sent for each in self.attempts.values())
-
-    @property
-    def shortfall(self) -> int:
-        """The least raise of the cap that releases a held result, or else lets the next order leave."""
-        # `_needed` is the voucher for which the miner would release a result. No honest miner asks for more
-        # than the limits of its calls.
-        is_held = self.budget.cap < self._needed <= self.budget.received + self.reserved
-        wanted = self._needed if is_held else self._cap_for_next_order()
-        return max(0, wanted - self.budget.cap - self.budget.raising)
-
-    @property
-    def is_starved(self) -> bool:
-        """Whether nothing can happen at this miner until its cap rises."""
-        sent = sum(each.is_sent for each in self.attempts.values())
-        return self.channel.is_ready and sent <= self._held and self.shortfall > 0
-
-    @property
-    def is_prepaid(self) -> bool:
-        """Whether the miner has confirmed all its calls, and a voucher for their whole limits."""
-        if not self.attempts:
-            return True
-        return (
-            self.channel.is_ready
-            and not self.is_cancelling
-            and all(each.is_accepted and not each.is_presumed_paid for each in self.pending)
-            and self.budget.received + self.reserved <= min(self._confirmed_total, self.budget.cap)
-        )
 
     @property
     def is_settled(self) -> bool:
         """Whether the miner has all that it needs before the client leaves."""
         if not self.attempts:
             return super().is_settled
-        return not self.is_cancelling and self._confirmed_total >= min(self._advance(), self.budget.cap)
+        return not self.is_cancelling and self.payment.is_confirmed
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""
@@ -159,12 +153,12 @@ class PrepaidAssignment(NativeAssignment):
         """Let time pass. A call never times out, because the miner can charge for it until the deadline."""
         self.channel.has_orders.set()
         pending = self.pending
-        self.lacks_room = self.lacks_room and not all(each.is_accepted for each in pending)
+        self.outbox.lacks_room = self.outbox.lacks_room and not all(each.is_accepted for each in pending)
         if self.takes_calls:
             self.blocked_seconds = 0.0
         elif is_online:
             self.blocked_seconds += seconds
-        if not self.has_presumed:
+        if not self.payment.has_presumed:
             self.presumed_seconds = 0.0
         elif is_online:
             self.presumed_seconds += seconds
@@ -173,11 +167,11 @@ class PrepaidAssignment(NativeAssignment):
                 continue
             attempt.ran_seconds += seconds
             # The miner does not say which result it holds for payment, so any may be the one.
-            if attempt.is_presumed_paid and (self._needed or attempt.ran_seconds > KEPT_SECONDS):
+            if attempt.is_presumed_paid and (self.payment.needed or attempt.ran_seconds > KEPT_SECONDS):
                 attempt.is_presumed_paid = False
-                self._unsent.clear()
+                self.outbox.recount()
 
-    # ------------------------------------------------------------ orders and vouchers
+    # ------------------------------------------------------------ orders
 
     def on_welcome(self, welcome: Welcome) -> None:
         """Order the calls again that the miner has lost."""
@@ -187,8 +181,8 @@ class PrepaidAssignment(NativeAssignment):
             self.channel.close(OUTDATED)
             return
         self.window = min(welcome.window, NATIVE_WINDOW)
-        self.has_caught_up = False
-        self._confirmed_total = 0
+        self.inbox.has_caught_up = False
+        self.payment.confirmed_total = 0
         super().on_welcome(welcome)
 
     def _order_again(self, attempt: Attempt, problem: str) -> None:
@@ -200,7 +194,7 @@ class PrepaidAssignment(NativeAssignment):
         if first.number != self._last_saved:
             self._book.save_order(first)
             self._last_saved = first.number
-        first.is_sent = True
+        first.reach(OrderStage.SENT)
         return [first], None
 
     def on_accepted(self, attempt: Attempt) -> None:
@@ -219,56 +213,16 @@ class PrepaidAssignment(NativeAssignment):
     def _leave_if_closing(self) -> None:
         """Keep the channel, because a later script may ask for results that the miner still has."""
 
-    def next_voucher(self) -> Allow | None:
-        """Return a voucher for the receipts and the whole limits of the accepted calls."""
-        stored = self.budget.allowed
-        # Until the miner confirms a cancellation, it could spend a higher voucher on the cancelled call.
-        if not (self.is_cancelling or self.channel.is_over):
-            self.budget.allow(self._advance())
-        voucher = super().next_voucher()
-        if self.budget.allowed > stored:
-            self._book.save_voucher(self.channel)
-        return voucher
-
-    def _advance(self) -> int:
-        """Return the voucher's total in wei: the receipts so far, and the limits of the accepted calls."""
-        fuel = sum(each.reserved_fuel for each in self.pending if each.is_accepted)
-        return self.budget.received + fuel * self.budget.price
-
     # ------------------------------------------------------------ results
-
-    def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
-        """Apply the answer to a poll, which confirms its voucher."""
-        downloads = super().on_collected(poll, answer)
-        if poll.allow is not None:
-            self._confirmed_total = max(self._confirmed_total, int(poll.allow.total))
-        # All remaining calls still run or wait, so no finished result is left to fetch.
-        if len(self.attempts) <= answer.running + answer.queued:
-            self.has_caught_up = True
-        return downloads
-
-    def _on_result(self, result: Result) -> bool:
-        """Take a result, and return whether its output must be downloaded."""
-        if result.number in self.attempts or result.number in self._unsaved:
-            # The miner repeats an unacknowledged result, so a later poll brings a postponed one again.
-            is_postponed = result.output is None and len(self._fetching) + len(self._unsaved) >= DOWNLOADS_MAX
-            return not is_postponed and super()._on_result(result)
-        # The book has no such order. With its receipt, the result was saved and only the acknowledgement was
-        # lost. Without one, the book is out of date.
-        if self.channel.receipts.has(result.index):
-            self.channel.to_acknowledge.add(result.number)
-        else:
-            self.channel.close(OUTDATED)
-        return False
 
     def give_up(self, attempt: Attempt, problem: str) -> None:
         """Withdraw an attempt that the miner has refused, failed or lost."""
         if attempt.result is None:
             super().give_up(attempt, problem)
         elif not attempt.is_cancelled:
-            self._lose(attempt, attempt.result.replicas[0].receipt)
+            self.on_result_lost(attempt, attempt.result.replicas[0].receipt)
 
-    def _lose(self, attempt: Attempt, receipt: Receipt) -> None:
+    def on_result_lost(self, attempt: Attempt, receipt: Receipt) -> None:
         """Store the receipt of a paid result that the miner has lost, and let the call run elsewhere."""
         self._book.save_loss(attempt, receipt)
         miner = checksum_address(self.claimant.miner)

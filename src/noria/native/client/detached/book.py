@@ -25,7 +25,7 @@ from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.native.bootstrap import segments
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM, split_input
-from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.result import NativeResult
 from noria.native.outputs import split_result, spooled
 from noria.primitives.disk.databases import SharedDatabase

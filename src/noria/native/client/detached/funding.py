@@ -14,7 +14,7 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import CLOSING_GAS_WEI, TransactionDisplaced, TransactionOverdue
 from noria.market.requester.errors import JobNotOpened, NotFunded
 from noria.market.requester.lifecycle.job import RAISE_RETRY_SECONDS, JobLifecycle
-from noria.native.client.attempts import NativeUnit
+from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -75,7 +75,7 @@ class DetachedFunding:
         # Any miner may get these calls, so the highest price counts.
         price = max((each.budget.price for each in self._assignments), default=0)
         wanted = price * sum(unit.work.fuel_limit for unit in unpaid)
-        wanted += sum(max(0, -each.slack) for each in self._assignments)
+        wanted += sum(max(0, -each.payment.slack) for each in self._assignments)
         return max(0, wanted - self._lifecycle.budget.available)
 
     def advance(self, unpaid: Collection[NativeUnit]) -> None:
@@ -92,12 +92,12 @@ class DetachedFunding:
             self._lifecycle.tasks.spawn(self._lock(min(missing, self._unlocked)))
         # The job has enough for all calls, so each cap gets exactly what it lacks.
         if not self.missing():
-            self._raise_caps({each: -each.slack for each in self._assignments})
+            self._raise_caps({each: -each.payment.slack for each in self._assignments})
         elif not self.may_lock:
             # Parts of whole limits would help no miner, so each gets only what it needs for its next step.
-            self._raise_caps({each: each.shortfall for each in self._assignments})
+            self._raise_caps({each: each.payment.shortfall for each in self._assignments})
         busy = [each for each in self._assignments if each.attempts]
-        is_waiting = busy and all(each.is_starved for each in busy)
+        is_waiting = busy and all(each.payment.is_starved for each in busy)
         if not is_waiting or self.may_lock or not self._lifecycle.is_at_rest:
             self._fed_at = self._lifecycle.clock()
 

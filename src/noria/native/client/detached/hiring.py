@@ -24,7 +24,7 @@ from noria.market.requester.journal import DETACHED
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
-from noria.native.client.assignment import TOKEN_WEI
+from noria.native.client.assignment.payment import TOKEN_WEI
 from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.detached.book import JobRecord, OpenOrder
 from noria.native.client.detached.context import DetachedContext

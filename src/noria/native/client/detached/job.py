@@ -22,8 +22,8 @@ from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
 from noria.market.requester.status import JobView, explain
 from noria.native.calls import split_input
-from noria.native.client.assignment import NO_MACHINE
-from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.state import NO_MACHINE
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookError
 from noria.native.client.detached.context import DetachedContext
@@ -33,7 +33,7 @@ from noria.native.client.detached.scheduler import DetachedScheduler, queue_seco
 from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.waiters import AwaitedUnits
 from noria.native.client.detached.watchdog import DetachedWatchdog
-from noria.native.client.job import LOOKAHEAD_UNITS
+from noria.native.client.job.units import LOOKAHEAD_UNITS
 from noria.native.client.search import no_machine
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -288,7 +288,7 @@ class DetachedJob:
             self._book.save_result(attempt)
             self._remove(unit)
             self.lifecycle.writer.keep(attempt.result)
-            attempt.assignment.acknowledge(attempt)
+            attempt.assignment.inbox.acknowledge(attempt)
             if unit.is_over and nonce not in self._waiters.units:
                 self._book.withdraw(nonce)
             self._waiters.answer(nonce)
@@ -434,7 +434,10 @@ class DetachedJob:
     @property
     def is_collecting(self) -> bool:
         """Whether results arrive that miners have finished while the client was away."""
-        return any(each.is_prepaid and each.attempts and not each.has_caught_up for each in self._assignments)
+        return any(
+            each.payment.is_prepaid and each.attempts and not each.inbox.has_caught_up
+            for each in self._assignments
+        )
 
     @property
     def has_caught_up(self) -> bool:
@@ -442,7 +445,7 @@ class DetachedJob:
         is_short = not self._funding.may_lock and self._funding.missing() > 0
         return bool(self._assignments) and all(
             not each.attempts
-            or (each.has_caught_up and (each.is_prepaid or is_short))
+            or (each.inbox.has_caught_up and (each.payment.is_prepaid or is_short))
             or each.blocked_seconds > BLOCKED_SECONDS
             for each in self._assignments
         )
@@ -452,7 +455,9 @@ class DetachedJob:
         if not self._assignments:
             return "the job is not open yet"
         if not self._funding.may_lock and (missing := self._funding.missing(self._unpaid)):
-            count = len(self._unpaid) + sum(len(each.pending) for each in self._assignments if each.slack < 0)
+            count = len(self._unpaid) + sum(
+                len(each.pending) for each in self._assignments if each.payment.slack < 0
+            )
             return (
                 f"the budget cannot prepay {count:,} calls: "
                 f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
@@ -461,7 +466,7 @@ class DetachedJob:
             return absences[0]
         if unplaced and any(each.is_full for each in self._assignments):
             return f"{unplaced:,} calls wait for room at the miners"
-        if self._waiting or not all(each.is_prepaid for each in self._assignments):
+        if self._waiting or not all(each.payment.is_prepaid for each in self._assignments):
             return self.lifecycle.problem or "calls, files and vouchers are on their way to the miners"
         may_skip_finality = not (self._awaits_finality or self.lifecycle.problem)
         if self._units and not (self._is_final or may_skip_finality):
@@ -513,5 +518,5 @@ def _is_awaited(assignment: PrepaidAssignment) -> bool:
     if channel.is_over or assignment.blocked_seconds > BLOCKED_SECONDS:
         return False
     return not channel.is_ready or (
-        assignment.has_presumed and assignment.presumed_seconds < PRESUMED_SECONDS
+        assignment.payment.has_presumed and assignment.presumed_seconds < PRESUMED_SECONDS
     )

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from noria.market.messages import NativeOffer
 from noria.native.calls import Call
-from noria.native.client.attempts import NativeUnit
+from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.shapes import usable_gpus
 
@@ -34,7 +34,7 @@ class DetachedScheduler:
 
     def __init__(self, assignments: Sequence[PrepaidAssignment], available: int) -> None:
         self._seconds = {each: queue_seconds(each) for each in assignments}
-        self._slack = {each: each.slack for each in assignments}
+        self._slack = {each: each.payment.slack for each in assignments}
         # A negative slack is money that calls from earlier ticks still need.
         self._spare = max(0, available + sum(min(0, slack) for slack in self._slack.values()))
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from noria.market.messages import Detach, Detached
-from noria.market.requester.assignment.connection import ANSWER_SECONDS, MinerRefused
-from noria.native.client.session import NativeSession
+from noria.market.requester.assignment.connection import ANSWER_SECONDS
+from noria.native.client.assignment.session import NativeSession
 
 
 class DetachedSession(NativeSession):
@@ -14,17 +14,8 @@ class DetachedSession(NativeSession):
     go on for a later job.
     """
 
-    # An older miner lowers this peer's score for each request that it cannot read, so it is asked only once.
-    _is_refused = False
-
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
-        if not self._is_refused:
-            request = Detach(self._claimant.job, self._claimant.index)
-            try:
-                await self._connection.ask(request, Detached, timeout_seconds=ANSWER_SECONDS)
-            except MinerRefused as refusal:
-                if refusal.name != "malformed":
-                    raise
-                self._is_refused = True
+        request = Detach(self._claimant.job, self._claimant.index)
+        await self._connection.ask(request, Detached, timeout_seconds=ANSWER_SECONDS)
         await super().exchange()

@@ -9,8 +9,12 @@ from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.context import DetachedContext
-from noria.native.client.job import TICK_SECONDS_MAX, WARN_SECONDS
-from noria.native.client.waits import BLOCK_SECONDS_MAX, OFFLINE_SECONDS
+from noria.native.client.job.watchdog import (
+    BLOCK_SECONDS_MAX,
+    OFFLINE_SECONDS,
+    TICK_SECONDS_MAX,
+    WARN_SECONDS,
+)
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
@@ -54,13 +58,13 @@ class DetachedWatchdog:
         if lifecycle.head != self._seen_head:
             self._seen_head = lifecycle.head
             self._blockless_seconds = 0.0
-        answering = [each for each in self._assignments if each.is_answering]
+        answering = [each for each in self._assignments if each.inbox.is_answering]
         # An answering miner or a recent block shows that this machine has a network.
         is_online = bool(answering) or self._blockless_seconds < BLOCK_SECONDS_MAX
         for assignment in self._assignments:
             assignment.watch(seconds, is_online=is_online)
-            if assignment.is_downloading and assignment.disk_problem:
-                self.warn_once(self._context.notices.machine, assignment.disk_problem)
+            if assignment.inbox.is_downloading and assignment.inbox.disk_problem:
+                self.warn_once(self._context.notices.machine, assignment.inbox.disk_problem)
             is_absent = assignment not in answering and assignment.blocked_seconds > WARN_SECONDS
             if assignment.attempts and is_absent:
                 self.warn_once(self._context.notices.miners, self._absence(assignment))
@@ -74,7 +78,7 @@ class DetachedWatchdog:
     @property
     def is_stalled(self) -> bool:
         """Whether the job has waited long enough for its miners, or for the network."""
-        is_answered = any(each.is_answering for each in self._assignments)
+        is_answered = any(each.inbox.is_answering for each in self._assignments)
         # Only after this time without a block does the job know that its own machine is offline.
         patience = max(self._lifecycle.config.patience, 0 if is_answered else 2 * BLOCK_SECONDS_MAX)
         patience += self._context.chain.confirmation_wait_seconds

@@ -19,8 +19,8 @@ from noria.bindings.market.calls import ASSIGNMENTS_MAX
 from noria.market.messages import NativeOffer
 from noria.market.requester.errors import JobError
 from noria.market.requester.lifecycle.job import JobLifecycle
-from noria.native.client.assignment import NativeAssignment
-from noria.native.client.attempts import NativeUnit
+from noria.native.client.assignment.attempts import NativeUnit
+from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.search import lacks
 from noria.primitives.types import Address
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 from dataclasses import dataclass, field
+from enum import IntEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +17,7 @@ from noria.primitives.types import Address
 from noria.work.units.ids import BlobId
 
 if TYPE_CHECKING:
-    from noria.native.client.assignment import NativeAssignment
+    from noria.native.client.assignment.state import NativeAssignment
 
 MOVE_SECONDS: Final = 2.0
 """How long a call waits at a busy miner before it tries another."""
@@ -68,6 +69,28 @@ class NativeUnit:
         return self.expected_seconds < math.inf
 
 
+class OrderStage(IntEnum):
+    """How far an order has come. Only `Attempt.reach` and `Attempt.take_back` change it."""
+
+    UNSENT = 0
+    FAILED = 1
+    """The miner took the call, and ended it without a result. It may have run."""
+    SENT = 2
+    ACCEPTED = 3
+    RELEASED = 4
+    """The miner has shown a result, so the call is paid."""
+
+
+class Withdrawal(IntEnum):
+    """How far the job has given an order up."""
+
+    NONE = 0
+    RECALLED = 1
+    """The miner is asked to give the call back, unless it has begun."""
+    CANCELLED = 2
+    """The miner is asked to end the call in any case. It no longer counts as a replica."""
+
+
 @dataclass(slots=True, eq=False)
 class Attempt:
     """The order of a unit at one miner.
@@ -78,13 +101,8 @@ class Attempt:
         Whether the miner runs or has run the unit for an earlier job, so that it needs no room.
     is_presumed_paid
         Whether it reserves no money, because an earlier job has probably paid for it.
-    is_sent, is_accepted, is_cancelled, is_released
-        Whether the order has left, the miner has confirmed it, the job has withdrawn it, and the miner has
-        shown a result.
     is_ahead, ahead_seconds
         Whether it waits for this job's other calls at the miner, and for how long it has done so.
-    is_recalled
-        Whether the miner is asked to give it back, unless it has begun.
     inline_files
         Its folder, if that travels in its order.
     repeats
@@ -104,12 +122,9 @@ class Attempt:
     number: int
     is_kept: bool
     is_presumed_paid: bool = False
-    is_sent: bool = False
-    is_accepted: bool = False
-    is_cancelled: bool = False
-    is_released: bool = False
+    stage: OrderStage = OrderStage.UNSENT
+    withdrawal: Withdrawal = Withdrawal.NONE
     is_ahead: bool = False
-    is_recalled: bool = False
     inline_files: InlineFolder | None = None
     repeats: int = 0
     ahead_seconds: float = 0.0
@@ -120,6 +135,45 @@ class Attempt:
     spool: Path | None = None
     missing: dict[BlobId, int] = field(default_factory=dict)
     is_fetching: bool = False
+
+    def reach(self, stage: OrderStage) -> None:
+        """Record progress. Answers overtake each other, so an earlier stage changes nothing."""
+        self.stage = max(self.stage, stage)
+
+    def take_back(self, *, may_have_run: bool = False) -> None:
+        """Record that the miner does not have the call, which also ends a recall."""
+        self.stage = OrderStage.FAILED if may_have_run else OrderStage.UNSENT
+        if self.is_recalled:
+            self.withdrawal = Withdrawal.NONE
+
+    def withdraw(self, withdrawal: Withdrawal) -> None:
+        """Record that the job wants the call back. A recall does not undo a cancellation."""
+        self.withdrawal = max(self.withdrawal, withdrawal)
+
+    @property
+    def is_sent(self) -> bool:
+        """Whether the miner has the order, or may have."""
+        return self.stage >= OrderStage.SENT
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the miner has confirmed the order."""
+        return self.stage >= OrderStage.ACCEPTED
+
+    @property
+    def is_released(self) -> bool:
+        """Whether the miner has shown a result."""
+        return self.stage is OrderStage.RELEASED
+
+    @property
+    def is_recalled(self) -> bool:
+        """Whether the job has recalled it, and not cancelled it since."""
+        return self.withdrawal is Withdrawal.RECALLED
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the job has cancelled it."""
+        return self.withdrawal is Withdrawal.CANCELLED
 
     @property
     def twins(self) -> list[Attempt]:
@@ -142,7 +196,7 @@ class Attempt:
     @property
     def may_have_begun(self) -> bool:
         """Whether the miner has got the order, or may have, and has not refused it."""
-        return self.is_sent or self.is_accepted
+        return self.stage is not OrderStage.UNSENT
 
     @property
     def has_run_long(self) -> bool:
@@ -152,7 +206,7 @@ class Attempt:
     @property
     def may_return(self) -> bool:
         """Whether the job waits for the miner to give it back."""
-        return self.is_recalled and not (self.is_cancelled or self.is_released)
+        return self.is_recalled and not self.is_released
 
     @property
     def inline_bytes(self) -> int:
@@ -186,9 +240,9 @@ class Attempt:
         if self.is_cancelled:
             return False
         if self.assignment.channel.is_ready:
-            if self.is_sent and self.unit.call.connect and self.assignment.queue is None:
+            if self.is_sent and self.unit.call.connect and self.assignment.report.queue is None:
                 return False  # The miner does not say which calls wait, so this one may be running.
-            if self.is_accepted and not self.assignment.reports_waiting(self):
+            if self.is_accepted and not self.assignment.report.may_wait(self):
                 return False
             doublings = min(self.unit.moves, DOUBLINGS_MAX) if self.assignment.is_open else 0
             is_due = self.queued_seconds > MOVE_SECONDS * (1 << doublings)

@@ -15,8 +15,8 @@ from noria.market.requester.transfer.handover import missing_bytes
 from noria.native.calls import FUEL_PER_CORE_SECOND, Call
 
 if TYPE_CHECKING:
-    from noria.native.client.assignment import NativeAssignment
-    from noria.native.client.attempts import Attempt, NativeUnit
+    from noria.native.client.assignment.attempts import Attempt, NativeUnit
+    from noria.native.client.assignment.state import NativeAssignment
 
 SHORT_SECONDS: Final = 1.0
 """A longer call gains little from a saved round trip. The chunks of maps are shorter."""
@@ -65,18 +65,21 @@ def may_go_ahead(call: Call) -> bool:
 def takes_ahead(miner: NativeAssignment, unit: NativeUnit, *, may_upload: bool) -> bool:
     """Return whether a unit should wait at a miner without room. A heavy one needs `may_upload`."""
     # A large miner gets more calls than it has cores anyway.
-    if not miner.takes_recalls or miner.channel.large_workers or not miner.takes_orders or miner.lacks_room:
+    if not miner.takes_recalls or miner.channel.large_workers:
+        return False
+    if not miner.room.takes_orders or miner.outbox.lacks_room:
         return False
     # Money in a cap cannot move, so no cap rises for a call that another miner may run in the end.
-    if miner.slack < unit.work.fuel_limit * miner.budget.price or miner.is_busy or miner.has_presumed:
+    payment = miner.payment
+    if payment.slack < unit.work.fuel_limit * miner.budget.price or miner.is_busy or payment.has_presumed:
         return False
     pending = miner.pending
     waiting = [each.unit for each in pending if each.is_ahead]
-    if missing_bytes(unit.work, miner) > HEAVY_BYTES:
+    if missing_bytes(unit.work, miner.outbox) > HEAVY_BYTES:
         return may_upload and not waiting
     cores = miner.machine.cores
     return (
-        miner.is_brisk
+        miner.inbox.is_brisk
         and unit.is_short
         and all(each.unit.is_short for each in pending)
         and len(waiting) < AHEAD_CALLS * cores

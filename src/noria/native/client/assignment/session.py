@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from noria.market.messages import FOLDER_REFUSED, NO_ROOM, Allow, Order, Unit
-from noria.market.requester.assignment.connection import KEEPS_INPUTS, Connection, MinerRefused
+from noria.market.requester.assignment.connection import Connection, MinerRefused
 from noria.market.requester.assignment.log_poller import LogPoller
 from noria.market.requester.assignment.result_poller import ResultPoller
 from noria.market.requester.errors import plain_text
@@ -18,9 +18,9 @@ from noria.market.requester.transfer.downloads import Downloader
 from noria.market.requester.transfer.mover import SILENCE_SECONDS, Mover
 from noria.market.requester.transfer.uploads import Uploader
 from noria.market.requester.units import WorkUnit
-from noria.native.client.ahead import HEAVY_BYTES
-from noria.native.client.assignment import NativeAssignment
-from noria.native.client.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.ahead import HEAVY_BYTES
+from noria.native.client.assignment.attempts import Attempt, NativeUnit
+from noria.native.client.assignment.state import NativeAssignment
 from noria.primitives.concurrency.background import race, stop_tasks
 from noria.work.files.source import ChunkUnavailable, FolderSource
 from noria.work.units.ids import BlobId
@@ -45,6 +45,8 @@ class NativeSession:
         fail: Callable[[NativeUnit, Exception], None],
     ) -> None:
         self._assignment = assignment
+        self._outbox = assignment.outbox
+        self._inbox = assignment.inbox
         self._connection = connection
         self._fail = fail
         self._claimant = assignment.claimant
@@ -55,15 +57,14 @@ class NativeSession:
 
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
-        assignment = self._assignment
-        poller = ResultPoller(assignment, self._connection, self._logs, assignment.on_output_lost)
+        poller = ResultPoller(self._inbox, self._connection, self._logs, self._inbox.on_output_lost)
         try:
             await race(
                 poller.run(),
                 self._logs.run(),
                 self._order_all(),
                 self._download_all(),
-                assignment.channel.ended.wait(),
+                self._assignment.channel.ended.wait(),
             )
         finally:
             await poller.stop()
@@ -81,7 +82,7 @@ class NativeSession:
                 for answered in [each for each in orders if each.done()]:
                     orders.remove(answered)
                     answered.result()
-                attempt = assignment.next_order()
+                attempt = self._outbox.next_order()
                 if attempt is None or len(orders) >= self._orders_max(attempt):
                     await has_orders.wait()
                 elif await self._prepare(attempt):
@@ -94,12 +95,11 @@ class NativeSession:
     def _orders_max(self, attempt: Attempt) -> int:
         # An upload could displace the inputs of an unanswered order. Orders may also overtake each other,
         # which matters little only for short calls.
-        is_light = attempt.inline_bytes <= HEAVY_BYTES and not self._assignment.needs_upload(attempt)
-        return ORDERS_MAX if is_light and attempt.unit.is_short and self._assignment.is_brisk else 1
+        is_light = attempt.inline_bytes <= HEAVY_BYTES and not self._outbox.needs_upload(attempt)
+        return ORDERS_MAX if is_light and attempt.unit.is_short and self._inbox.is_brisk else 1
 
     async def _prepare(self, attempt: Attempt) -> bool:
         """Upload an attempt's inputs, and return whether its order may leave."""
-        assignment = self._assignment
         try:
             await self._upload(attempt)
         except ChunkUnavailable as error:
@@ -108,20 +108,17 @@ class NativeSession:
         except MinerRefused as refusal:
             if refusal.name not in (NO_ROOM, FOLDER_REFUSED, "busy", "malformed"):
                 raise
-            if refusal.is_old_quota:
-                assignment.on_not_taken(attempt, "machine", f"the miner {KEEPS_INPUTS} ({refusal})")
-            else:
-                assignment.on_not_taken(attempt, refusal.name, str(refusal))
+            self._assignment.on_not_taken(attempt, refusal.name, str(refusal))
             return False
         # The call may have been cancelled or moved during the upload.
-        return attempt is assignment.next_order()
+        return attempt is self._outbox.next_order()
 
     async def _order(self, attempts: list[Attempt], voucher: Allow | None) -> None:
         assignment = self._assignment
         units = [_message_of(each) for each in attempts]
         order = Order(self._claimant.job, self._claimant.index, units, voucher)
         answer = await self._uploader.send_order(order, SILENCE_SECONDS)
-        assignment.latency_seconds = self._connection.latency_seconds
+        self._inbox.latency_seconds = self._connection.latency_seconds
         refusals = {each.number: each for each in answer.refused}
         for attempt, unit in zip(attempts, units, strict=True):
             if attempt.number != unit.number or attempt.is_released or not attempt.is_sent:
@@ -132,39 +129,39 @@ class NativeSession:
                 assignment.on_not_taken(attempt, refusal.reason, refusal.message)
 
     async def _upload(self, attempt: Attempt) -> None:
-        assignment = self._assignment
+        outbox = self._outbox
         work = attempt.unit.work
 
         def is_needed() -> bool:
             return not attempt.is_cancelled
 
         def on_chunk() -> None:
-            assignment.lacks_room = False
+            outbox.lacks_room = False
 
         for part in work.parts:
-            if part.blob is not None and part.blob not in assignment.uploaded:
+            if part.blob is not None and part.blob not in outbox.uploaded:
                 if not await self._uploader.send_blob(part.blob, part.data, is_needed=is_needed):
                     return
-                assignment.uploaded.add(part.blob)
-        if (source := work.folder) is None or attempt.inline_files or source.folder.id == assignment.folder:
+                outbox.uploaded.add(part.blob)
+        if (source := work.folder) is None or attempt.inline_files or source.folder.id == outbox.folder:
             return
-        assignment.folder = None
-        missing = await self._uploader.open_folder(source.folder, asks_first=assignment.lacks_room)
+        outbox.folder = None
+        missing = await self._uploader.open_folder(source.folder, asks_first=outbox.lacks_room)
         if await self._uploader.send_chunks(source, missing, on_chunk, is_needed):
-            assignment.folder = source.folder.id
+            outbox.folder = source.folder.id
 
     async def _download_all(self) -> None:
         assignment = self._assignment
         while True:
-            assignment.has_files.clear()
+            self._inbox.has_files.clear()
             if (attempt := next(filter(_may_fetch, assignment.attempts.values()), None)) is None:
-                await assignment.has_files.wait()
+                await self._inbox.has_files.wait()
                 continue
             attempt.is_fetching = True
             try:
                 await self._download(attempt)
             except OSError as error:
-                assignment.disk_problem = (
+                self._inbox.disk_problem = (
                     f"a result cannot be stored in {attempt.spool} ({error}): make room on that disk"
                 )
                 await asyncio.sleep(DISK_RETRY_SECONDS)
@@ -175,7 +172,7 @@ class NativeSession:
             finally:
                 attempt.is_fetching = False
                 for twin in attempt.twins:
-                    twin.assignment.has_files.set()
+                    twin.assignment.inbox.has_files.set()
                 if attempt.is_cancelled:
                     attempt.delete_spool()
 
@@ -185,11 +182,11 @@ class NativeSession:
         files = attempt.result.files
 
         def on_stored(chunks: Iterable[BlobId]) -> None:
-            self._assignment.disk_problem = ""
+            self._inbox.disk_problem = ""
             for chunk in chunks:
                 del attempt.missing[chunk]
             if not attempt.missing and not attempt.is_cancelled:
-                self._assignment.on_progress(attempt)
+                self._inbox.on_progress(attempt)
 
         async def store(chunks: dict[BlobId, bytes]) -> None:
             await asyncio.to_thread(_write, files, chunks)

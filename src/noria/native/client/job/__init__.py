@@ -1,0 +1,19 @@
+"""A job whose calls run in its miners' jails: which miner gets which call, and the money for it.
+
+`runner.NativeJob` joins the job's life cycle on the chain to these parts:
+
+- `units` holds the calls that have not ended, and delivers their results and errors.
+- `placement` gives the waiting calls to miners, from those that `candidates` finds. It runs one *pass* after
+  each change, and `moves` takes the calls that would be better off elsewhere.
+- `funding` says which miners can be paid, raises their caps, and asks for top-ups.
+- `watchdog` lets time pass, and ends a job that makes no progress.
+- `recruiting` hires the machines that come later.
+
+Invariants:
+
+- The oldest waiting call is *promised* the miners with most room, so that younger ones cannot starve it.
+- A call goes to a miner only if the cap covers its whole time limit, or can be raised to do so.
+- A call whose result a miner has kept goes to no other, which would charge for it again.
+
+Everything runs on the job's event loop.
+"""
