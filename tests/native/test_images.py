@@ -8,8 +8,8 @@ import pytest
 
 from noria import CannotTravel, NativeExecutor
 from noria.native.bootstrap.misses import MISSED
-from noria.native.client import reports
 from noria.native.client.image.reducers import cache_entries
+from noria.native.client.reports import CallReport
 from noria.primitives.errors import InvalidOption
 from tests.native.image_fixtures import script as script
 
@@ -457,11 +457,11 @@ def test_a_miners_list_of_misses_is_bounded_and_printable(seed):
     ]
     for _ in range(500):
         line = "[" + "".join(draw.choices(words, k=draw.randrange(9))) + "]"
-        for miss in reports.misses(f"\n{MISSED}{line}\n".encode()):
+        for miss in CallReport.parse(f"\n{MISSED}{line}\n".encode()).misses:
             assert all(text.isprintable() and len(text) <= 200 for text in miss)
-    escaped = reports.misses(f'\n{MISSED}[["hole", "\\u001b[2J", ""]]\n'.encode())
-    assert escaped == [("hole", "\\x1b[2J", "")]
-    assert reports.misses(f"\n{MISSED}{'[' * 5000}]\n".encode() + pickle.dumps(1)) == []
+    escaped = CallReport.parse(f'\n{MISSED}[["hole", "\\u001b[2J", ""]]\n'.encode())
+    assert escaped.misses == (("hole", "\\x1b[2J", ""),)
+    assert CallReport.parse(f"\n{MISSED}{'[' * 5000}]\n".encode() + pickle.dumps(1)).misses == ()
 
 
 @pytest.mark.parametrize("fresh", [["no_such_module"], ["__main__"], [1], ["a b"], ["json.absent"]])

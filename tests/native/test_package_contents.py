@@ -25,6 +25,7 @@ from noria.native.bootstrap.builds import (
 )
 from noria.native.calls import Call
 from noria.native.client.functions import NativeFunction
+from noria.native.client.reports import CallReport
 from noria.native.client.requirements import PackageResolver
 from noria.native.hints import JailHints, hints_in
 from noria.native.machine import Machine
@@ -77,7 +78,7 @@ def on_miner(tmp_path, publish):
         call = sent.requirements.put_into(Call(1, 1 << 30, 120, b"", python=sent.python))
         payload = b"".join(sent.pieces) + pack_builds(sent.requirements.builds.values())
         ended = machine.start(0, call, memoryview(payload), None, bench.spool).result(200)
-        return sent.decode(split_output(ended.output)[0], ended.log)
+        return sent.decode(split_output(ended.output)[0], CallReport.parse(ended.log))
 
     warnings.simplefilter("error", SandboxWarning)
     bench = Bench(tmp_path / "machine", installer=installer.Packages(tmp_path / "packages", 1 << 30))

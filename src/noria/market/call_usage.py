@@ -12,7 +12,7 @@ from typing import Final
 from noria.work.units.ids import ProgramId
 
 MARK: Final = "noria: looked for usage "
-"""Clients of all releases hide a line that begins with the first three words."""
+"""Clients of 0.7.0 hide a line that begins with the first three words."""
 _LINE: Final = re.compile(rf"\n{MARK}([0-9]{{1,15}}) ([0-9]{{1,15}})\n".encode())
 
 

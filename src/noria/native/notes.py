@@ -11,10 +11,8 @@ from noria.native.bootstrap.misses import MISSED, TEXT_MAX
 DROPPED: Final = "dropped"
 """A kind of miss: a failed attempt wrote this file outside its checkpoint.
 
-Each failed attempt with a checkpoint also has such a row without a name, except on miners of 0.4.0.
+Each failed attempt with a checkpoint also has such a row without a name, which clients of 0.7.0 expect.
 """
-UNLISTED: Final = "unlisted"
-"""The kind of miss that the client records in place of the rows that a miner of 0.4.0 does not send."""
 REFUSED: Final = "refused"
 """A kind of miss: the relay refused this name. The row's reason is a sentence with the remedy."""
 UNDELIVERED: Final = "undelivered"
@@ -27,7 +25,7 @@ SIGNALLED: Final = "noria: the call got its signal before the time limit"
 
 
 def miss_line(kind: str, names: Sequence[str]) -> bytes:
-    """Return a line of misses. Clients of 0.4.0 hide such lines too, and skip the kinds that they lack."""
+    """Return a line of misses. A client skips the kinds that it does not know."""
     return f"\n{MISSED}{json.dumps([[kind, name[:TEXT_MAX], ''] for name in names])}\n".encode()
 
 
@@ -35,8 +33,3 @@ def connection_lines(kind: str, rows: Iterable[tuple[str, str]]) -> bytes:
     """Return the misses for pairs of a name and a reason. Each has its own line, which is never too long."""
     lines = (json.dumps([[kind, name[:TEXT_MAX], reason[:TEXT_MAX]]]) for name, reason in rows)
     return "".join(f"\n{MISSED}{line}\n" for line in lines).encode()
-
-
-def refusal_start(checkpoint: str) -> str:
-    """Return the start of the line that says why an attempt's last checkpoint does not count."""
-    return f"\nnoria: the last {checkpoint!r} is dropped, because "

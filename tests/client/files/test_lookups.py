@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from noria import FileNotSent, FileNotWritten, LocalExecutor, NativeExecutor
 from noria.client.files.missing import MissingFileSearch
 from noria.client.files.report import FileReport
-from noria.native.client import reports
+from noria.native.client.reports import CallReport
 from tests.client.runtime import python_runtime
 from tests.native.jails import require_jail
 
@@ -274,7 +274,7 @@ def test_a_result_in_the_sandboxs_scratch_space_warns(define, sandbox):
     ],
 )
 def test_the_text_of_a_shell_names_what_it_looks_for(text, patterns):
-    assert reports.file_report(b"", ["sh", "-c", text]).sought == patterns
+    assert CallReport().files(["sh", "-c", text]).sought == patterns
 
 
 @pytest.mark.long
@@ -282,15 +282,15 @@ def test_a_miners_report_is_bounded():
     @given(st.lists(st.text('*/.[]!a~\\"\0\udc80', max_size=40), max_size=4), st.binary(max_size=20))
     def check(patterns, junk):
         log = b"\nnoria: looked for %s\n" % repr(patterns).replace("'", '"').encode(errors="replace") + junk
-        assert len(reports.file_report(log * 100).sought) <= 128
-        assert reports.file_report(b"\nnoria: looked for %s\n" % base64.b64encode(junk)).is_cut
+        assert len(CallReport.parse(log * 100).files().sought) <= 128
+        assert CallReport.parse(b"\nnoria: looked for eJ%s\n" % base64.b64encode(junk)).files().is_cut
         search = MissingFileSearch(None, may_list=False)
         assert search.among(patterns, {"a/a": None}, ()) in ("", "a/a")
         assert isinstance(search.here(patterns), str)
 
     check()
     bomb = base64.b64encode(zlib.compress(b"fa\0" * 10_000_000))
-    assert reports.file_report(b"\nnoria: looked for %s\n" % bomb) == FileReport(
+    assert CallReport.parse(b"\nnoria: looked for %s\n" % bomb).files() == FileReport(
         sought=[], removed=[], is_observed=True, is_cut=True
     )
     for note in "s{}" + "*[a-b]" * 100, "m{}" + "/a" * 100, "w{}":

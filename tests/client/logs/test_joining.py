@@ -18,7 +18,7 @@ from noria.client.logs.publisher import LogPublisher
 from noria.market.messages import LogPiece, MalformedWorkMessage, Tailed
 from noria.market.requester.assignment import log_poller
 from noria.market.requester.assignment.connection import MinerRefused, NotReachable
-from noria.native.client.reports import without_reports
+from noria.native.client.reports import shown_lines
 from noria.work.units.logs import LogBuffer
 
 UNIT = b"unit"
@@ -26,7 +26,7 @@ LONG = b"".join(b"line %d\n" % number for number in range(20_000))
 
 
 def new_log():
-    return LogPublisher(False, clean=without_reports).open("f()")
+    return LogPublisher(False, clean=shown_lines).open("f()")
 
 
 def all_lines(log):

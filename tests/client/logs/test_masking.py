@@ -9,7 +9,7 @@ import pytest
 from noria import NativeExecutor
 from noria.client.logs.masking import masked, masking
 from noria.native.client.logs import native_publisher
-from noria.native.client.reports import misses
+from noria.native.client.reports import CallReport
 from noria.native.client.result import masked_log
 from noria.native.notes import connection_lines
 from tests.native.jails import require_jail
@@ -54,7 +54,7 @@ def test_a_secret_that_is_spelled_like_a_module_hides_no_miss():
     log = b"survey" + connection_lines("attribute", [("survey.LIMIT", "no survey")])
     stored = masked_log(log, ("survey", "attribute", "missed"))
     assert stored.startswith(b"******")
-    assert misses(stored) == [("attribute", "survey.LIMIT", "no ******")]
+    assert CallReport.parse(stored).misses == (("attribute", "survey.LIMIT", "no ******"),)
 
 
 def leak(fails):

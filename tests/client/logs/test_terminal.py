@@ -55,9 +55,8 @@ def test_forged_warnings_take_bounded_memory_and_time(form):
     assert shown.without_repeats(forged[0] + forged[-1]) == forged[-1]
 
 
-@pytest.mark.parametrize("make", [LogPublisher, native_publisher])
-def test_a_quiet_call_shows_neither_reports_nor_notes(make, capsys):
-    publisher = make(None)
+def test_a_quiet_call_shows_neither_reports_nor_notes(capsys):
+    publisher = native_publisher(None)
     publisher.open("item 1").explain_delay("the miner is a stranger")
     run(publisher, *(f'\n{SOUGHT}["{name}"]\n'.encode() for name in "ab"))
     publisher.flush()

@@ -19,7 +19,7 @@ from noria.cluster.native.offers import need_of, place_of, with_native
 from noria.cluster.native.roster import MachineRoster
 from noria.cluster.tickets import write_ticket
 from noria.native import machine as jails
-from noria.native.client.reports import misses, without_reports
+from noria.native.client.reports import CallReport, without_reports
 from noria.native.connections.destinations import ENTRIES_MAX, AllowList
 from noria.native.connections.policy import ConnectionPolicy
 from noria.native.connections.repeats import REPEATED, with_repeat
@@ -67,7 +67,7 @@ def answering(text):
 
 
 def is_repeated(log):
-    return any(miss.kind == REPEATED for miss in misses(log))
+    return bool(CallReport.parse(log).missed(REPEATED))
 
 
 @pytest.fixture

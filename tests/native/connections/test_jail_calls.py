@@ -16,10 +16,10 @@ from textwrap import dedent
 import pytest
 from structlog.testing import capture_logs
 
-from noria.native.client import reports
+from noria.native.client.reports import CallReport, without_reports
 from noria.native.connections import call_relay
 from noria.native.connections.policy import ConnectionPolicy
-from noria.native.notes import REFUSED, connection_lines
+from noria.native.notes import REFUSED, UNDELIVERED, connection_lines
 from noria.native.outputs import split_output
 from noria.work.units.receipts import Status
 from tests.native.connections.servers import PATIENCE, LoopbackServer, certify, echo, page, read_all, reset
@@ -113,12 +113,17 @@ def test_only_the_calls_own_names_and_ports_reach_a_server(new_site):
         assert said(ended) == repr(places | {"addresses of a malformed name": 0})
         assert (private.visits, site.server.visits) == (0, 1)
     assert [name.removesuffix(".") for name in site.lookups] == ["rebound.noria.test"]
-    reasons = {miss.name.partition(":")[0]: miss.reason for miss in reports.refusals(ended.log)}
+    reasons = {
+        miss.name.partition(":")[0]: miss.reason for miss in CallReport.parse(ended.log).missed(REFUSED)
+    }
     assert "add it to connect=" in reasons["unlisted.noria.test"]
     assert "add it to connect=" in reasons["owners.noria.test"]
     assert "pin" in reasons["rebound.noria.test"]
-    assert reports.without_reports(ended.log).strip() == b""
-    assert reports.refusals(site.run("", connect=("*.files.noria.test:443", DB, rebound)).log) == []
+    assert without_reports(ended.log).strip() == b""
+    assert (
+        CallReport.parse(site.run("", connect=("*.files.noria.test:443", DB, rebound)).log).missed(REFUSED)
+        == []
+    )
 
 
 def test_a_half_closed_connection_gets_its_answer(new_site):
@@ -139,7 +144,7 @@ def test_the_last_writes_of_a_command_arrive_whole(new_site, monkeypatch, size):
     script = f"head -c {size} /dev/zero > /dev/tcp/db.noria.test/5432; exit 1"
     # After this failure the jail ends at once, so nothing can leave later.
     ended = site.bench.run("", command=("bash", "-c", script), connect=(DB,), checkpoint="state")
-    assert (ended.status, reports.undelivered(ended.log)) == (Status.FAILED, [])
+    assert (ended.status, CallReport.parse(ended.log).missed(UNDELIVERED)) == (Status.FAILED, [])
     assert site.server.outcome() == hashlib.sha256(bytes(size)).digest()
 
 
@@ -189,7 +194,7 @@ def test_bytes_that_cannot_leave_in_time_are_reset_and_reported(new_site, monkey
     site = new_site(deaf_until(may_read))
     ended = site.run(FILL)
     may_read.set()
-    assert [miss.name for miss in reports.undelivered(ended.log)] == [DB]
+    assert [miss.name for miss in CallReport.parse(ended.log).missed(UNDELIVERED)] == [DB]
     assert isinstance(site.server.outcome(), ConnectionResetError)
 
 
@@ -241,7 +246,7 @@ def test_a_call_that_reaches_a_limit_is_reset_and_still_learns_of_refusals(new_s
     """
     ended = site.start(source, memory_bytes=64 << 20).result(PATIENCE)
     assert ended.status == Status.MEMORY_LIMIT
-    assert [miss.name for miss in reports.refusals(ended.log)] == ["unlisted.noria.test"]
+    assert [miss.name for miss in CallReport.parse(ended.log).missed(REFUSED)] == ["unlisted.noria.test"]
     assert isinstance(site.server.outcome(), ConnectionResetError)
 
 
@@ -344,7 +349,7 @@ def test_the_owners_log_names_the_requester_and_bounds_what_a_call_can_put_there
     (line,) = lines
     assert (line["requester"], line["sent_bytes"], line["received_bytes"]) == ("0xabc", 4, 4)
     assert (line["destinations"], len(line["refused"].split(","))) == (DB, 16)
-    assert len(reports.refusals(ended.log)) == 16
+    assert len(CallReport.parse(ended.log).missed(REFUSED)) == 16
 
 
 def test_an_owners_own_calls_need_no_list_but_use_its_pins(new_site):
@@ -356,5 +361,5 @@ def test_an_owners_own_calls_need_no_list_but_use_its_pins(new_site):
 
 def test_the_longest_refusal_can_be_read_and_is_hidden_from_the_printed_log():
     log = b"before" + connection_lines(REFUSED, [("\0" * 999, "\U0001f600" * 999), ("a.noria.test", "why")])
-    assert [len(miss.reason) for miss in reports.refusals(log)] == [200, 3]
-    assert reports.without_reports(log) == b"before"
+    assert [len(miss.reason) for miss in CallReport.parse(log).missed(REFUSED)] == [200, 3]
+    assert without_reports(log) == b"before"

@@ -2,14 +2,12 @@
 
 import gc
 import os
-import warnings
 from pathlib import Path
 
 import pytest
 
 from noria import FileNotWritten, NativeExecutor, OutOfFuel
 from noria.native import machine
-from noria.native.jail import checkpoints
 from tests.cli.command import noria
 from tests.native.jails import require_jail
 
@@ -145,23 +143,7 @@ def test_nothing_warns_if_the_next_attempt_starts_anew_or_misses_nothing():
 
 
 @pytest.mark.long
-def test_a_miner_that_lists_no_dropped_files_is_not_used_silently(monkeypatch):
-    def like_release_4(keeper, spool, *_, **__):
-        keeper._stop()
-        return keeper._salvage_file(spool, {}, "")
-
-    monkeypatch.setattr(checkpoints.CheckpointKeeper, "salvage", like_release_4)
-    with warnings.catch_warnings(record=True) as caught, local(retries=3, output="out") as executor:
-        warnings.simplefilter("always")
-        executor.options(checkpoint="epoch").submit(train, ".").result()
-        executor.options(checkpoint="run", retries=0).submit(train, "run").exception()
-    first, second = (str(each.message) for each in caught)
-    assert "release 0.4.0, which does not say whether it has dropped files" in first
-    assert 'If that is a folder, pass checkpoint="run/"' in second
-
-
-@pytest.mark.long
-def test_only_a_plain_file_name_keeps_the_header_that_older_miners_take(monkeypatch):
+def test_a_retry_declares_a_checkpoint_that_has_proved_to_be_a_folder(monkeypatch):
     def start(self, owner, call, *rest):
         names.append(call.checkpoint)
         return original(self, owner, call, *rest)

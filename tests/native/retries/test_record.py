@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from noria.native.client.reports import CallReport
 from noria.native.client.retries import record as records
 from noria.native.client.retries.record import STATE, AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
@@ -65,7 +66,7 @@ def test_attempts_without_progress_count_across_processes():
 
     def is_retried():
         series = AttemptSeries(None, AttemptRecord(PLACE, b"seed"), 20, call, (), None, None, "")
-        return series.note_failure(stalled)
+        return series.note_failure(stalled, CallReport())
 
     assert [is_retried() for _ in range(4)] == [True, False, True, False]
 

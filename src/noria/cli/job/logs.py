@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -43,12 +43,12 @@ def logs(
 
     if follow and _follow(number, _prefix(unit), as_json=json_output):
         return
-    found, is_confidential = _receipts(number, unit)
-    by_unit = unit_logs(found, without_reports)
+    found, values = _receipts(number, unit)
+    by_unit = unit_logs(found, without_reports if values["native"] else bytes)
     for unit_id, log in by_unit.items():
         text = "\n".join(f"{unit_id.hex()[:8]}  {line}" for line in printable(log).splitlines())
         CliOutput(text, {"unit": unit_id.hex(), "log": log}).print(as_json=json_output)
-    if is_confidential:
+    if values["confidential"]:
         note("the logs of a confidential job are not stored: see its results, or future.log")
     elif unit is None and _printing_units(number) - {receipt.unit for receipt in found}:
         note("units without a result have printed lines: add --follow to see them")
@@ -107,8 +107,8 @@ def _prefix(unit: str | None) -> str:
     return prefix
 
 
-def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], bool]:
-    """Return a job's receipts and whether it is confidential. Print a notice about its tier."""
+def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt], dict[str, Any]]:
+    """Return a job's receipts and its `job_values`. Print a notice about its tier."""
     prefix = _prefix(unit)
     with opened_journal() as journal:
         stored = find_job(journal, number)
@@ -123,10 +123,9 @@ def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt]
     if len(rows) > 1:
         note(f"{len(rows)} scripts have shared job {number}, and all are shown, the oldest first")
     values = job_values(stored)
-    protection = values["confidential"]
-    for line in filter(None, [*confidentiality(protection), values["native"]]):
+    for line in filter(None, [*confidentiality(values["confidential"]), values["native"]]):
         note(line)
     chosen = [receipt for receipt in found if receipt.unit.hex().startswith(prefix)]
     if unit is not None and not chosen:
         raise BadArgument(f"the job has no unit {unit}: list its units with `noria job receipts`")
-    return chosen, bool(protection)
+    return chosen, values

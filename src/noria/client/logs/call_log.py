@@ -7,7 +7,6 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.lines import MISSING, LineSplitter, after_gap, decode_start
-from noria.market.call_usage import without_usage
 from noria.work.results.decode import printable
 from noria.work.units.logs import GAP, LOG_BYTES_MAX, LogBuffer, marked
 
@@ -96,7 +95,7 @@ class CallLog:
         with self._publisher.lock:
             self._enter(unit)
             # Most short calls print nothing, and need not wake the publisher.
-            if without_usage(log) and not self._is_complete:
+            if self._publisher.clean(log) and not self._is_complete:
                 # A log of this length may have lost its middle. Beyond its head, its offsets then say nothing
                 # about what was shown already, so only the gap is marked.
                 if len(log) == LOG_BYTES_MAX and self._position > HEAD_BYTES:

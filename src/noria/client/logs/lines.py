@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import math
-import re
 import time
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -18,15 +17,9 @@ BAR_SECONDS: Final = 5.0
 MISSING: Final = b"[noria: lines are missing here]\n"
 CURSOR_UP: Final = "\x1b[A"
 """tqdm draws each state of an inner bar on a new line, and then goes back up."""
-_LOOKUPS: Final = re.compile(rb"(?:\A|\n)noria: looked for .*\n")
 
 Clean = Callable[[bytes], bytes]
 """Removes the lines that are not meant for the user."""
-
-
-def without_lookups(log: bytes) -> bytes:
-    """Return a log without the lines that tell the client which files a call has looked for."""
-    return _LOOKUPS.sub(b"", log) if b"noria: " in log else log
 
 
 def after_gap(data: bytes) -> bytes:

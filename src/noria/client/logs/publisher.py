@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from noria.client.logs.call_log import CallLog
-from noria.client.logs.lines import Clean, without_lookups
+from noria.client.logs.lines import Clean
 from noria.client.logs.masking import masking
 from noria.client.logs.repeats import SANDBOX_WARNING, ShownWarnings
 from noria.primitives.errors import InvalidOption
@@ -90,7 +90,7 @@ class LogPublisher:
         self,
         logs: bool | None,
         writer: LogWriter | None = None,
-        clean: Clean = without_lookups,
+        clean: Clean = bytes,
         *,
         attempts_repeat: bool = True,
         restore: Callable[[str], str] = str,

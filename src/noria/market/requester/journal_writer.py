@@ -142,7 +142,8 @@ class JournalWriter:
             return
         # A sealed log is of no use without the job's key, which is never stored. A label holds arguments.
         is_secret = self._config.custody is not None
-        log = b"" if is_secret else without_usage(result.log)[:LOG_BYTES_MAX]
+        log = without_usage(result.log) if result.program == NATIVE_PROGRAM else result.log
+        log = b"" if is_secret else log[:LOG_BYTES_MAX]
         label = "" if is_secret else _shortened(result.label)
         if label != result.label:
             result = replace(result, label=label)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from noria.native.bootstrap.misses import REPORTS
+
 LAST: Final = "noria: last call of the unit: "
 """Begins a line of the log with the position of a long call, and the milliseconds before its start."""
 LONG_NS: Final = 200_000_000
@@ -17,6 +19,7 @@ def call_some(
     nanoseconds: int,
     mark: str = LAST,
     long_ns: int = LONG_NS,
+    reports: str = REPORTS,
 ) -> tuple[list[Any], bool]:
     """Act like `CALL_SOME`, but fail with a long call, and name its position.
 
@@ -24,7 +27,7 @@ def call_some(
     globals, because joblib's batches send a copy of it under the name of their task.
     """
     import contextlib
-    import os
+    import posix
     import threading
     import time
 
@@ -32,8 +35,10 @@ def call_some(
     start = began = time.monotonic_ns()
 
     def name_last() -> None:
-        with contextlib.suppress(OSError):
-            os.write(2, f"\n{mark}{len(results)} {(began - start) // 10**6}\n".encode())
+        with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+            pipe = posix.open(reports, posix.O_WRONLY) if posix.access(reports, posix.F_OK) else posix.dup(2)
+            stack.callback(posix.close, pipe)
+            posix.write(pipe, f"\n{mark}{len(results)} {(began - start) // 10**6}\n".encode())
 
     # No call begins after that time, and the jail may end the last one without warning.
     timer = threading.Timer(1.05 * nanoseconds / 1e9, name_last)

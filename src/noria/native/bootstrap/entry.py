@@ -6,7 +6,10 @@ import importlib
 import subprocess
 import sys
 from functools import cache
-from typing import Any
+from typing import Any, Final
+
+REPORTS_APART: Final = True
+"""Tells the jail's worker that this bootstrap writes its reports to their own pipe, and prints none."""
 
 
 def main(rest: bytes) -> tuple[bytes, bool]:

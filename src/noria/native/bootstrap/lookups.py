@@ -10,7 +10,6 @@ import glob
 import json
 import os
 import re
-import sys
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -18,6 +17,7 @@ from functools import cache, partial
 from itertools import chain
 from typing import Final
 
+from noria.native.bootstrap.misses import write_report
 from noria.native.bootstrap.references import (
     MODEL_LINK,
     MODEL_LINKS_VARIABLE,
@@ -53,7 +53,7 @@ def reported() -> Iterator[None]:
             notes[len(notes) // 2 :] = [lookup_guest.CUT.encode()]
         with suppress(OSError):
             if notes or os.listdir(FILES) or os.listdir(WORK):
-                _write(line.decode())
+                write_report(SOUGHT + line.decode())
 
 
 @cache
@@ -142,10 +142,4 @@ def _write_early(runner: int, written: list[str], pattern: str) -> None:
     # A forked process never reaches the end of the call, and an attempt may not.
     if (CHECKPOINT or os.getpid() != runner) and len(written) < PATTERNS_MAX:
         written.append(pattern)
-        _write(json.dumps([pattern]))
-
-
-def _write(report: str) -> None:
-    with suppress(Exception):
-        sys.stderr.flush()
-    os.write(2, f"\n{SOUGHT}{report}\n".encode())
+        write_report(SOUGHT + json.dumps([pattern]))

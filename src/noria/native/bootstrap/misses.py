@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import posix
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -64,6 +65,8 @@ KINDS: Final = (
 )
 """The gravest come first."""
 
+REPORTS: Final = "/noria/reports"
+"""The jail's pipe for the lines that only the client reads."""
 MISSED: Final = "noria: missed "
 """Begins a line of the log with a JSON list, whose rows are a kind, a name and a reason."""
 REPORT_BYTES_MAX: Final = 8 << 10
@@ -148,9 +151,18 @@ def _report(missed: set[tuple[str, str, str]]) -> None:
     rows = sorted(missed, key=lambda row: (KINDS.index(row[0]), row))
     while len(line := json.dumps(rows)) > REPORT_BYTES_MAX:
         del rows[len(rows) * 3 // 4 :]
+    write_report(MISSED + line)
+
+
+def write_report(line: str) -> None:
+    """Add a line for the client to the call's log. A miner of release 0.7.0 has no pipe for that."""
     with suppress(Exception):
         sys.stderr.flush()
-    os.write(2, f"\n{MISSED}{line}\n".encode())
+    pipe = posix.open(REPORTS, os.O_WRONLY) if lookup_guest._exists(REPORTS) else os.dup(2)
+    try:
+        os.write(pipe, f"\n{line}\n".encode())
+    finally:
+        os.close(pipe)
 
 
 def is_users(frame: FrameType | None) -> bool:

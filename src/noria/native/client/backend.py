@@ -393,12 +393,12 @@ class NativeBackend:
         record = resumed.attempts if resumed else record or AttemptRecord(seed=nonce)
         call = self._model_variables.added_to(self._header(record, command=command), files.models)
         zone = self._zone_of(call)
-        # Replicas must agree, even if one of their miners overlooks hints.
+        # Replicas must agree, although their machines may know a zone differently.
         hinted = zone if self.native.options.replicas in (None, 1) else ()
         hints = JailHints(self._link(call, files, map(os.fsencode, command)), *hinted).packed()
         parts = (Part(hints, None),) if hints else ()
         output = self.native.files.output
-        future = NativeFuture(command[0], lambda stdout, _log, **_: bytes(stdout), call, files, output)
+        future = NativeFuture(command[0], lambda stdout, _report, **_: bytes(stdout), call, files, output)
         future.resumed = resumed
         future.expects_zone = bool(zone)
         return self._queue(future, record, call, parts, files, command[0], label or " ".join(command)[:200])

@@ -31,7 +31,6 @@ from noria.native.bootstrap.references import (
     VALUE_BYTES_MAX,
     Facts,
 )
-from noria.native.client import reports
 from noria.native.client.bootstrap import packed_bootstrap
 from noria.native.client.image.build import ImageBuilder, ModuleImage
 from noria.native.client.image.misses import check_lookups, check_misses
@@ -43,6 +42,7 @@ from noria.native.client.image.stages import LOCATORS
 from noria.native.client.image.zone import zone_section
 from noria.native.client.pickling import CODE, Parcel, PoolFunction, too_large
 from noria.native.client.pickling import PAYLOAD_BYTES_MAX as PAYLOAD_BYTES_MAX
+from noria.native.client.reports import NO_REPORT, CallReport
 from noria.native.client.requirements import Requirements
 from noria.native.client.results import decode_output
 from noria.native.client.values.arguments import pickle_long_first
@@ -66,13 +66,13 @@ PYTHON: Final = OWN_VERSION
 class Decode(Protocol):
     """A function that returns the value in a unit's stdout, or raises its exception.
 
-    The log has the call's misses, and `files` has its appendix.
+    The report has the call's misses, and `files` has its appendix.
     """
 
     def __call__(  # noqa: D102
         self,
         stdout: bytes,
-        log: bytes = b"",
+        report: CallReport = NO_REPORT,
         /,
         *,
         code: Sequence[Any] = ...,
@@ -421,14 +421,14 @@ def _decode(
     filters: CallersFilters,
     requirements: Requirements,
     stdout: bytes,
-    log: bytes = b"",
+    report: CallReport = NO_REPORT,
     /,
     **options: Any,
 ) -> Any:
-    check_lookups(reports.file_report(log).inputs([]) if left else [], left, builder)
-    check_misses(reports.misses(log), builder, name, has_raised=has_raised(stdout))
-    filters.check(name, log)
-    warn_of_handlers(name, options["code"], reports.without_reports(log))
+    check_lookups(report.files().inputs([]) if left else [], left, builder)
+    check_misses(report.misses, builder, name, has_raised=has_raised(stdout))
+    filters.check(name, report.text)
+    warn_of_handlers(name, options["code"], report.text)
     try:
         return decode_output(stdout, folders=builder.origins.code_folders, **options)
     except (ImportError, NameError) as error:
@@ -452,7 +452,7 @@ def _decode_beside_shared_memory(
     copies: list[SharedCopy],
     decode: Decode,
     /,
-    *output: bytes,
+    *output: Any,
     **options: Any,
 ) -> Any:
     """Warn if the script has written to a call's shared memory before the call's end, and decode."""

@@ -26,11 +26,11 @@ from noria.market.requester.errors import NoAgreement
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap import appendix
 from noria.native.calls import Call
-from noria.native.client import reports
 from noria.native.client.connections.refusals import add_notes, connection_problems, failure_notes
 from noria.native.client.connections.repeats import warn_of_repeat
+from noria.native.client.reports import CallReport
 from noria.native.client.result import NativeResult
-from noria.native.client.retries.notices import failure_notices, result_notices
+from noria.native.client.retries.notices import IN_PLACE_NOTICE, result_notices
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.values.returned import appendix_of
@@ -74,8 +74,8 @@ HOME_LOST: Final = (
     'send a model with files=["hf://name"], or ask the owner to raise --native-storage'
 )
 IN_UTC: Final = (
-    "{name} ran in UTC and not in your time zone, because it has replicas or its miner has release 0.5.0 or "
-    "earlier: if it uses local times, begin the command with `env TZ=Europe/Lisbon`, or with your own zone"
+    "{name} ran in UTC and not in your time zone, as a command with replicas does: if it uses local times, "
+    "begin the command with `env TZ=Europe/Lisbon`, or with your own zone"
 )
 
 
@@ -219,15 +219,17 @@ class NativeFuture(NetworkFuture[T]):
 
     def _retry_or_settle(self, series: AttemptSeries, result: NativeResult) -> None:
         self._is_kept = self._is_resumable
+        report = CallReport.parse(result.log)
         try:
-            is_due = series.note_failure(result)
+            is_due = series.note_failure(result, report)
         except Exception as error:
             error.add_note(f"This machine could not store the failed attempt of {self._name}.")
             self.charge(result)
             self.fail(error.with_traceback(None))
             return
         self._is_kept = False
-        for message in failure_notices(self._name, series.call, result.log):
+        if report.is_written_in_place:
+            message = IN_PLACE_NOTICE.format(name=self._name, checkpoint=series.call.checkpoint)
             warn_without_raising(message, FileNotWritten)
         with self._condition:
             self._is_between_attempts = is_due and self._may_retry
@@ -235,7 +237,7 @@ class NativeFuture(NetworkFuture[T]):
             self.settle(result)
             return
         self.charge(result)
-        self._earlier_log = clip(self._earlier_log + reports.without_reports(result.log))
+        self._earlier_log = clip(self._earlier_log + report.text)
         if self._is_stopping:
             self.fail(CancelledError())
         else:
@@ -259,8 +261,9 @@ class NativeFuture(NetworkFuture[T]):
         outcome: Outcome,
     ) -> T:
         """Return the call's value or raise its error, and say which connections it has missed."""
+        report = CallReport.parse(outcome.log)
         try:
-            value = self._value(decode, call, files, may_split, outcome)
+            value = self._value(decode, call, files, may_split, outcome, report)
         except NeedsOwnUnit:
             warn_of_repeat(call, f"a chunk of {self._name} has written files, so its calls run again singly")
             raise
@@ -271,13 +274,14 @@ class NativeFuture(NetworkFuture[T]):
             add_notes(shown, advice)
             # A call that gets its model needs no network for it.
             if call.connect or not advice:
-                add_notes(shown, failure_notes(call, outcome))
+                add_notes(shown, failure_notes(call, outcome.output, report))
             raise
-        self._check_models(call, files, outcome.log)
-        if self.expects_zone:
-            self._check_zone(files.told, outcome.log)
+        self._check_models(call, files, report)
+        if self.expects_zone and ZONED not in files.told and not report.missed(ZONED):
+            files.told.add(ZONED)
+            warn_without_raising(IN_UTC.format(name=self._name), RuntimeWarning)
         label = self.series.label if self.series else self._name
-        for (kind, name), sentence in connection_problems(call, outcome.log).items():
+        for (kind, name), sentence in connection_problems(call, report).items():
             if (kind, name) not in files.told:
                 # A refusal would recur in each call, but every loss of written bytes is news.
                 if kind == REFUSED:
@@ -285,18 +289,13 @@ class NativeFuture(NetworkFuture[T]):
                 warn_of_job(sentence if kind == REFUSED else f"{label}: {sentence}", ConnectionTrouble)
         return value
 
-    def _check_models(self, call: Call, files: UnitFiles, log: bytes) -> None:
+    def _check_models(self, call: Call, files: UnitFiles, report: CallReport) -> None:
         if (FileNotSent, self._name) not in files.told and (sentences := _model_advice(call, files)):
             files.told.add((FileNotSent, self._name))
             warn_of_job("\n".join(sentences), FileNotSent)
-        if LARGE_HOME not in files.told and any(miss.kind == LARGE_HOME for miss in reports.misses(log)):
+        if LARGE_HOME not in files.told and report.missed(LARGE_HOME):
             files.told.add(LARGE_HOME)
             warn_without_raising(HOME_LOST.format(name=self._name), RuntimeWarning)
-
-    def _check_zone(self, told: set[object], log: bytes) -> None:
-        if ZONED not in told and all(miss.kind != ZONED for miss in reports.misses(log)):
-            told.add(ZONED)
-            warn_without_raising(IN_UTC.format(name=self._name), RuntimeWarning)
 
     def _value(
         self,
@@ -305,10 +304,11 @@ class NativeFuture(NetworkFuture[T]):
         files: UnitFiles,
         may_split: bool,
         outcome: Outcome,
+        report: CallReport,
     ) -> T:
         self._is_kept = False
-        self._log = clip(self._earlier_log + reports.without_reports(outcome.log))
-        last = reports.last_call(outcome.log) if may_split else None
+        self._log = clip(self._earlier_log + report.text)
+        last = report.last_call if may_split else None
         if outcome.status != Status.OK:
             is_own_fault = last is not None and _is_own_fault(outcome.status, last[1] / call.seconds)
             if may_split and not is_own_fault:
@@ -340,9 +340,9 @@ class NativeFuture(NetworkFuture[T]):
             raise NeedsOwnUnit
         result = self._known()
         assert isinstance(result, NativeResult)
-        files.report = _report_of(call, files, folder, outcome.log)
+        files.report = _report_of(files, folder, report.files(call.command))
         try:
-            usual = partial(decode, stdout, outcome.log, files=result.files)
+            usual = partial(decode, stdout, report, files=result.files)
             with files.decoding(files.source):
                 value = self.resumed.decode(result, usual) if self.resumed else usual()
         except Exception as error:
@@ -356,11 +356,11 @@ class NativeFuture(NetworkFuture[T]):
             self._is_kept = True
             self.resumed.save(result, value)
             self._is_kept = False
-        losses = reports.losses(outcome.log)
+        losses = list(report.losses)
         has_output = self._output is not None or files.places is not None
         if call.checkpoint and has_output and not entries and not has_folder(folder, call.checkpoint_path):
             losses.append(f"the checkpoint {call.checkpoint!r} is deleted: save results under another name")
-        notices = dict(result_notices(self._name, call, outcome.log, has_output=has_output))
+        notices = dict(result_notices(self._name, call, report))
         for loss in losses:
             notices[QUOTED.sub("", loss)] = f"files of {self._name} may be incomplete: {printable(loss)}"
         for topic, message in notices.items():
@@ -395,9 +395,8 @@ def _name_of(entry: Entry) -> str:
     return script_name(ESCAPED.sub("", entry.path)).removesuffix("/")
 
 
-def _report_of(call: Call, files: UnitFiles, returned: Folder, log: bytes) -> FileReport:
+def _report_of(files: UnitFiles, returned: Folder, report: FileReport) -> FileReport:
     """Return a call's report, with the empty folders that its result lists."""
-    report = reports.file_report(log, call.command)
     given = paths_of(files.source.folder) if files.source else frozenset[str]()
     empty = (_name_of(entry) for entry in returned.entries if entry.path.endswith("/"))
     made = [name for name in empty if f"{CREATED}/{name}" not in given]
@@ -408,7 +407,7 @@ def _report_of(call: Call, files: UnitFiles, returned: Folder, log: bytes) -> Fi
 
 
 def _warn_of_miners_repeat(series: AttemptSeries, log: bytes) -> None:
-    if series.call.connect and any(miss.kind == REPEATED for miss in reports.misses(log)):
+    if series.call.connect and CallReport.parse(log).missed(REPEATED):
         warn_of_repeat(series.call, f"a miner has lost an agent, and has run {series.label} again")
 
 

@@ -9,7 +9,7 @@ from noria.client.files.code_folders import CodeFolders, current_folders
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.repeats import NATIVE_WARNING
 from noria.native.bootstrap.references import moved
-from noria.native.client.reports import without_reports
+from noria.native.client.reports import shown_lines
 
 if TYPE_CHECKING:
     from noria.client.logs.store import LogWriter
@@ -35,4 +35,4 @@ def native_publisher(logs: bool | None, writer: LogWriter | None = None) -> LogP
 
 
 def _without_jails_lines(log: bytes) -> bytes:
-    return without_reports(_FONT_CACHE.sub(b"", log) if b" font" in log else log)
+    return shown_lines(_FONT_CACHE.sub(b"", log) if b" font" in log else log)

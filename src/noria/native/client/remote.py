@@ -19,7 +19,7 @@ from noria.client.logs.repeats import NATIVE_WARNING
 from noria.client.remote import Remote, print_as_own
 from noria.native.calls import Call
 from noria.native.client.connections.refusals import add_notes, has_failed_lookup
-from noria.native.client.reports import without_reports
+from noria.native.client.reports import CallReport
 from noria.native.client.result import masked_log, masked_output
 from noria.native.client.values.returned import appendix_of
 from noria.native.jail.process import JailUnavailable
@@ -83,8 +83,9 @@ class NativeRemote(Remote):
     def _outcome(self, use: NativeCall, ended: Ended, spool: Path) -> Any:
         secrets = tuple(self._pickle.setup.secrets.values())
         output = masked_output(ended.status, ended.output, secrets)
-        ended = replace(ended, output=output, log=masked_log(ended.log, secrets))
-        log = printable(without_reports(ended.log).decode(errors="replace"))
+        ended = replace(ended, output=output)
+        report = CallReport.parse(masked_log(ended.log, secrets))
+        log = printable(report.text.decode(errors="replace"))
         print_as_own(log, NATIVE_WARNING)
         if ended.status != Status.OK:
             reason = printable(ended.output.decode(errors="replace"))
@@ -95,9 +96,9 @@ class NativeRemote(Remote):
                 f"{self!r} wrote a file, which would be lost: use load(), or submit a function that writes it"
             )
         try:
-            return use.decode(stdout, ended.log, files=spooled(files, spool))
+            return use.decode(stdout, report, files=spooled(files, spool))
         except Exception as error:
-            if has_failed_lookup(stdout, ended.log):
+            if has_failed_lookup(stdout, report.text):
                 add_notes(error, [NO_NETWORK])
             raise
 

@@ -1,4 +1,7 @@
-"""Read the lines that the jail adds to a call's log. A miner can write anything there."""
+"""Separate a call's log into what the call has printed, and what its jail and its miner report.
+
+Each report is a line of its own, which `docs/protocol/native.md` lists. A miner can write anything there.
+"""
 
 from __future__ import annotations
 
@@ -6,29 +9,38 @@ import base64
 import json
 import re
 import zlib
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
-from typing import Final, NamedTuple
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple, Self
 
 from noria.client.files.outside import script_name
 from noria.client.files.report import NOTES_BYTES_MAX, UNOBSERVED, FileReport
+from noria.market.call_usage import MARK as USAGE
 from noria.native.bootstrap.chunks import LAST
 from noria.native.bootstrap.lookups import PATTERNS_MAX, SOUGHT
 from noria.native.bootstrap.misses import MISSED, REPORT_BYTES_MAX, TEXT_MAX
-from noria.native.jail.worker import GONE, IN_PLACE, LOST
-from noria.native.notes import DROPPED, REFUSED, SIGNALLED, UNDELIVERED
+from noria.native.jail.worker import GONE, IN_PLACE, LOST, QUOTE, REPORT_START
+from noria.native.notes import SIGNALLED, connection_lines
 from noria.work.results.decode import printable
 
 LOSSES_MAX: Final = 4
 KEPT_BYTES_MAX: Final = 32 << 10
+_PACKED: Final = r"eJ[\w+/=*]+"
+"""Notes in zlib's format and then in Base64. A masked secret leaves stars."""
+_FORMS: Final = (
+    rf'{SOUGHT}(?P<patterns>\[".*"\])',
+    rf"{SOUGHT}(?P<notes>{_PACKED})",
+    rf"{GONE}(?P<gone>{_PACKED})",
+    rf"{MISSED}(?P<misses>\[(?:\[.*\])?\])",
+    rf"{LAST}(?P<last>[0-9]{{1,9}} [0-9]{{1,9}})",
+    rf"{USAGE}(?P<usage>[0-9]+ [0-9]+)",
+    rf"(?P<in_place>{IN_PLACE})",
+)
+"""The reports that only the client reads. The forms are exact, because a miner of 0.7.0 quotes nothing."""
+_HIDDEN: Final = re.compile(rf"(?:\A|\n)(?:{'|'.join(_FORMS)})\n".encode())
 _LOSS: Final = re.compile(rf"\n{LOST}(.{{1,300}})(?=\n)".encode())
-_SOUGHT: Final = re.compile(rf'\n{SOUGHT}(\[".*"\])\n'.encode())
-_NOTES: Final = re.compile(rf"\n{SOUGHT}([\w+/=]+)\n".encode())
-_GONE: Final = re.compile(rf"\n{GONE}([\w+/=]+)\n".encode())
-_MISSED: Final = re.compile(rf"\n{MISSED}(\[.{{0,{REPORT_BYTES_MAX}}}\])\n".encode())
-_LAST: Final = re.compile(rf"\n{LAST}([0-9]{{1,9}}) ([0-9]{{1,9}})\n".encode())
-_REPORT: Final = re.compile(rf"(?:\A|\n)(?:{SOUGHT}|{MISSED}|{LAST}|{IN_PLACE}).*\n".encode())
 _SHELL_LOOKUP: Final = re.compile(
     r"""(?:>>\s*|(?:test|\[)\s+(?:!\s+)?-[defrs]\s+)["']?([\w./-]+)(?![\w./$-])"""
 )
@@ -43,89 +55,123 @@ class Miss(NamedTuple):
     reason: str
 
 
-def misses(log: bytes) -> list[Miss]:
-    """Return what a call has missed."""
-    found: list[Miss] = []
-    for line in _MISSED.findall(log):
-        with suppress(ValueError, TypeError, RecursionError):
-            rows = [Miss(*row) for row in json.loads(line)]
-            if all(type(text) is str for row in rows for text in row):
-                found += [Miss(*(printable(text[:TEXT_MAX]) for text in row)) for row in rows]
-    return list(dict.fromkeys(found))
+@dataclass(frozen=True, slots=True)
+class CallReport:
+    """The content of one attempt's log. `noria.market.call_usage` reads its usage, for all layers.
+
+    Attributes
+    ----------
+    text
+        The log as its user sees it.
+    losses
+        The reasons why files may be missing.
+    last_call
+        The position of the long call that has ended a chunk, and the seconds before its start.
+    is_signalled
+        Whether the attempt got its signal before the time limit.
+    is_written_in_place
+        Whether a failed attempt's checkpoint was not renamed, so that nothing proves it complete.
+    patterns, notes, gone
+        What `files` reads: names that were reported early, the call's notes, and those of the jail's worker.
+    """
+
+    text: bytes = b""
+    misses: tuple[Miss, ...] = ()
+    losses: tuple[str, ...] = ()
+    last_call: tuple[int, float] | None = None
+    is_signalled: bool = False
+    is_written_in_place: bool = False
+    patterns: tuple[str, ...] = ()
+    notes: bytes | None = None
+    gone: bytes | None = None
+
+    @classmethod
+    def parse(cls, log: bytes) -> Self:
+        """Read a log. A report with invalid content counts for nothing."""
+        lines: dict[str | None, list[bytes]] = defaultdict(list)
+
+        def take(found: re.Match[bytes]) -> bytes:
+            lines[found.lastgroup].append(found[found.lastindex or 0])
+            return b""
+
+        text = _unquoted(_HIDDEN.sub(take, log))
+        last = lines["last"][-1].split() if lines["last"] else None
+        return cls(
+            text,
+            misses=tuple(dict.fromkeys(_misses(lines["misses"]))),
+            losses=tuple(one.decode(errors="replace") for one in _LOSS.findall(log)[-LOSSES_MAX:]),
+            last_call=(int(last[0]), int(last[1]) / 1000) if last else None,
+            is_signalled=f"\n{SIGNALLED}\n".encode() in log,
+            is_written_in_place=bool(lines["in_place"]),
+            patterns=tuple(_patterns(lines["patterns"])),
+            notes=_unpacked(lines["notes"]),
+            gone=_unpacked(lines["gone"]),
+        )
+
+    def missed(self, *kinds: str) -> list[Miss]:
+        """Return the misses of these kinds."""
+        return [miss for miss in self.misses if miss.kind in kinds]
+
+    def files(self, command: Sequence[str] = ()) -> FileReport:
+        """Return what the call has done to files. Of a shell, only its text is known."""
+        patterns = list(self.patterns)
+        if len(command) > 2 and command[0].endswith("sh") and command[1].endswith("c"):
+            patterns[:0] = _SHELL_LOOKUP.findall(command[2]) + _SHELL_PATTERN.findall(command[2])
+        report = UNOBSERVED if command else FileReport.parse(self.notes)
+        sought = [*report.sought, *map(script_name, patterns[-2 * PATTERNS_MAX :])]
+        return replace(report, sought=sought, removed=[*report.removed, *FileReport.parse(self.gone).removed])
+
+    def lasting_lines(self) -> bytes:
+        """Return the reports that a checkpoint inherits, up to a limit: what was missed or looked for."""
+        lines = [connection_lines(kind, [(name, reason)]) for kind, name, reason in self.misses]
+        if patterns := list(dict.fromkeys(self.files().sought))[:PATTERNS_MAX]:
+            lines.append(f"\n{SOUGHT}{json.dumps(patterns)}\n".encode())
+        kept = b""
+        for line in lines:
+            if len(kept) + len(line) <= KEPT_BYTES_MAX:
+                kept += line
+        return kept
 
 
-def refusals(log: bytes) -> list[Miss]:
-    """Return the names to which the relay has refused a call's connections."""
-    return [miss for miss in misses(log) if miss.kind == REFUSED]
-
-
-def undelivered(log: bytes) -> list[Miss]:
-    """Return the destinations that may lack some of the bytes that a call has written to them."""
-    return [miss for miss in misses(log) if miss.kind == UNDELIVERED]
-
-
-def only_reports(log: bytes) -> bytes:
-    """Return the distinct lines that say what a call has missed or looked for, up to a limit."""
-    lines = [found[0] for found in _MISSED.finditer(log)]
-    if patterns := list(dict.fromkeys(file_report(log).sought))[:PATTERNS_MAX]:
-        lines.append(f"\n{SOUGHT}{json.dumps(patterns)}\n".encode())
-    kept = b""
-    for line in dict.fromkeys(lines):
-        if len(kept) + len(line) <= KEPT_BYTES_MAX:
-            kept += line
-    return kept
+NO_REPORT: Final = CallReport()
 
 
 def without_reports(log: bytes) -> bytes:
-    """Return a log, or a part from the start of a line, without the lines that only the client reads."""
-    return _REPORT.sub(b"", log) if b"noria: " in log else log
+    """Return only the `CallReport.text` of a log."""
+    return _unquoted(_HIDDEN.sub(b"", log))
 
 
-def is_written_in_place(log: bytes) -> bool:
-    """Return whether a failed call's checkpoint was not renamed, so that nothing proves it complete."""
-    return f"\n{IN_PLACE}\n".encode() in log
+def shown_lines(part: bytes) -> bytes:
+    """Return the text of a part of a log. Its unfinished line stays quoted, because it comes here again."""
+    if REPORT_START not in part:
+        return part
+    whole, newline, unfinished = _HIDDEN.sub(b"", part).rpartition(b"\n")
+    return _unquoted(whole) + newline + unfinished
 
 
-def is_signalled(log: bytes) -> bool:
-    """Return whether an attempt got its signal before the time limit."""
-    return f"\n{SIGNALLED}\n".encode() in log
+def _unquoted(text: bytes) -> bytes:
+    return text.replace(QUOTE + REPORT_START, REPORT_START)
 
 
-def lists_dropped_files(log: bytes) -> bool:
-    """Return whether the miner of a failed attempt with a checkpoint is newer than release 0.4.0."""
-    return any(miss.kind == DROPPED for miss in misses(log))
+def _misses(lines: list[bytes]) -> Iterator[Miss]:
+    for line in lines:
+        with suppress(ValueError, TypeError, RecursionError):
+            rows = [Miss(*row) for row in json.loads(line)] if len(line) <= REPORT_BYTES_MAX else []
+            if all(type(text) is str for row in rows for text in row):
+                yield from (Miss(*(printable(text[:TEXT_MAX]) for text in row)) for row in rows)
 
 
-def losses(log: bytes) -> list[str]:
-    """Return the reasons why files may be missing."""
-    return [one.decode(errors="replace") for one in _LOSS.findall(log)[-LOSSES_MAX:]]
-
-
-def file_report(log: bytes, command: Sequence[str] = ()) -> FileReport:
-    """Return what a call has done to files. Of a shell, only its text is known."""
-    patterns: list[str] = []
-    if len(command) > 2 and command[0].endswith("sh") and command[1].endswith("c"):
-        patterns += _SHELL_LOOKUP.findall(command[2]) + _SHELL_PATTERN.findall(command[2])
-    for line in _SOUGHT.findall(log):
+def _patterns(lines: list[bytes]) -> Iterator[str]:
+    for line in lines:
         with suppress(ValueError, RecursionError):
-            patterns += [one for one in json.loads(line) if type(one) is str and one.isprintable()]
-    report = UNOBSERVED if command else FileReport.parse(_notes(_NOTES, log))
-    sought = [*report.sought, *map(script_name, patterns[-2 * PATTERNS_MAX :])]
-    return replace(
-        report, sought=sought, removed=[*report.removed, *FileReport.parse(_notes(_GONE, log)).removed]
-    )
+            yield from (one for one in json.loads(line) if type(one) is str and one.isprintable())
 
 
-def _notes(line: re.Pattern[bytes], log: bytes) -> bytes | None:
-    """Return the notes in the last such line, or None unless they are whole."""
-    decompressor = zlib.decompressobj()
-    with suppress(IndexError, ValueError, zlib.error):
-        notes = decompressor.decompress(base64.b64decode(line.findall(log)[-1]), NOTES_BYTES_MAX)
-        return notes if decompressor.eof else None
+def _unpacked(lines: list[bytes]) -> bytes | None:
+    """Return the notes in the last of these lines, or None unless they are whole."""
+    if lines:
+        decompressor = zlib.decompressobj()
+        with suppress(ValueError, zlib.error):
+            notes = decompressor.decompress(base64.b64decode(lines[-1], validate=True), NOTES_BYTES_MAX)
+            return notes if decompressor.eof else None
     return None
-
-
-def last_call(log: bytes) -> tuple[int, float] | None:
-    """Return the position of the long call that has ended a chunk, and the seconds before its start."""
-    found = _LAST.findall(log)
-    return (int(found[-1][0]), int(found[-1][1]) / 1000) if found else None

@@ -32,7 +32,7 @@ from noria.native.jail.leftovers import (
 from noria.native.jail.process import Jail, remove_folder
 from noria.native.jail.versions import CheckpointVersion, CheckpointWatcher
 from noria.native.jail.worker import IN_PLACE
-from noria.native.notes import DROPPED, miss_line, refusal_start
+from noria.native.notes import DROPPED, miss_line
 from noria.primitives.system.storage import O_PATH
 from noria.work.files.manifest import CHUNK_BYTES, Folder
 
@@ -158,7 +158,9 @@ class CheckpointKeeper:
         return spool_files({self._name: read_chunks(self._complete)}, spool)
 
     def _refuse(self, reason: str) -> None:
-        self.notice += f"{refusal_start(self._name)}{reason}\n".encode(errors="replace")
+        self.notice += f"\nnoria: the last {self._name!r} is dropped, because {reason}\n".encode(
+            errors="replace"
+        )
 
     @contextmanager
     def _reached(self, *, is_made: bool = False) -> Iterator[Path]:

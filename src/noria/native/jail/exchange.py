@@ -191,7 +191,8 @@ class Exchange:
             raise JailBroken("the jail has sent an invalid exit code")
         if self._call.command:
             # Many programs print their errors there.
-            self.log = worker.clip(bytes(stdout[-STDOUT_IN_LOG_BYTES:]) + self.log)
+            end = worker.Quoter().quote(bytes(stdout[-STDOUT_IN_LOG_BYTES:]), is_last=True)
+            self.log = worker.clip(end + self.log)
         code = int(frame[1])
         reason = f"exit code {code}" if code >= 0 else f"signal {_SIGNALS.get(-code, -code)}"
         return Status.FAILED, reason.encode()

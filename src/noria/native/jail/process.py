@@ -319,6 +319,9 @@ class Jail:
             (own / name).parent.mkdir(parents=True, exist_ok=True)
         for path in (own, *own.rglob("*")):
             path.chmod(0o755)
+        if not self._resident:
+            os.mkfifo(reports := own / Path(worker.REPORTS).name, 0o600)
+            hand_over(reports)
         for name, target in links.items():
             (own / name).symlink_to(target)
         for name in SCRATCH:

@@ -64,12 +64,16 @@ ESCAPE = "noria-escaped-"
 DETAILS = ".noria-details"
 """Travels in a checkpoint folder. It is a JSON list with each entry's path, time, mode and link target."""
 DETAILS_BYTES_MAX = 16 << 20
+REPORTS = "/noria/reports"
+"""A named pipe for the lines that a call's bootstrap adds to the log. It keeps them apart from the prints."""
+REPORT_START, QUOTE = b"noria: ", b"\0"
+"""Each report begins with the first. A printed line that does so too gets the second before it."""
 IN_PLACE = "noria: checkpoint written in place"
 LOST = "noria: incomplete files: "
 """Begins a line at the end of a log if a file does not return, or something was ended before its time."""
 GONE = "noria: looked for inputs "
 """Begins a line with notes of the sent files that are gone, in the form of `bootstrap.lookups`. Only the
-worker sees what other programs remove. Clients of all releases hide a line that begins in this way."""
+worker sees what other programs remove."""
 GONE_BYTES_MAX = 6 << 10
 """The end of a long log must also hold the call's own report."""
 RUNNER = "--runner"
@@ -97,6 +101,23 @@ def clip(log: bytes) -> bytes:
     """Return a log, or its start and its end if it is too long."""
     half = LOG_BYTES_MAX // 2
     return log if len(log) <= LOG_BYTES_MAX else log[:half] + _GAP + log[len(_GAP) - half :]
+
+
+class Quoter:
+    """Quotes the lines of a stream that begin like a report, so that the client takes them for text."""
+
+    def __init__(self) -> None:
+        self.tail = b"\n"
+        """The last byte that has left, and then the start of a line that may still need the quote."""
+
+    def quote(self, data: bytes, *, is_last: bool = False) -> bytes:
+        """Take the stream's next bytes, and return those that can leave."""
+        text = (self.tail + data).replace(b"\n" + REPORT_START, b"\n" + QUOTE + REPORT_START)
+        end = text.rfind(b"\n") + 1
+        if is_last or not end or not REPORT_START.startswith(text[end:]):
+            end = len(text)
+        self.tail = text[end - 1 :]
+        return text[1:end]
 
 
 def empty(folder: str, kept: Collection[str] = ()) -> None:
@@ -330,7 +351,8 @@ def wind_up(earlier: Collection[threading.Thread]) -> bool:
     while (unfinished := unfinished_work(earlier)) and time.monotonic() < end:
         time.sleep(0.005)
     if unfinished:
-        os.write(2, f"\n{LOST}{unfinished} still ran, and was ended: wait for it in the call\n".encode())
+        with open(REPORTS, "w", encoding="utf-8") as reports:
+            reports.write(f"\n{LOST}{unfinished} still ran, and was ended: wait for it in the call\n")
     children: set[Any] = getattr(sys.modules.get("multiprocessing.process"), "_children", set())
     if not (waits or unfinished or children):
         return False
@@ -378,7 +400,13 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
     # A .pth file may add a folder by its name outside the jail. A search there would count as a missed file.
     sys.path[known:] = [one for one in sys.path[known:] if not os.path.isabs(one) or os.path.exists(one)]
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
-    main, flush = importlib.import_module("noria_kit").main, ctypes.CDLL(None).fflush
+    kit = importlib.import_module("noria_kit")
+    if not hasattr(kit, "REPORTS_APART"):
+        # The bootstrap of release 0.7.0 prints its reports, so nothing that it prints may be quoted.
+        with open(REPORTS, "wb") as reports:
+            os.dup2(reports.fileno(), 1)
+            os.dup2(reports.fileno(), 2)
+    flush = ctypes.CDLL(None).fflush
     streams = sys.stdout, sys.stderr
     if sys.version_info < (3, 13):
         cpu_count.__module__ = "os"
@@ -388,7 +416,7 @@ def serve_python(channel: socket.socket, pipe: int, packages: list[str]) -> None
             length = int.from_bytes(receive(channel, 8), "little")
             os.chdir(WORK)
             threads = threading.enumerate()
-            stdout, has_succeeded = main(receive(channel, length))
+            stdout, has_succeeded = kit.main(receive(channel, length))
             is_spent = os.getpid() == runner and wind_up(threads)
             for printed in sys.stdout, sys.stderr, *streams:
                 with suppress(Exception):
@@ -598,6 +626,9 @@ class Worker:
         self.pipes.enter_context(self.channel)
         self.pipes.callback(os.close, self.stdout)
         self.pipes.callback(os.close, self.log)
+        # As a writer too, the worker never reads the pipe's end.
+        self.reports = os.open(REPORTS, os.O_RDWR | os.O_NONBLOCK)
+        self.pipes.callback(os.close, self.reports)
         self.child = os.fork()
         if self.child:
             channel.close()
@@ -656,7 +687,9 @@ class Worker:
 
         The call's first process gets the signal, if there is one, when `time.monotonic` reaches `signal_at`.
         """
-        sources = [self.stdout, self.log, self.exits, self.channel.fileno()]
+        # The prints come before the reports, which a long log would otherwise lose with its middle.
+        sources = [self.stdout, self.log, self.reports, self.exits, self.channel.fileno()]
+        quoter = Quoter()
         code: int | str | None = None
         log, sent = b"", 0.0
         is_signalled = False
@@ -672,14 +705,16 @@ class Worker:
             for source in ready:
                 try:
                     data = os.read(source, 1 << 16)
+                except BlockingIOError:  # The call has read the reports itself.
+                    continue
                 except ConnectionError:
                     data = b""
                 if not data:
                     sources.remove(source)
                 elif source == self.stdout:
                     self.forward(data)
-                elif source == self.log:
-                    log = clip(log + data)
+                elif source in (self.log, self.reports):
+                    log = clip(log + (quoter.quote(data) if source == self.log else data))
                 elif code is None:
                     code = self.reap() if source == self.exits else SUCCEEDED if data[0] & 1 else RAISED
                     if source != self.exits:
@@ -693,6 +728,8 @@ class Worker:
                 is_signalled = True
                 send(self.node, SIGNALLED)
                 os.kill(self.child, signal.Signals[f"SIG{signal_name}"])
+            if is_over:
+                log += quoter.quote(b"", is_last=True)
             # However much a call prints, the node gets little.
             if log and (is_over or time.monotonic() > sent + LOG_SECONDS):
                 send(self.node, LOG, log)

@@ -147,7 +147,10 @@ async def results(
 async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
     """Return the beginning of a unit's log, followed by its traceback if it raised."""
     found = await _read_units(job, lambda listing: listing.log(key))
-    return None if found is None else without_reports(found).decode(errors="replace")
+    if found is None or (stored := await _stored(job)) is None:
+        return None
+    is_native = (view := job_store.view_of(stored)) is not None and view.is_native
+    return (without_reports(found) if is_native else found).decode(errors="replace")
 
 
 @registry.method("jobs_lines", an_object("Lines"))

@@ -8,8 +8,8 @@ from contextlib import suppress
 from typing import Final
 
 from noria.native.calls import Call
-from noria.native.client import reports
-from noria.work.workers import Outcome
+from noria.native.client.reports import CallReport
+from noria.native.notes import REFUSED, UNDELIVERED
 
 SHOWN_MAX: Final = 16
 """The most names of one kind that a call's messages show, because a miner could list thousands."""
@@ -38,27 +38,27 @@ def has_failed_lookup(output: bytes, log: bytes) -> bool:
     return any(FAILED_LOOKUP.search(text[-SEARCHED_BYTES:]) for text in (output, log))
 
 
-def connection_problems(call: Call, log: bytes) -> dict[tuple[str, str], str]:
+def connection_problems(call: Call, report: CallReport) -> dict[tuple[str, str], str]:
     """Return a sentence for each refused name and each reset destination, by its kind and name."""
     if not call.connect:
         return {}
-    rows = [*reports.refusals(log)[:SHOWN_MAX], *reports.undelivered(log)[:SHOWN_MAX]]
+    rows = [*report.missed(REFUSED)[:SHOWN_MAX], *report.missed(UNDELIVERED)[:SHOWN_MAX]]
     return {(row.kind, row.name): row.reason for row in rows}
 
 
-def failure_notes(call: Call, outcome: Outcome) -> Iterator[str]:
+def failure_notes(call: Call, output: bytes, report: CallReport) -> Iterator[str]:
     """Yield the notes for the exception of a failed call."""
-    for sentence in connection_problems(call, outcome.log).values():
+    for sentence in connection_problems(call, report).values():
         yield NOTE_START + sentence
     if call.connect:
         # A jail has no listener on an unlisted port, so the relay cannot report such an attempt.
         yield f"{NOTE_START}the call could connect only to {', '.join(call.connect)}"
-    elif has_failed_lookup(outcome.output, outcome.log) or _has_missed_hub(call, outcome):
+    elif has_failed_lookup(output, report.text) or _has_missed_hub(call, output, report.text):
         yield NOTE_START + NO_LIST
 
 
-def _has_missed_hub(call: Call, outcome: Outcome) -> bool:
+def _has_missed_hub(call: Call, output: bytes, log: bytes) -> bool:
     """Return whether Hugging Face's library has failed in the offline mode of a jail without a network."""
     if "HF_HUB_OFFLINE" in dict(call.env):
         return False
-    return any(b"OfflineModeIsEnabled" in text[-SEARCHED_BYTES:] for text in (outcome.output, outcome.log))
+    return any(b"OfflineModeIsEnabled" in text[-SEARCHED_BYTES:] for text in (output, log))

@@ -23,7 +23,6 @@ from noria.client.resume.identity.fingerprint import (
 )
 from noria.client.resume.identity.plain import plain
 from noria.native.bootstrap import misses
-from noria.native.client import reports
 from noria.native.client.functions import PYTHON, name_of
 from noria.native.client.identity.images import bytes_digest, fingerprint_of, name_of_code, value_of
 from noria.native.client.identity.script_imports import opening_imports
@@ -31,6 +30,7 @@ from noria.native.client.image import stages
 from noria.native.client.image.build import ImageBuilder, ModuleImage
 from noria.native.client.image.origins import PicklePurpose
 from noria.native.client.pickling import Parcel
+from noria.native.client.reports import CallReport
 from noria.primitives.hashes import blake3
 
 if TYPE_CHECKING:
@@ -279,7 +279,7 @@ def _builder_for(purpose: PicklePurpose, builder: ImageBuilder) -> ImageBuilder:
 
 def is_covered(log: bytes) -> bool:
     """Whether a call has used only what its fingerprint covers. After a miss it may run spare source."""
-    return all(kind not in (misses.RUN_AGAIN, misses.RAN_EARLIER) for kind, _, _ in reports.misses(log))
+    return not CallReport.parse(log).missed(misses.RUN_AGAIN, misses.RAN_EARLIER)
 
 
 def _remember(known: dict[Hashable, Any], key: Hashable, value: object) -> None:

@@ -20,7 +20,7 @@ from noria.native.client.functions import NativeCall, NativeFunction
 from noria.native.client.identity.calls import NativeIdentities, NativeIdentity
 from noria.native.client.image.origins import PicklePurpose
 from noria.native.client.image.zone import zone_label
-from noria.native.client.reports import file_report, without_reports
+from noria.native.client.reports import CallReport
 from noria.native.client.result import NativeResult
 from noria.native.client.values.returned import saved_appendix
 from noria.native.outputs import split_output
@@ -122,18 +122,19 @@ class NativeTier:
     ) -> DecodedResult:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
         value, listed = split_output(result.output)
+        report = CallReport.parse(result.log)
         if sent is not None:
             # A prepaid result comes from its miner, so its appendix is not in the resume folder yet.
             files = (
                 result.files if isinstance(result, NativeResult) else saved_appendix(listed, self._private)
             )
             objects = [code.get(label) for label in symbols.names]
-            value = sent.decode(value, result.log, code=objects, files=files)
-        return DecodedResult(value, without_reports(result.log), None)
+            value = sent.decode(value, report, code=objects, files=files)
+        return DecodedResult(value, report.text, None)
 
     def file_report(self, result: VerifiedResult) -> FileReport:
         """Read the report in the log."""
-        return file_report(result.log)
+        return CallReport.parse(result.log).files()
 
     def receipt(self, name: str, result: VerifiedResult) -> object:
         """Return the miners' receipts."""

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 
 from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.client.reports import only_reports
+from noria.native.client.reports import CallReport
 from noria.native.jail.process import remove_folder
 from noria.native.outputs import has_folder, without_details
 from noria.primitives.disk.files import atomic_file, sync_folder, write_atomically
@@ -138,7 +138,7 @@ class AttemptRecord:
         former = self.path
         if checkpoint is not None:
             self._copy(checkpoint)
-            self.reports = only_reports(self.reports + log)
+            self.reports = CallReport.parse(self.reports + log).lasting_lines()
         self.ended += 1
         self.retried = 0 if is_final else self.retried + 1
         self.stalls = 0 if is_final else stalls

@@ -13,10 +13,9 @@ from noria.market.requester.units import Part, WorkUnit
 from noria.native.bootstrap.misses import BROKEN, HOLE
 from noria.native.calls import FOLDER_BYTES_MAX, FUEL_PER_CORE_SECOND, PROGRAM, Call, pack_header
 from noria.native.client.connections.repeats import warn_of_repeat
-from noria.native.client.reports import is_signalled, lists_dropped_files, misses
+from noria.native.client.reports import CallReport
 from noria.native.client.result import NativeResult
 from noria.native.client.retries.record import AttemptRecord
-from noria.native.notes import UNLISTED, miss_line
 from noria.native.outputs import has_folder, is_checkpoint, split_output, without_details
 from noria.primitives.errors import InvalidOption
 from noria.work.capture.large.stored import StoredValue
@@ -71,7 +70,7 @@ class AttemptSeries:
         call = msgspec.structs.replace(self.call, nonce=self.record.nonce)
         files = self._files()
         if call.checkpoint and files is not None and has_folder(files.folder, call.checkpoint_path):
-            # A miner of 0.4.0 refuses this form. It would give the call a folder of read-only files.
+            # The final slash tells the miner that a file cannot replace this checkpoint.
             call = msgspec.structs.replace(call, checkpoint=f"{call.checkpoint_path}/")
         unit = self.job.priced_unit(call, partial(self._unit, future, files))
         future.priced_cores = unit.fuel_limit // (call.seconds * FUEL_PER_CORE_SECOND)
@@ -120,7 +119,7 @@ class AttemptSeries:
             return True
         return not self.call.command and has_raised(result.output[4:32])
 
-    def note_failure(self, result: NativeResult) -> bool:
+    def note_failure(self, result: NativeResult, report: CallReport) -> bool:
         """Record a failed attempt with its checkpoint, and return whether another is due.
 
         Raises
@@ -129,12 +128,11 @@ class AttemptSeries:
             If this machine cannot store them.
         """
         checkpoint = self._new_checkpoint(result)
-        is_late = result.status == Status.OUT_OF_FUEL or is_signalled(result.log)
+        is_late = result.status == Status.OUT_OF_FUEL or report.is_signalled
         self.is_stuck = bool(self.call.checkpoint) and is_late and not checkpoint
         stalls = self.record.stalls + 1 if self.is_stuck else 0
-        is_due = self.record.retried < self.retries and stalls < STALLS_MAX and _may_pass(result)
-        log = result.log if lists_dropped_files(result.log) else result.log + miss_line(UNLISTED, [""])
-        self.record.note_failure(checkpoint, log, is_final=not is_due, stalls=stalls)
+        is_due = self.record.retried < self.retries and stalls < STALLS_MAX and _may_pass(result, report)
+        self.record.note_failure(checkpoint, result.log, is_final=not is_due, stalls=stalls)
         self.retry_of = result.replicas[0].receipt if result.replicas else None
         return is_due
 
@@ -174,16 +172,16 @@ def _overlaps(path: str, checkpoint: str) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 
-def _may_pass(result: NativeResult) -> bool:
+def _may_pass(result: NativeResult, report: CallReport) -> bool:
     """Return whether another attempt could succeed. A value that cannot be sent now never can."""
     if result.status != Status.OK:
         return result.status != Status.OUTPUT_LIMIT
-    if any(miss.kind in (HOLE, BROKEN) for miss in misses(result.log)):
+    if report.missed(HOLE, BROKEN):
         return False
     stdout = split_output(result.output)[0]
     try:
         # Handlers of the signal often end with ``sys.exit(0)``, but the function has no result yet.
-        is_finished = has_exited(stdout) and not is_signalled(result.log)
+        is_finished = has_exited(stdout) and not report.is_signalled
         return parse_raised(stdout[9:]).kind != "noria:UnencodableValue" and not is_finished
     except MalformedValue:
         return False
