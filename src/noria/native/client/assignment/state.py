@@ -24,6 +24,7 @@ from noria.market.messages import (
     Welcome,
 )
 from noria.market.requester.assignment.channel import FINAL_REFUSALS, MinerChannel
+from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
@@ -78,9 +79,9 @@ class NativeAssignment:
         on_change: Callable[[NativeUnit | None], None],
     ) -> None:
         channel.attach(self, (*FINAL_REFUSALS, NOT_MEMBER, "no-native"))
-        self.channel = channel
+        self.channel: MinerChannel = channel
         self.claimant = channel.claimant
-        self.budget = channel.budget
+        self.budget: AssignmentBudget = channel.budget
         self.on_change = on_change
         self._writer = writer
         self.attempts: dict[int, Attempt] = {}
