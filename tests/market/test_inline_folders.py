@@ -1,7 +1,5 @@
 """Small folders travel in their calls' orders."""
 
-import pytest
-
 from noria.market.inline_folders import pack_inline, unpack_inline
 from noria.market.messages import INLINE_FILES_BYTES_MAX
 from noria.native.client.assignment.attempts import NativeUnit
@@ -28,13 +26,12 @@ def test_only_a_small_and_unchanged_folder_is_packed(tmp_path):
     assert pack_inline(source) is None
 
 
-@pytest.mark.parametrize(("is_current", "uploads"), [(True, [False, False, True]), (False, [True] * 3)])
 @virtual
-async def test_a_repeated_folder_and_one_for_an_older_miner_are_uploaded(tmp_path, is_current, uploads):
-    async with native_job(Miner(1, is_current=is_current)) as world:
+async def test_only_a_repeated_folder_is_uploaded(tmp_path):
+    async with native_job(Miner(1)) as world:
         await world.run(call_of())
         (assignment,) = world.job.lifecycle.roster.current
-        for name, is_uploaded in zip("abb", uploads, strict=True):
+        for name, is_uploaded in zip("abb", [False, False, True], strict=True):
             unit = Submitted(call_of(), source_of(tmp_path / name, name.encode()))
             assignment.start(NativeUnit(unit.unit, unit.call))
             attempt = assignment.attempts[assignment.started]

@@ -10,15 +10,7 @@ import msgspec
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.values import JobState
-from noria.market.messages import (
-    RECALLED,
-    TRANSFER_VERSION,
-    Failure,
-    NativeOffer,
-    Piece,
-    Read,
-    decode_request,
-)
+from noria.market.messages import RECALLED, Failure, NativeOffer, QueueState, Read, ReadChunks, Shape
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.notices import JobNotices
@@ -57,22 +49,47 @@ def folder_of(content: bytes) -> Folder:
     return Folder([Entry("file", len(content), tuple(chunks_of(content)))] if content else [], CHUNK)
 
 
-class Miner(fakes.FakeMiner):
-    """Runs calls on its cores. Its attributes set its faults. It has 0.5.0 unless it `is_current`."""
+def call_in(entry: fakes.Entry) -> Call:
+    return split_input(entry.data)[0]
 
-    def __init__(self, number: int, cores: int = 1, memory: int = 64 * GIB, **attributes) -> None:
-        super().__init__(
-            number, fakes.Behaviour(program=PROGRAM, workers=cores, run=self.run, fuel_limit_max=2**56)
-        )
+
+class Miner(fakes.FakeMiner):
+    """Runs calls on its cores. Its attributes set its faults, and `release` is today's by default."""
+
+    def __init__(
+        self, number: int, cores: int = 1, memory: int = 64 * GIB, release: str = "", **attributes
+    ) -> None:
+        behaviour = fakes.Behaviour(program=PROGRAM, workers=cores, run=self.run, fuel_limit_max=2**56)
+        super().__init__(number, behaviour, release)
         self.machine = NativeOffer(cores, memory, GIB, ["3.12"], True, [])
         self.failure, self.stdout, self.content, self.status = "", b"out", b"", Status.OK
         self.slowness, self.busy_until, self.free_nonces = 1.0, 0.0, set()
         self.change_chunk = lambda data: data
-        self.begun, self.reads, self.running, self.queued, self.most_running = [], [], 0, 0, 0
-        self.is_current, self.latency, self.orders = False, LATENCY_SECONDS, []
+        self.begun, self.reads, self.orders, self.most_running = [], [], [], 0
+        self.running_calls, self.queued_calls = [], []
+        self.latency = LATENCY_SECONDS
         vars(self).update(attributes)
-        self.free_cores = asyncio.Semaphore(cores if self.is_current else 10**6)
-        self.assignments = _Assignments()
+        # This counts calls, not their sizes, so that `most_running` shows a client that overbooks the miner.
+        self.free_cores = asyncio.Semaphore(cores)
+
+    @property
+    def running(self) -> int:
+        return len(self.running_calls)
+
+    @property
+    def queued(self) -> int:
+        return len(self.queued_calls)
+
+    @property
+    def room(self) -> Shape:
+        """What a further call could start with."""
+        if self.queued or now() < self.busy_until:
+            return Shape(0, 0)
+        cores = self.machine.cores - sum(each.cores for each in self.running_calls)
+        memory = self.machine.memory_bytes - sum(each.memory_bytes for each in self.running_calls)
+        gpus = [size for shape in self.machine.shapes for size in shape.gpus]
+        used_gpus = sum(each.gpus for each in self.running_calls)
+        return Shape(max(0, cores), max(0, memory), tuple(gpus[used_gpus:]))
 
     @property
     def side(self) -> "Side":
@@ -85,28 +102,31 @@ class Miner(fakes.FakeMiner):
         )
         if call.nonce in self.free_nonces:
             return Outcome(self.status, output, b"", 0, 0.0)
-        self.queued += 1
+        self.queued_calls.append(call)
         try:
             await asyncio.sleep(max(0, self.busy_until - now()))
             await self.free_cores.acquire()
         finally:
-            self.queued -= 1
+            self.queued_calls.remove(call)
         seconds = float(call.command[1]) * self.slowness
         self.begun.append(call.nonce)
-        self.running += 1
+        self.running_calls.append(call)
         self.most_running = max(self.most_running, self.running)
         try:
             await asyncio.sleep(seconds)
         finally:
-            self.running -= 1
+            self.running_calls.remove(call)
             self.free_cores.release()
         return Outcome(self.status, output, b"a log", call.fuel(int(1000 * seconds)), seconds)
 
-    async def handle(self, data, session_key, peer):
+    def open_assignment(self, hello) -> "Side":
+        return Side(self, hello.job, hello.k)
+
+    async def respond(self, request, *session):
         await asyncio.sleep(self.latency)
-        if isinstance(request := decode_request(data), Read) and request.chunk:
+        if isinstance(request, ReadChunks) or (isinstance(request, Read) and request.chunk):
             await asyncio.sleep(self.behaviour.chunk_seconds)
-        return await super().handle(data, session_key, peer)
+        return await super().respond(request, *session)
 
     def forget(self) -> None:
         for entry in self.side.units.values():
@@ -114,34 +134,26 @@ class Miner(fakes.FakeMiner):
         super().forget()
 
 
-class _Assignments(dict):
-    def __setitem__(self, key, assignment):
-        assignment.__class__ = Side
-        super().__setitem__(key, assignment)
-
-
 class Side(fakes.FakeAssignment):
     """A miner's side of the job. Like a real one, it reports each change once."""
 
     told = None
-
-    def welcome(self):
-        welcome = super().welcome()
-        return (
-            msgspec.structs.replace(welcome, version=TRANSFER_VERSION) if self.miner.is_current else welcome
-        )
 
     def order(self, order):
         self.miner.orders.append(len(order.units))
         return super().order(order)
 
     async def collect(self, collect):
-        assert self.miner.is_current or collect.recall is collect.gather_milliseconds is msgspec.UNSET
         for number in self.units.keys() & (collect.recall or ()):
-            if split_input(self.units[number].data)[0].nonce not in self.miner.begun:
+            if call_in(self.units[number]).nonce not in self.miner.begun:
                 self.units.pop(number).task.cancel()
                 self.failures[number] = Failure(number, RECALLED)
-        return await super().collect(collect)
+        answer = await super().collect(collect)
+        if collect.wanted is msgspec.UNSET or self.miner.machine.has_agents:
+            return answer
+        queued = self.miner.queued_calls
+        waiting = [number for number, each in self.units.items() if queued and call_in(each) in queued]
+        return msgspec.structs.replace(answer, queue=QueueState(waiting, self.miner.room, False))
 
     async def run(self, entry):
         if not self.miner.failure:
@@ -166,11 +178,9 @@ class Side(fakes.FakeAssignment):
             super().answer(empty=empty), running=miner.running, queued=miner.queued
         )
 
-    def read(self, read):
-        if read.chunk is None:
-            return super().read(read)
-        self.miner.reads.append(read.chunk)
-        return Piece(self.miner.change_chunk(chunks_of(self.miner.content)[read.chunk]))
+    def read_chunk(self, chunk):
+        self.miner.reads.append(chunk)
+        return self.miner.change_chunk(chunks_of(self.miner.content)[chunk])
 
 
 class Network(fakes.FakeNetwork):
@@ -318,6 +328,5 @@ async def native_job(
     assert sum(row.cap for row in chain.rows) + chain.job_now.free == int(job.view().budget)
     for miner, row in zip(miners, chain.rows, strict=True):
         for side in miner.assignments.values():
-            most = 3 * CORE_SECOND * miner.machine.cores + miner.behaviour.demands
-            advance = most if miner.is_current else 0
+            advance = 3 * CORE_SECOND * miner.machine.cores + miner.behaviour.demands
             assert side.earned <= side.allowed <= min(side.earned + advance, row.cap)

@@ -20,7 +20,7 @@ TRIP = 0.04
 
 
 def current(number, **more):
-    return Miner(number, is_current=True, latency=TRIP, **more)
+    return Miner(number, latency=TRIP, **more)
 
 
 async def warm_up(world):
@@ -160,12 +160,11 @@ async def test_a_restarted_miner_gets_its_queue_again():
     assert [miner.begun.count(unit.call.nonce) for unit in units] == [2, 1, 1, 1, 1]
 
 
-@pytest.mark.parametrize(("is_current", "is_resumable"), [(False, False), (True, True)])
 @virtual
-async def test_released_miners_and_resumable_calls_get_no_queue_and_no_advance(is_current, is_resumable):
-    miner = Miner(1, is_current=is_current)
+async def test_resumable_calls_get_no_queue_and_no_advance():
+    miner = Miner(1)
     async with native_job(miner) as world:
-        await world.run(*calls(6, SHORT, is_resumable=is_resumable))
+        await world.run(*calls(6, SHORT, is_resumable=True))
     assert (miner.orders, miner.side.allowed) == ([1] * 6, miner.side.earned)
 
 

@@ -13,37 +13,49 @@ import msgspec
 from noria.bindings.access import CallReverted, Head, MinerContact
 from noria.bindings.market.values import ChainAssignment, Job, JobState
 from noria.bindings.typed_data import Domain, approval_digest, session_digest, signer_of, voucher_digest
+from noria.market.compression import deflate_if_smaller, inflate
+from noria.market.inline_folders import unpack_inline
 from noria.market.messages import (
     FOLDER_MISSING,
     FOLDER_REFUSED,
     INLINE_BYTES_MAX,
+    LEAN_INLINE_BYTES_MAX,
     NO_ROOM,
     PIECE_BYTES_MAX,
     VERSION,
+    WELCOME_VERSION,
     Approval,
     Ask,
     BatchOffer,
     BlobPart,
     Collect,
     Collected,
+    Deflated,
+    Detach,
+    Detached,
     Failure,
     Hello,
     Order,
     Ordered,
     Piece,
+    ProveOutput,
     Put,
+    PutChunks,
     Quote,
     Read,
+    ReadChunks,
     Refused,
     Result,
     ResultCommitment,
     Stored,
+    Tailed,
     TailLogs,
     Unit,
     Welcome,
     decode_request,
     encode_message,
     missing_bits,
+    possession_proof,
 )
 from noria.market.requester.errors import FundingUnknown, NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobPlan, OpenedJob
@@ -71,6 +83,8 @@ RULES = ClaimRules(WeightRules(UNIT_FUEL_MAX, 256 << 10), pinned=True, public=Tr
 PRICE = 1_000_000
 HEAVY_FUEL = 450_000_000
 PROTOCOL = "/noria/test/work/1"
+TODAY, PREVIOUS, TOO_OLD = "0.8.0", "0.7.0", "0.6.0"
+WELCOME_VERSIONS = {TODAY: WELCOME_VERSION, PREVIOUS: 3, TOO_OLD: 2}
 
 
 def truth(data: bytes, fuel_limit: int, files: bytes | None = None) -> Outcome:
@@ -135,7 +149,7 @@ class Behaviour:
     weighs_folders: bool = False
     """Whether to claim weight for units with a folder or a runtime."""
     runtime: ProgramSource | None = None
-    """The runtime that units may name. Without one, the miner answers like an older release."""
+    """The runtime that units may name. Without one, the miner refuses all."""
     preparing_answers: float = 0
 
 
@@ -153,9 +167,13 @@ class Entry:
 
 
 class FakeMiner:
-    """One miner's node with all its assignments."""
+    """One miner's node with all its assignments. It answers a job's requests as its `release` does."""
 
-    def __init__(self, number: int, behaviour: Behaviour | None = None) -> None:
+    release = TODAY
+
+    def __init__(self, number: int, behaviour: Behaviour | None = None, release: str = "") -> None:
+        self.release = release or self.release
+        self.agent = f"noria/v{self.release}/linux"
         self.key = key_of(number)
         self.behaviour = behaviour or Behaviour()
         self.peer = PeerId(f"12D3Koo{number}")
@@ -164,7 +182,7 @@ class FakeMiner:
         self.requests = 0
         self.chunks: dict[bytes, bytes] = {}
         self.uploads: list[bytes] = []
-        """The id of every chunk that has arrived."""
+        """The id of every chunk that has arrived, in an upload or in an order."""
 
     @property
     def address(self) -> Address:
@@ -173,50 +191,78 @@ class FakeMiner:
     async def handle(self, data: bytes, session_key: Address, peer: str) -> bytes:
         self.requests += 1
         request = decode_request(data)
+        if not isinstance(request, Deflated):
+            return encode_message(await self.respond(request, session_key, peer))
+        answer = encode_message(await self.respond(decode_request(inflate(request.data)), session_key, peer))
+        deflated = deflate_if_smaller(answer)
+        return answer if deflated is None else encode_message(Deflated(request.job, request.k, deflated))
+
+    async def respond(self, request, session_key: Address, peer: str):
         if isinstance(request, Ask):
-            return encode_message(Quote(VERSION, self.address, str(PRICE), self.behaviour.workers, 0, 0))
-        if isinstance(request, TailLogs):
-            raise RequestRefused("malformed: like an older release, this miner has no live logs")
+            return Quote(VERSION, self.address, str(PRICE), self.behaviour.workers, 0, 0)
         assignment = self.assignments.get((request.job, request.k))
         if isinstance(request, Hello):
             digest = session_digest(DOMAIN, request.job, request.k, peer)
             if signer_of(digest, request.signature) != session_key:
                 raise RequestRefused("wrong-signature: not the session key")
             if assignment is None:
-                assignment = self.assignments[request.job, request.k] = FakeAssignment(
-                    self, request.job, request.k
-                )
+                assignment = self.assignments[request.job, request.k] = self.open_assignment(request)
             assignment.session_key = session_key
-            return encode_message(assignment.welcome())
+            return assignment.welcome()
         if assignment is None:
             raise RequestRefused("no-session: say hello")
-        if isinstance(request, Put) and request.kind == "runtime":
-            return encode_message(self.put_runtime(request))
-        if isinstance(request, Put) and request.kind == "folder":
-            return encode_message(assignment.put_folder(request))
-        if isinstance(request, Put) and any(
-            request.blob in each.chunks for each in assignment.folders.values()
-        ):
+        match request:
+            case Put(kind="runtime"):
+                return self.put_runtime(request)
+            case Put():
+                return await self.put(assignment, request)
+            case PutChunks():
+                await asyncio.sleep(self.behaviour.chunk_seconds)
+                for chunk in request.chunks:
+                    self.store(chunk)
+                return Stored(0, True)
+            case Order():
+                return assignment.order(request)
+            case Collect():
+                return assignment.lean(await assignment.collect(request), request.seen)
+            case Read():
+                return assignment.read(request)
+            case ReadChunks():
+                return Piece(b"".join(map(assignment.read_chunk, request.chunks)))
+            case ProveOutput():
+                return Piece(possession_proof(self.address, assignment.outputs[request.number]))
+            case TailLogs():
+                return Tailed([])
+            case Detach():
+                return Detached()
+        raise AssertionError(f"the fake miner does not know {request}")
+
+    def open_assignment(self, hello: Hello) -> "FakeAssignment":
+        return FakeAssignment(self, hello.job, hello.k)
+
+    async def put(self, assignment: "FakeAssignment", put: Put) -> Stored:
+        is_chunk = any(put.blob in each.chunks for each in assignment.folders.values())
+        if is_chunk:
             await asyncio.sleep(self.behaviour.chunk_seconds)
-            if not (stored := assignment.put(request)).complete:
-                return encode_message(stored)
-            self.chunks[request.blob] = bytes(assignment.blobs.pop(request.blob))
-            assert blob_id(self.chunks[request.blob]) == request.blob
-            self.uploads.append(request.blob)
-            return encode_message(Stored(request.size, True))
-        if isinstance(request, Put):
-            return encode_message(assignment.put(request))
-        if isinstance(request, Order):
-            return encode_message(assignment.order(request))
-        if isinstance(request, Collect):
-            return encode_message(await assignment.collect(request))
-        assert isinstance(request, Read)
-        return encode_message(assignment.read(request))
+        # A piece waits briefly for those before it.
+        for _ in range(50):
+            if put.offset > len(assignment.blobs.get(put.blob, b"")):
+                await asyncio.sleep(0.1)
+        if put.kind == "folder":
+            return assignment.put_folder(put)
+        stored = assignment.put(put)
+        if is_chunk and stored.complete:
+            assert self.store(bytes(assignment.blobs.pop(put.blob))) == put.blob
+        return stored
+
+    def store(self, chunk: bytes) -> bytes:
+        name = blob_id(chunk)
+        self.chunks[name] = chunk
+        self.uploads.append(name)
+        return name
 
     def put_runtime(self, put: Put) -> Stored:
-        if self.behaviour.runtime is None:
-            raise RequestRefused("malformed: blob kind must be input, folder or program, not 'runtime'")
-        if put.blob != self.behaviour.runtime.id:
+        if self.behaviour.runtime is None or put.blob != self.behaviour.runtime.id:
             raise RequestRefused("runtime-refused: this miner's owner has not installed it")
         self.behaviour.preparing_answers -= 1
         return Stored(0, self.behaviour.preparing_answers < 0)
@@ -259,7 +305,7 @@ class FakeAssignment:
         behaviour = self.miner.behaviour
         known = sorted({*self.units, *self.results})
         return Welcome(
-            VERSION,
+            WELCOME_VERSIONS[self.miner.release],
             self.miner.address,
             behaviour.workers,
             behaviour.window,
@@ -271,13 +317,13 @@ class FakeAssignment:
 
     def put(self, put: Put) -> Stored:
         blob = self.blobs.setdefault(put.blob, bytearray())
-        if put.data and put.offset == len(blob):
-            blob += put.data
+        if put.offset <= len(blob):
+            blob += put.data[len(blob) - put.offset :]
         return Stored(len(blob), len(blob) == put.size)
 
     def put_folder(self, put: Put) -> Stored:
         if not self.miner.behaviour.takes_folders:
-            raise RequestRefused("malformed: blob kind must be input or program, not 'folder'")
+            raise RequestRefused(f"{FOLDER_REFUSED}: it takes no files")
         if not (stored := self.put(put)).complete:
             return stored
         folder = Folder.parse(bytes(self.blobs[put.blob]))
@@ -309,7 +355,15 @@ class FakeAssignment:
                 path.write_bytes(self.miner.chunks[chunk])
         return [FolderSource(folder, places)]
 
+    def put_inline(self, unit: Unit) -> None:
+        source = unpack_inline(unit.files, unit.folder)
+        self.folders[source.folder.id] = source.folder
+        for chunk in source.folder.chunks.keys() - self.miner.chunks:
+            self.miner.store(source.read(chunk))
+
     def folder_problem(self, unit: Unit) -> str:
+        if unit.folder is not None and not self.miner.behaviour.takes_folders:
+            return FOLDER_REFUSED
         try:
             self.files(unit)
         except KeyError:
@@ -335,7 +389,8 @@ class FakeAssignment:
                 refused.append(Refused(unit.number, "fuel-limit"))
                 continue
             assert unit.runtime is None or self.miner.behaviour.preparing_answers < 0
-            assert unit.folder is None or self.miner.behaviour.takes_folders
+            if unit.files is not None and self.miner.behaviour.takes_folders:
+                self.put_inline(unit)
             if reason := self.folder_problem(unit):
                 refused.append(Refused(unit.number, reason))
                 continue
@@ -566,8 +621,23 @@ class FakeAssignment:
             paid="0",
         )
 
+    def lean(self, answer: Collected, seen) -> Collected:
+        """Leave out the results that the client is downloading, and the outputs that are worth a request."""
+        if seen is msgspec.UNSET:
+            return answer
+        results = [
+            msgspec.structs.replace(each, output=None) if each.output_bytes > LEAN_INLINE_BYTES_MAX else each
+            for each in answer.results
+            if each.number not in seen
+        ]
+        return msgspec.structs.replace(answer, results=results)
+
     def read(self, read: Read) -> Piece:
-        return Piece(self.outputs[read.number][read.offset : read.offset + PIECE_BYTES_MAX])
+        data = self.outputs[read.number] if read.chunk is None else self.read_chunk(read.chunk)
+        return Piece(data[read.offset : read.offset + (read.size or PIECE_BYTES_MAX)])
+
+    def read_chunk(self, chunk: bytes) -> bytes:
+        raise RequestRefused("malformed: only the results of native units have chunks")
 
 
 class FakeNetwork:
@@ -581,7 +651,7 @@ class FakeNetwork:
 
     def peers(self) -> list[PeerInfo]:
         return [
-            PeerInfo(peer, "", (), True, "", (), 0.0, None, 0.0)
+            PeerInfo(peer, "", (), True, self._miners[peer].agent, (), 0.0, None, 0.0)
             for peer in self.connected
             if self._miners[peer].is_up
         ]

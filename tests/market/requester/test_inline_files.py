@@ -4,8 +4,7 @@ import asyncio
 
 import pytest
 
-from noria.market.inline_folders import unpack_inline
-from noria.market.messages import QUEUE_VERSION, TRANSFER_VERSION, Order, PutChunks
+from noria.market.messages import Order, PutChunks
 from noria.market.requester.assignment.folders import UPLOADS_MAX
 from noria.work.files.source import ChunkUnavailable
 from tests.market.requester.fakes import Behaviour
@@ -17,20 +16,15 @@ from tests.work.files.folders import source_of
 
 
 class InlineMiner(LineMiner):
-    def __init__(self, version=QUEUE_VERSION, **behaviour):
+    def __init__(self, **behaviour):
         super().__init__(0, Line())
         self.behaviour = Behaviour(**behaviour)
-        self.version = version
         self.inline = 0
 
-    async def _answer(self, request, session):
-        for unit in request.units if isinstance(request, Order) else ():
-            if unit.files is not None:
-                source = unpack_inline(unit.files, unit.folder)
-                self.inline += 1
-                self.chunks |= source.in_memory
-                next(iter(self.assignments.values())).folders[unit.folder] = source.folder
-        return await super()._answer(request, session)
+    async def respond(self, request, *session):
+        if isinstance(request, Order):
+            self.inline += sum(unit.files is not None for unit in request.units)
+        return await super().respond(request, *session)
 
 
 def folders(tmp_path, names):
@@ -46,17 +40,12 @@ async def run(miner, sources, meanwhile=bool):
     return units
 
 
-@pytest.mark.parametrize(
-    ("version", "names", "inline", "uploads"),
-    [(QUEUE_VERSION, "abc", 3, 0), (QUEUE_VERSION, "aaa", 1, 0), (TRANSFER_VERSION, "abc", 0, 3)],
-)
+@pytest.mark.parametrize(("names", "inline"), [("abc", 3), ("aaa", 1)])
 @virtually
-async def test_only_a_new_folder_for_a_current_miner_travels_inline(
-    tmp_path, version, names, inline, uploads
-):
-    miner = InlineMiner(version)
+async def test_only_a_new_folder_travels_inline(tmp_path, names, inline):
+    miner = InlineMiner()
     right(await run(miner, folders(tmp_path, names)))
-    assert (miner.inline, miner.received.count(PutChunks)) == (inline, uploads)
+    assert (miner.inline, miner.received.count(PutChunks)) == (inline, 0)
 
 
 @virtually

@@ -11,11 +11,11 @@ from noria.primitives.errors import Error
 from noria.work.units.ids import program_id
 
 VERSION: Final = 1
-"""Protocol version. A miner rejects a `Hello` with another version and reports its own."""
+"""The version in a `Hello` and a `Quote`. A miner rejects a `Hello` with another, and reports its own."""
+WELCOME_VERSION: Final = 4
+"""The `Welcome.version` of this release. Each release raises it, so that clients can tell miners apart."""
 TRANSFER_VERSION: Final = 2
-"""The `Welcome.version` of miners after 0.5.0. Older ones refuse the messages and fields that need it."""
 QUEUE_VERSION: Final = 3
-"""The `Welcome.version` of miners after 0.6.0, which describe their queues and take any `Unit.files`."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 PIECE_BYTES_MAX: Final = 1 << 20

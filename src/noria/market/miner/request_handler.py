@@ -20,10 +20,10 @@ from noria.market.messages import (
     FOLDER_REFUSED,
     KEY_MISSING,
     OWNER_ENDED,
-    QUEUE_VERSION,
     RUNTIME_KIND,
     RUNTIME_REFUSED,
     VERSION,
+    WELCOME_VERSION,
     Allow,
     Ask,
     AskActivity,
@@ -351,7 +351,7 @@ class WorkRequestHandler:
             assignment.keys = AdmittedKeys()
         assignment.set_peer(peer)
         return Welcome(
-            version=QUEUE_VERSION,
+            version=WELCOME_VERSION,
             miner=self._signer.key.address,
             workers=workers,
             window=WINDOW if is_confidential else assignment.window,

@@ -1,15 +1,12 @@
-"""Fake miners of `TRANSFER_VERSION`, behind lines with a limited rate. They need virtual time."""
+"""Fake miners behind lines with a limited rate. They need virtual time."""
 
 import asyncio
 import random
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 
-import msgspec
-
 from noria.market import messages
-from noria.market.compression import deflate_if_smaller, inflate
-from noria.market.messages import Collect, Deflated, Piece, ProveOutput, Put, PutChunks, Read, Stored, Welcome
+from noria.market.messages import Collect, Piece, ProveOutput, Read
 from noria.primitives.concurrency.background import loop_time
 from noria.work.units.ids import blob_id
 from tests.market.requester.fakes import Behaviour, FakeMiner, TruthfulRuns, truth
@@ -60,8 +57,6 @@ class SizedRuns(TruthfulRuns):
 class LineMiner(FakeMiner):
     """A miner behind the client's `line` and its `own`. Subclasses change how it reads, proves and stores."""
 
-    version = messages.TRANSFER_VERSION
-
     def __init__(self, number, line, output_bytes=10, own=None):
         super().__init__(number, Behaviour(run=SizedRuns(output_bytes).run))
         self.line = line
@@ -71,56 +66,28 @@ class LineMiner(FakeMiner):
     async def handle(self, data, *session):
         await self.line.up.carry(data)
         await self.own.down.carry(data)
-        request = outer = messages.decode_request(data)
-        if isinstance(outer, Deflated):
-            request = messages.decode_request(inflate(outer.data))
-        self.received.append(type(request))
-        answer = messages.encode_message(await self._answer(request, session))
-        if isinstance(outer, Deflated) and (deflated := deflate_if_smaller(answer)):
-            answer = messages.encode_message(Deflated(outer.job, outer.k, deflated))
+        answer = await super().handle(data, *session)
         await self.own.up.carry(answer)
         await self.line.down.carry(answer)
         return answer
 
-    async def _answer(self, request, session):
+    async def respond(self, request, *session):
+        self.received.append(type(request))
         assignment = next(iter(self.assignments.values()), None)
         match request:
             case Read():
                 return Piece(await self.read(assignment.outputs[request.number], request))
             case ProveOutput():
                 return Piece(self.prove(assignment.outputs[request.number]))
-            case PutChunks():
-                self.chunks |= {blob_id(chunk): chunk for chunk in request.chunks}
-                return Stored(0, True)
-            case Put(kind="input"):
-                return await self.put(assignment, request)
             case Collect():
                 await asyncio.sleep(0.5)  # A fake repeats its results without waiting.
-        answer = messages.decode_answer(await super().handle(messages.encode_message(request), *session))
-        return (
-            msgspec.structs.replace(answer, version=self.version) if isinstance(answer, Welcome) else answer
-        )
+        return await super().respond(request, *session)
 
     async def read(self, output, request):
         return output[request.offset : request.offset + (request.size or messages.PIECE_BYTES_MAX)]
 
     def prove(self, output):
         return messages.possession_proof(self.address, output)
-
-    async def put(self, assignment, request):
-        blob = assignment.blobs.setdefault(request.blob, bytearray())
-        for _ in range(50 if self.version >= messages.TRANSFER_VERSION else 0):
-            if request.offset > len(blob):
-                await asyncio.sleep(0.1)
-        if request.offset <= len(blob):
-            blob += request.data[len(blob) - request.offset :]
-        if len(blob) == request.size:
-            self.chunks[request.blob] = bytes(blob)
-        return Stored(len(blob), len(blob) == request.size)
-
-
-class OlderMiner(LineMiner):
-    version = messages.VERSION
 
 
 @asynccontextmanager
