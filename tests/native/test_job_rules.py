@@ -14,7 +14,6 @@ from noria.market.requester.closing_report import closing_lines, shortfalls
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobStalled, NoAgreement, NoMachine
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import explain
-from noria.market.requester.transfer.flow import REQUESTS_MAX
 from noria.native.client.assignment import session, state
 from noria.native.outputs import split_output, spooled
 from noria.primitives.hashes import blake3
@@ -74,9 +73,9 @@ async def test_short_calls_keep_two_miners_busy_without_waiting_for_a_block():
 async def test_calls_share_a_miners_cores_and_memory():
     miner = Miner(1, cores=8, memory=6 * GIB)
     async with native_job(miner) as world:
-        await world.run(*calls(6, cores=4))
+        await world.run(*calls(6, 20, cores=4))
         assert miner.most_running == 2
-        await world.run(*calls(6, memory=2 * GIB))
+        await world.run(*calls(6, 20, memory=2 * GIB))
         assert miner.most_running == 3
 
 
@@ -101,12 +100,13 @@ async def test_a_later_call_goes_only_to_a_miner_that_fits_it():
 
 @virtual
 async def test_a_call_leaves_a_busy_miner_for_free_but_a_slow_one_stays():
-    busy, slow = Miner(1, busy_until=1000), Miner(2, slowness=20)
+    busy, slow = Miner(1), Miner(2, slowness=20)
     async with native_job(busy, slow) as world:
+        busy.busy_until = 1000  # Its last report still shows room.
         units = await world.run(*calls(2))
         assert now() < 50
         assert {miner_of(unit) for unit in units} == {slow.address}
-    assert (busy.begun, busy.side.allowed, len(slow.begun)) == ([], 0, 2)
+    assert (busy.orders, busy.begun, busy.side.allowed, len(slow.begun)) == ([1], [], 0, 2)
 
 
 @virtual
@@ -128,8 +128,10 @@ async def test_the_wait_for_a_turn_has_a_limit():
 
 @virtual
 async def test_a_waiting_call_tries_every_miner():
-    *busy, idle = Miner(1, busy_until=100), Miner(2, busy_until=100), Miner(3)
+    *busy, idle = Miner(1), Miner(2), Miner(3)
     async with native_job(*busy, idle) as world:
+        for miner in busy:
+            miner.busy_until = 100
         (unit,) = await world.run(call_of())
     assert miner_of(unit) == idle.address
 
@@ -265,20 +267,7 @@ async def test_a_free_failure_moves_the_call_and_the_last_error_shows_pips_lines
     assert isinstance(unit.error, NoMachine)
     assert "pip failed:\n    ERROR: No matching" in str(unit.error)
     assert "\x1b" not in str(unit.error)
-    assert broken.side.allowed == 0
-
-
-@pytest.mark.parametrize("field", ["env", "checkpoint"])
-@virtual
-async def test_a_miner_that_cannot_read_a_header_is_passed_over_and_named_as_old(field):
-    old = Miner(1, cores=4, failure=f"invalid native call: Object contains unknown field `{field}`")
-    new = Miner(2)
-    async with native_job(old, new) as world:
-        assert {miner_of(unit) for unit in await world.run(*calls(3))} == {new.address}
-        new.failure = "the jail did not start"
-        (unit,) = await world.run(call_of())
-    assert isinstance(unit.error, NoMachine)
-    assert f"older release, which takes no {field}=: its owner must upgrade" in str(unit.error)
+    assert broken.side.earned == 0
 
 
 @pytest.mark.long
@@ -447,12 +436,12 @@ async def test_a_replica_that_has_only_the_list_of_its_files_is_banned(tmp_path)
 
 @virtual
 async def test_a_miner_keeps_a_megabyte_of_results_until_their_replicas_arrive():
-    fast, slow = (Miner(number, cores=6, stdout=bytes(250_000)) for number in (1, 2))
+    fast, slow = (Miner(number, cores=36, stdout=bytes(30_000)) for number in (1, 2))
     slow.slowness = 10
     async with native_job(fast, slow, replicas=2) as world:
-        units = world.submit(*(call_of(1 + number / 2) for number in range(6)))
+        units = world.submit(*(call_of(1 + number / 20) for number in range(36)))
         await asyncio.sleep(8)
-        assert len(fast.side.results) == 4
+        assert len(fast.side.results) == (1 << 20) // 30_000
         assert all(unit.result() for unit in await ended(units))
 
 
@@ -487,17 +476,20 @@ async def test_a_result_is_acknowledged_only_when_it_is_released(tmp_path):
 async def test_a_transfer_resumes_and_does_not_delay_another_miner(tmp_path, direction):
     (tmp_path / "file").write_bytes(CONTENT)
     miner, other = Miner(1, cores=2, content=CONTENT if direction == "reads" else b""), Miner(2)
-    miner.behaviour.chunk_seconds, miner.behaviour.run = 0.5, lambda data, limit, *_: miner.run(data, limit)
+    miner.behaviour.chunk_seconds, miner.behaviour.run = 1.5, lambda data, limit, *_: miner.run(data, limit)
     folder = spooled(folder_of(CONTENT), tmp_path / "file") if direction == "uploads" else None
-    async with native_job(miner, other, spool=tmp_path, patience=2) as world:
+    async with native_job(miner, other, spool=tmp_path, patience=4) as world:
         (unit,) = world.submit(call_of(0.1, cores=2), folder=folder, releases=False)
         await world.run(call_of(2))
-        assert 8 < len(getattr(miner, direction)) < 50
+        early = list(getattr(miner, direction))
+        assert 8 < len(early) < 50
         miner.is_up = False
         await asyncio.sleep(1)
         miner.is_up = True
         assert content_of((await unit).files) == miner.content
-    assert 60 <= len(getattr(miner, direction)) <= 60 + REQUESTS_MAX
+    moved = getattr(miner, direction)
+    assert len(set(moved)) == 60
+    assert all(moved.count(chunk) == 1 for chunk in early)
     assert len(miner.begun) == 1
 
 

@@ -140,6 +140,7 @@ class Behaviour:
     demands: int = 0
     """Wei demanded on top of the next result's price."""
     fuel_limit_max: int = 2**45
+    sends_logs: bool = True
     takes_folders: bool = True
     room_bytes: int = 1 << 30
     """Room for the folders of one assignment's unreleased units."""
@@ -173,7 +174,6 @@ class FakeMiner:
 
     def __init__(self, number: int, behaviour: Behaviour | None = None, release: str = "") -> None:
         self.release = release or self.release
-        self.agent = f"noria/v{self.release}/linux"
         self.key = key_of(number)
         self.behaviour = behaviour or Behaviour()
         self.peer = PeerId(f"12D3Koo{number}")
@@ -183,6 +183,10 @@ class FakeMiner:
         self.chunks: dict[bytes, bytes] = {}
         self.uploads: list[bytes] = []
         """The id of every chunk that has arrived, in an upload or in an order."""
+
+    @property
+    def agent(self) -> str:
+        return f"noria/v{self.release}/linux"
 
     @property
     def address(self) -> Address:
@@ -231,8 +235,10 @@ class FakeMiner:
                 return Piece(b"".join(map(assignment.read_chunk, request.chunks)))
             case ProveOutput():
                 return Piece(possession_proof(self.address, assignment.outputs[request.number]))
-            case TailLogs():
+            case TailLogs() if self.behaviour.sends_logs:
                 return Tailed([])
+            case TailLogs():
+                raise RequestRefused("not-member: only members get live logs")
             case Detach():
                 return Detached()
         raise AssertionError(f"the fake miner does not know {request}")

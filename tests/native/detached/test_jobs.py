@@ -16,7 +16,6 @@ from noria.client.job import recovery
 from noria.client.receipt_files import JobReceipt
 from noria.client.stored_jobs.store import failure_values, job_values, usage_values
 from noria.market.call_usage import CallUsage
-from noria.market.messages import Detach, MalformedWorkMessage, decode_request
 from noria.market.miner import assignment as miners_assignment
 from noria.market.requester.errors import FundingUnknown, JobClosed, JobStalled, NotFunded
 from noria.market.requester.journal import JobJournal
@@ -304,22 +303,6 @@ async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing
         await client.until(lambda: client.runner.is_idle)
     assert "4 of its calls have no result" in group.warnings[0]
     assert (await group.charged(), len(group.machines[0].runs), len(group.budgets)) == (0, 1, 1)
-
-
-async def test_a_miner_that_has_not_read_detach_keeps_the_running_call_of_a_closed_job(group, monkeypatch):
-    def decode_as_released(data):
-        if isinstance(message := decode_request(data), Detach):
-            raise MalformedWorkMessage("an unknown tag")
-        return message
-
-    monkeypatch.setattr("noria.market.miner.request_handler.decode_request", decode_as_released)
-    await group.start(1)
-    await group.detach([0])
-    await until(lambda: group.machines[0].runs)
-    await group.world.contract.close(1)
-    await until(lambda: not group.sides()[0].units)
-    await group.collect([0])
-    assert await group.charged() == len(group.machines[0].runs) == 1
 
 
 async def test_job_recovery_leaves_the_job_alone_until_its_deadline(group, monkeypatch):

@@ -67,15 +67,17 @@ async def test_a_failed_machine_warns_and_a_filter_that_raises_loses_no_call(rep
 
 
 @virtual
-async def test_a_call_stays_at_a_busy_miner_and_a_stopped_one_is_no_repeat(repeats):
-    busy, idle = consenting(1, cores=2, busy_until=15), consenting(2)
+async def test_neither_a_recalled_call_nor_a_stopped_one_is_a_repeat(repeats):
+    busy, idle = consenting(1, cores=2), consenting(2)
     async with native_job(busy, idle) as world:
+        busy.busy_until = 30  # Its last report still shows room.
         (unit,) = await world.run(call_of(connect=LIST))
         (stopped,) = world.submit(call_of(5, connect=LIST))
         await asyncio.sleep(1)
         world.job.stop(stopped.unit)
-    assert miner_of(unit) == busy.address
-    assert unit.call.nonce not in idle.begun
+    assert miner_of(unit) == idle.address
+    assert busy.orders
+    assert unit.call.nonce not in busy.begun
     assert not repeats()
 
 
