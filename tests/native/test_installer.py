@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import CancelledError, ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -14,7 +15,7 @@ from noria.native.bootstrap.builds import build_of
 from noria.native.interpreter import describe
 from noria.native.packages import NoWheel, Packages, index
 from noria.native.packages.installer import UNPACKER
-from noria.native.packages.tools import run_tool
+from noria.native.packages.tools import WheelAbsent, run_tool
 from noria.native.packages.unpack import DEPTH_MAX, unpack
 from tests.native.package_index import publish as publish
 
@@ -61,6 +62,43 @@ def test_a_new_index_counts_even_in_the_section_for_installing(publish, modules,
     monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "pip.conf"))
     monkeypatch.delenv("PIP_FIND_LINKS")
     assert modules("one==1") == {"one": "VERSION = '1+cpu'"}
+
+
+@pytest.mark.long
+def test_the_settings_of_the_miners_environment_count_for_another_python(publish, tmp_path, monkeypatch):
+    publish("one", "1")
+    (tmp_path / "pip.conf").write_text(f"[global]\nfind-links = {os.environ['PIP_FIND_LINKS']}\n")
+    other = describe(PYTHON)
+    monkeypatch.delenv("PIP_FIND_LINKS")
+    monkeypatch.setenv("PIP_CONFIG_FILE", str(tmp_path / "empty.conf"))
+    (tmp_path / "empty.conf").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "prefix", str(tmp_path))
+        source = index.PackageIndex(other)
+    assert [file.name for file in source.download(["one==1"], tmp_path, Mock())] == ["one-1-py3-none-any.whl"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("status", [401, 404, 503])
+def test_an_index_that_fails_is_not_taken_for_one_without_the_wheel(publish, tmp_path, monkeypatch, status):
+    class Refusing(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(status)
+
+    with HTTPServer(("127.0.0.1", 0), Refusing) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        monkeypatch.delenv("PIP_NO_INDEX")
+        monkeypatch.setenv("PIP_INDEX_URL", f"http://127.0.0.1:{server.server_port}/secret")
+        monkeypatch.setenv("PIP_RETRIES", "0")
+        monkeypatch.setenv("no_proxy", "*")
+        try:
+            with pytest.raises(NoWheel) as raised:
+                index.PackageIndex(describe(PYTHON)).download(["one==1"], tmp_path, Mock())
+        finally:
+            server.shutdown()
+    assert isinstance(raised.value, WheelAbsent) == (status == 404)
+    assert (f"answers with the status {status}: its owner" in str(raised.value)) == (status != 404)
+    assert "secret" not in str(raised.value)
 
 
 def test_the_secrets_of_an_index_reach_neither_keys_nor_errors(tmp_path, monkeypatch):

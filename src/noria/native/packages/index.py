@@ -5,13 +5,14 @@ from __future__ import annotations
 import configparser
 import os
 import re
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from noria.native.interpreter import Interpreter
-from noria.native.packages.tools import NoWheel, name_in, run_tool
+from noria.native.packages.tools import NoWheel, WheelAbsent, name_in, run_tool
 from noria.primitives.hashes import blake3
 from noria.work.distributions import normalised
 
@@ -24,6 +25,8 @@ PIP_VARIABLES: Final = {"PIP_REQUIRE_VIRTUALENV": "0", "PIP_REQUIRE_VENV": "0"}
 """The two names of a setting that guards an interpreter's own packages, which stay untouched here."""
 SOURCE_VARIABLES: Final = ("PIP_INDEX_URL", "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS", "PIP_NO_INDEX")
 _CREDENTIALS: Final = re.compile(r"(?<=://)[^/\s]*@|\?\S*")
+_UNFETCHED: Final = re.compile(r"Could not fetch URL \S+ (?!404 )")
+_STATUS: Final = re.compile(r"\b[45]\d\d(?= (?:Client Error|Server Error|error responses))")
 
 
 class PackageIndex:
@@ -39,9 +42,10 @@ class PackageIndex:
         self._pip = python.pip()
         files = _settings_files(Path(self._pip[0]))
         variables = {name: value for name, value in os.environ.items() if value}
-        # `pip download` would overlook a private index in this section, and take a stranger's package.
-        self._variables = _section(files, "install") | variables | PIP_VARIABLES
-        settings = _section(files, "global") | _section(files, "download") | self._variables
+        # pip gets all settings as variables. It would overlook a private index in the section `install`, or
+        # in the file of the miner's environment under another Python, and take a stranger's package.
+        settings = _section(files, "global") | _section(files, "download") | _section(files, "install")
+        self._variables = settings = settings | variables | PIP_VARIABLES
         sources = [f"{name}={settings[name]}" for name in SOURCE_VARIABLES if name in settings]
         self.identity = [blake3(os.fsencode(_CREDENTIALS.sub("", source))).hex() for source in sources]
 
@@ -51,16 +55,40 @@ class PackageIndex:
         """Return a wheel for each requirement, in a new subfolder of `folder`, or raise `NoWheel`."""
         target = folder / "downloads"
         listed = ", ".join(lines)
-        command = [*self._pip, "download", *PIP_OPTIONS, *platform, "--dest", str(target), *lines]
-        run_tool(command, self._variables, listed, folder, check)
+        log = folder / "pip.log"
+        options = [*PIP_OPTIONS, *platform, "--dest", str(target), "--log", str(log)]
+        try:
+            run_tool([*self._pip, "download", *options, *lines], self._variables, listed, folder, check)
+        except WheelAbsent as error:
+            if problem := _index_problem(log):
+                raise NoWheel(
+                    f"one of this machine's indexes {problem}: its owner must check pip's settings and "
+                    f"tokens. If that index is not needed: {error}"
+                ) from error
+            raise
         files = {normalised(file.name.partition("-")[0]): file for file in target.glob("*.whl")}
         if files.keys() != set(map(name_in, lines)):
             raise NoWheel(f"pip has not downloaded one wheel for {listed}")
         return [files[name_in(line)] for line in lines]
 
 
+def _index_problem(log: Path) -> str:
+    """Say how an index has failed, if one has. pip takes it for an empty one, and tells only its log.
+
+    The log's own words are not for the requester, because they hold the index's address.
+    """
+    with log.open(errors="replace") as lines:
+        for line in filter(_UNFETCHED.search, lines):
+            status = _STATUS.search(line)
+            return f"answers with the status {status[0]}" if status else "cannot be reached"
+    return ""
+
+
 def _settings_files(program: Path) -> list[str]:
-    """Return the files that pip's manual names, the weakest first. Asking pip would take half a second."""
+    """Return the files that pip's manual names, the weakest first. Asking pip would take half a second.
+
+    The file of the miner's environment counts for every interpreter, below that interpreter's own.
+    """
     chosen = os.environ.get("PIP_CONFIG_FILE", "")
     if chosen == os.devnull:
         return []
@@ -71,7 +99,7 @@ def _settings_files(program: Path) -> list[str]:
         folders += map(os.path.expanduser, ("~/.pip", f"{own}/pip"))
     if not (program.parent.parent / "pyvenv.cfg").exists():
         program = program.resolve()
-    return [*(f"{folder}/pip.conf" for folder in (*folders, program.parent.parent)), chosen]
+    return [*(f"{folder}/pip.conf" for folder in (*folders, sys.prefix, program.parent.parent)), chosen]
 
 
 def _section(files: Sequence[str], section: str) -> dict[str, str]:

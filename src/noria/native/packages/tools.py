@@ -57,10 +57,7 @@ def run_tool(
         if process.returncode:
             log.seek(0)
             last = "\n".join(_URL.sub("the index", one[:1000]).rstrip()[:140] for one in deque(log, 2))
-            log.seek(0)
-            # pip ends with the same words and status if the index is out of reach, but it retries first.
-            is_absent = "No matching distribution" in last and not any("Retrying" in one for one in log)
-            failure = WheelAbsent if is_absent else NoWheel
+            failure = WheelAbsent if "No matching distribution" in last else NoWheel
             raise failure(f"pip cannot install {line} as a wheel. {_remedy(line)}\n{last}")
 
 
