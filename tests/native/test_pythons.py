@@ -33,8 +33,8 @@ printf '[3, %s, "", "%s", "%s"]' "${{own##*.}}" "$own" "${{own%/bin/*}}"
 """
 """It claims the version in its name."""
 CONDA = """
-[ "$6 $7 $8" = "--override-channels --channel conda-forge" ] || exit 1
-/usr/bin/install -D "${0%/*}/template" "$5/bin/python${9#python=}"
+[ "$5 $6 $7" = "--override-channels --channel conda-forge" ] || exit 1
+/usr/bin/install -D "${0%/*}/template" "$4/bin/python${8#python=}"
 """
 
 
@@ -115,7 +115,7 @@ def test_all_goes_on_without_a_version_but_a_named_one_is_needed(tools, capsys):
     with pytest.raises(PythonNotFetched, match="needs uv, micromamba or conda"):
         offered("3.30")
     missing, *others = (version for version in SUPPORTED if version != OWN_VERSION)
-    script(tools / "micromamba", f"[ $9 = python={missing} ] && echo no such build && exit 1{CONDA}")
+    script(tools / "micromamba", f"[ $8 = python={missing} ] && echo no such build && exit 1{CONDA}")
     assert sorted(Python.find(Path(path)).version for path in offered("all")) == others
     assert f"{missing} could not be fetched (micromamba: no such build)" in capsys.readouterr().err
 

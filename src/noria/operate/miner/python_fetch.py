@@ -154,7 +154,8 @@ def _arguments(tool: str, version: str, folder: Path) -> list[str]:
     # Conda's default channel has terms of service that the owner may not have accepted.
     channel = ["--override-channels", "--channel", "conda-forge"]
     packages = [f"{package}={version.removesuffix('t')}", "pip"]
-    return ["create", "--yes", "--quiet", "--prefix", str(folder / "conda"), *channel, *packages]
+    # With --quiet, micromamba would not say why it fails.
+    return ["create", "--yes", "--prefix", str(folder / "conda"), *channel, *packages]
 
 
 def _installed_in(folder: Path, version: str) -> Python:
