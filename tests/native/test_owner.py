@@ -21,7 +21,7 @@ from noria.market.messages import (
     activity_digest,
 )
 from noria.market.miner.activity import CHECKS_MAX
-from noria.market.requester.assignment.connection import NotReachable
+from noria.market.requester.assignment.connection import MinerRefused, NotReachable
 from noria.operate.miner import draining
 from noria.operate.miner.owner import OwnerLink
 from noria.primitives.errors import OperationError
@@ -137,6 +137,13 @@ async def test_a_drain_starts_nothing_and_waits_until_the_last_result_is_fetched
     await asyncio.wait_for(task, 20)
     assert "1 running call" in said[0]
     assert await work(world) == {1: (0, 1, 1)}
+
+
+async def test_a_node_that_cannot_read_the_owners_request_is_named_as_too_old():
+    connection = AsyncMock()
+    connection.ask.side_effect = MinerRefused("malformed", "unknown request")
+    with pytest.raises(OperationError, match=r"node runs a Noria older than .*: update"):
+        await OwnerLink(None, MINER, connection, OWNER).drain(DRAIN_SECONDS)
 
 
 async def test_a_requester_that_fetches_nothing_does_not_hold_up_a_drain(world, monkeypatch):

@@ -27,9 +27,6 @@ DELIVERY_SECONDS: Final = 60.0
 """How long a drain waits while nobody fetches results. A sleeping laptop must not keep a machine up."""
 SILENCE_SECONDS: Final = 120.0
 """How long a node may fail to answer. A machine that is full of calls can swap for a minute."""
-CANNOT_REST: Final = (
-    "the running node is of Noria 0.6 or older, which keeps starting calls: waiting for a moment without any"
-)
 
 
 async def drain(miners: Sequence[LocalMiner], limit_seconds: float, report: Report, began: float) -> None:
@@ -114,7 +111,6 @@ async def _until_idle(links: Sequence[OwnerLink], limit_seconds: float, report: 
     limit = format_duration(limit_seconds)
     last_busy = time.monotonic()
     last_reads = 0
-    has_warned = False
     while True:
         found = await _ask_patiently(links, began + limit_seconds)
         now = time.monotonic()
@@ -126,9 +122,6 @@ async def _until_idle(links: Sequence[OwnerLink], limit_seconds: float, report: 
             calls = count_of(running, "running call")
             if is_late:
                 raise OperationError(f"the --drain-timeout of {limit} has passed with {calls}")
-            if not has_warned and any(link.is_old for link in links):
-                report("warning", CANNOT_REST)
-                has_warned = True
             progress(f"draining: waiting for {calls}, at most {limit} in all")
             last_busy = now
         elif not any(each.undelivered for each in found):

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from noria.bindings.access import MinerContact
-from noria.bindings.market.views import read_job
 from noria.client.job.setup import requester_transport
 from noria.client.providers.rpc_access import RpcAccess
 from noria.market.messages import (
@@ -17,9 +16,7 @@ from noria.market.messages import (
     AskActivity,
     Drain,
     EndJob,
-    JobActivity,
     MachineActivity,
-    UnitTally,
     activity_digest,
 )
 from noria.market.protocol import work_protocol
@@ -29,8 +26,8 @@ from noria.operate.network.group.activity import job_rows, read_names
 from noria.operate.network.group.folder import load_member
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.text import one_line
-from noria.primitives.types import ZERO_ADDRESS
 
 ANSWER_SECONDS: Final = 10.0
 """A node on this machine that takes longer is stuck."""
@@ -38,36 +35,32 @@ ANSWER_SECONDS: Final = 10.0
 
 @dataclass(slots=True)
 class OwnerLink:
-    """Reads a miner's work and sends its owner's orders. `is_old` is set once the node has refused one."""
+    """Reads a miner's work and sends its owner's orders."""
 
     access: RpcAccess
     key: PrivateKey
     connection: Connection
     signature: bytes
-    is_old: bool = False
 
     async def activity(self) -> MachineActivity:
         """Return who runs what."""
         return await self._ask(AskActivity(self.signature))
 
     async def drain(self, seconds: int) -> MachineActivity:
-        """Let the miner rest for some seconds unless it `is_old`, and return who runs what."""
+        """Let the miner rest for some seconds, and return who runs what."""
         return await self._ask(Drain(self.signature, seconds))
 
     async def end_job(self, job: int, reason: str) -> MachineActivity:
-        """End a job's work unless the node `is_old`, and return who ran what before."""
+        """End a job's work, and return who ran what before."""
         return await self._ask(EndJob(self.signature, job, reason))
 
     async def _ask(self, request: AskActivity) -> MachineActivity:
-        # An old node penalises each request that it cannot read, so it gets only one.
-        if not self.is_old:
-            try:
-                return await self.connection.ask(request, MachineActivity, timeout_seconds=ANSWER_SECONDS)
-            except MinerRefused as refusal:
-                if refusal.name != "malformed":
-                    raise
-                self.is_old = True
-        return await _old_activity(self.access)
+        try:
+            return await self.connection.ask(request, MachineActivity, timeout_seconds=ANSWER_SECONDS)
+        except MinerRefused as refusal:
+            if refusal.name == "malformed":
+                raise OperationError(f"this machine's node {PEER_TOO_OLD}") from refusal
+            raise
 
 
 @asynccontextmanager
@@ -111,11 +104,6 @@ async def end_job(miner: LocalMiner, job: int, reason: str) -> list[dict[str, An
             raise OperationError(f"nothing has ended ({refusal}): `noria status` lists the work") from refusal
         except NotReachable as error:
             raise OperationError(f"the node has not confirmed the order ({error}): repeat it") from error
-    if link.is_old:
-        raise OperationError(
-            "nothing has ended, because the running node is of Noria 0.6 or older: stop it, which ends all "
-            f"its calls, start it with {miner.start_command}, and repeat this"
-        )
     return job_rows([each for each in before.jobs if each.job == job], people)
 
 
@@ -132,24 +120,6 @@ async def _is_idle(miner: LocalMiner) -> bool:
         return False
     async with RpcAccess(url) as access:
         market: Any = await access.ask("noria_market", kind=object)
-    return market is None or not (market["running"] or market["queued"] or _orphans(market))
-
-
-def _orphans(market: Mapping[str, Any]) -> int:
-    return int((market.get("native") or {}).get("orphans", 0))
-
-
-async def _old_activity(access: RpcAccess) -> MachineActivity:
-    """Describe a node of 0.6.0. It tells no cores, no ages and no job of an orphan, so these are 0."""
-    market = await access.ask("noria_market", kind=dict)
-    jobs = []
-    for row in market["jobs"]:
-        if row["running"] or row["queued"]:
-            job = await read_job(access, row["job"])
-            account = ZERO_ADDRESS if job is None else job.requester
-            tallies = UnitTally(row["running"]), UnitTally(row["queued"])
-            jobs.append(JobActivity(row["job"], account, row.get("native", False), *tallies))
-    if orphans := _orphans(market):
-        jobs.append(JobActivity(0, ZERO_ADDRESS, True, UnitTally(orphans), UnitTally()))
-    undelivered = sum(row["held"] + row["untaken"] for row in market["jobs"] if not row["closing"])
-    return MachineActivity("", market["workers"], "", undelivered, jobs, [])
+    if market is None:
+        return True
+    return not (market["running"] or market["queued"] or (market.get("native") or {}).get("orphans"))
