@@ -1,5 +1,6 @@
 """``--keep-awake`` and the doctor's checks of a desktop. Scripts stand in for the system's programs."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -43,6 +44,16 @@ async def test_the_locks_follow_the_work_and_bridge_its_gaps(program):
         assert list(map(is_held, locks)) == [expected] * 2, now
     logind, gnome = (lock.with_suffix(".log").read_text() for lock in locks)
     assert (logind.count("--what=sleep "), gnome.count("--inhibit suspend ")) == (1, 2)
+
+
+async def test_a_system_unit_finds_the_bus_of_its_users_session(program, monkeypatch):
+    monkeypatch.delenv("DBUS_SESSION_BUS_ADDRESS", raising=False)
+    program("systemd-inhibit", HOLD)
+    gnome = program("gnome-session-inhibit", 'echo "$DBUS_SESSION_BUS_ADDRESS" > "$0.log"')
+    inhibitor = SleepInhibitor(iter([True, False]).__next__, pytest.fail)
+    await inhibitor.update(0)
+    await inhibitor.update(LINGER_SECONDS)
+    assert gnome.with_suffix(".log").read_text() == f"unix:path=/run/user/{os.getuid()}/bus\n"
 
 
 async def test_a_refusal_is_told_once_and_ends_with_its_cause(program, capsys):

@@ -62,7 +62,9 @@ def check_inhibitor() -> CheckResult:
     """Warn if ``--keep-awake`` would be refused now."""
     if problem := inhibitor_problem():
         return CheckResult("keep awake", "warn", "logind gives no lock", problem)
-    return CheckResult("keep awake", "ok", "allowed now; after your logout, it needs a polkit rule")
+    return CheckResult(
+        "keep awake", "ok", "allowed now; after your logout or in a --system unit, it needs a polkit rule"
+    )
 
 
 def _answer(*command: str) -> str:

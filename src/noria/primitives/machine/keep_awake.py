@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import subprocess
 import time
 from asyncio.subprocess import Process
@@ -47,8 +48,8 @@ class InhibitorRefused(OperationError):
     def __str__(self) -> str:
         return (
             f"--keep-awake cannot keep this machine awake ({one_line(self.args[0])[:200]}): it needs "
-            "systemd-logind, and either your login at the machine's own screen or a polkit rule that grants "
-            "you org.freedesktop.login1.inhibit-block-sleep"
+            "systemd-logind and a polkit rule that grants you org.freedesktop.login1.inhibit-block-sleep. "
+            "Your login at the machine's own screen replaces that rule, except for a --system unit"
         )
 
 
@@ -135,10 +136,12 @@ class SleepInhibitor:
 async def _hold(command: tuple[str, ...]) -> Process:
     """Return a process that holds a lock, or raise `InhibitorRefused`."""
     pipe = subprocess.PIPE
+    # A system unit belongs to no session, so it is not told where its user's GNOME listens.
+    env = {"DBUS_SESSION_BUS_ADDRESS": f"unix:path=/run/user/{os.getuid()}/bus", **os.environ}
     try:
         # Without a terminal, polkit asks for no password.
         holder = await asyncio.create_subprocess_exec(
-            *command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, start_new_session=True
+            *command, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, env=env, start_new_session=True
         )
     except OSError as error:
         raise InhibitorRefused(f"{command[0]}: {error.strerror}") from error
