@@ -40,6 +40,14 @@ def test_only_the_named_revisions_are_sent(cache):
     assert contents(TINY, f"{TINY}@{SECOND}", "hf://gpt2") == [FIRST, FIRST, "first", "other", "second"]
 
 
+def test_an_address_names_the_kind_of_its_repository(cache):
+    download(cache)
+    assert contents("hf://models/lab/tiny@main") == [FIRST, "first"]
+    for name in "hf://datasets/squad", "hf://datasets/lab/tiny":
+        with pytest.raises(ValueError, match="only models, and no datasets"):
+            models(name)
+
+
 def test_a_pinned_revision_needs_a_name_only_among_several(cache):
     download(cache, ref="v1")
     assert contents(TINY) == [FIRST, "first"]

@@ -52,7 +52,7 @@ def model_advice(
         model = HubModel.of(other[1])
         sentences.append(
             f'a call looked for a model in a cache of its own, which files=["{model}"] does not fill: send '
-            "it that way, and load it without cache_dir= or the like, here and in the calls"
+            "it that way, and load it without cache_dir= or local_dir=, here and in the calls"
         )
     return sentences
 

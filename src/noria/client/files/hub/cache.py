@@ -26,7 +26,11 @@ PREFIX: Final = "models--"
 LIBRARY_VARIABLES: Final = ("SENTENCE_TRANSFORMERS_HOME", "TRANSFORMERS_CACHE")
 """Each gives one library a cache of its own, with the same layout."""
 _WORD: Final = r"\w[\w.+-]*"
-_NAME: Final = re.compile(rf"{SCHEME}({_WORD}(?:/{_WORD})?)/?(?:@({_WORD}(?:/{_WORD})*))?", re.ASCII)
+_NAME: Final = re.compile(
+    rf"{SCHEME}(?:models/)?({_WORD}(?:/{_WORD})?)/?(?:@({_WORD}(?:/{_WORD})*))?", re.ASCII
+)
+_OTHER_KIND: Final = re.compile(rf"{SCHEME}(datasets|spaces|kernels|buckets)/")
+"""As in Hugging Face's library, these words and ``models`` name a kind of repository, and never an owner."""
 
 
 class HubModel(NamedTuple):
@@ -38,6 +42,11 @@ class HubModel(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> HubModel:
         """Read an entry of ``files=``, or raise `ValueError`."""
+        if other := _OTHER_KIND.match(text):
+            raise ValueError(
+                f"files= names {text!r}, but {SCHEME} sends only models, and no {other[1]}: download its "
+                "files to a folder, and name that"
+            )
         found = _NAME.fullmatch(text)
         if found is None:
             raise ValueError(

@@ -264,6 +264,7 @@ WITHOUT_STATE: Final = frozenset(
     | {"torch.save", "torch.nn.init", "torch.nn.utils", "torch.testing"}
     | {"torch.nn.functional", "torch.onnx.export", "matplotlib.pylab", "pylab", "neat.export"}
     | {"lmfit.model.save_model", "lmfit.model.save_modelresult"}
+    | {"huggingface_hub.snapshot_download", "huggingface_hub.hf_hub_download"}
     | {"torch.cuda.empty_cache", "torch.cuda.synchronize"}
     | {"deap.algorithms", "deap.tools", "cma.fmin", "cma.fmin2", "cma.plot", "cma.disp"}
     | {"lmfit.report_fit", "lmfit.report_ci", "lmfit.printfuncs", "dynesty.plotting", "pymoo.optimize"}
