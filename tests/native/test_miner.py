@@ -19,6 +19,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.model_offers import OfferedModel
 from noria.market.miner.payment import batching, settlement
 from noria.native.calls import FOLDER_BYTES_MAX, PROGRAM
+from noria.native.jail.process import JailInterrupted
 from noria.native.machine import Ended
 from noria.native.miner import kept, runs
 from noria.native.miner.kept import KEEP_SECONDS
@@ -314,6 +315,15 @@ async def test_a_damaged_result_and_a_failed_machine_cost_nothing(world):
     while len(boss.failures) < 2:
         await boss.collect()
     assert (boss.failures, boss.last.earned, world.status("kept")) == ({0: "machine", 1: "machine"}, "0", 0)
+
+
+async def test_an_interrupted_call_is_free_and_may_be_ordered_here_again(world):
+    boss = await world.hire()
+    await boss.order(call(boss, 0), voucher=RICH)
+    (await world.run(0)).settle(JailInterrupted("the jail got SIGTERM from outside"))
+    while not boss.failures:
+        await boss.collect()
+    assert (boss.failures, boss.last.earned) == ({0: "cancelled"}, "0")
 
 
 async def test_results_of_ended_jobs_expire_or_make_room(world, monkeypatch):

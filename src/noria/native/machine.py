@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import itertools
+import math
 import queue
 import secrets
 import sys
 import threading
+import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
@@ -22,6 +24,7 @@ from noria.native.calls import MEMORY_BYTES_MIN, REPLICATED_VARIABLE, Call
 from noria.native.connections.call_relay import CallRelay
 from noria.native.connections.destinations import AllowList
 from noria.native.connections.policy import ConnectionPolicy
+from noria.native.connections.repeats import with_repeat
 from noria.native.connections.thread import OPEN_FILES_WANTED
 from noria.native.gpus.builds import check_builds
 from noria.native.gpus.claims import claim_gpus
@@ -32,15 +35,17 @@ from noria.native.jail.checkpoints import CheckpointKeeper
 from noria.native.jail.cores import claim_cores
 from noria.native.jail.exchange import Exchange, LimitReached
 from noria.native.jail.inputs import entries_only_in
-from noria.native.jail.process import Jail, JailBroken, has_scopes, remove_folder
+from noria.native.jail.kills import MemoryKills
+from noria.native.jail.process import Jail, JailBroken, JailInterrupted, remove_folder
 from noria.native.jail.process import JailUnavailable as JailUnavailable
 from noria.native.jail.view import View
-from noria.native.jail.watch import Storage, Watch, out_of_memory
+from noria.native.jail.watch import Storage, Watch
 from noria.native.notes import LARGE_HOME, ZONED, miss_line
 from noria.native.outputs import split_result, with_checkpoint
 from noria.native.own_packages import package_folders
 from noria.native.programs import add_programs
 from noria.native.python_versions import how_to_add
+from noria.native.restarts import SHUTDOWN_SECONDS, CallRestarts
 from noria.native.trial import connection_problem, try_library
 from noria.primitives.disk.file_lock import LocksUnsupported, try_lock
 from noria.primitives.system import require_linux
@@ -182,7 +187,7 @@ class _QueuedCall:
     payload: memoryview
     folder: FolderSource | None
     spool: Path
-    on_log: OnLog | None
+    restarts: CallRestarts
     gpus: list[Gpu]
     allowed_bytes: int
     requester: str
@@ -245,6 +250,7 @@ class Machine:
         self._lanes: list[_JailThread] = []
         self._threads: list[threading.Thread] = []
         self._is_closed = False
+        self._interrupted_at = -math.inf
         self._niceness = settings.niceness
         with ExitStack() as stack:
             try:
@@ -332,6 +338,7 @@ class Machine:
         bootstrap, rest = (bytes(payload[4:length]), payload[length:]) if call.python else (b"", payload[:0])
         builds = builds_in(rest)
         runner = call.python, call.packages, builds, call.env, call.checkpoint, call.connect, bootstrap
+        restarts = CallRestarts(on_log, is_local=self.settings.trusts_calls)
         kind = owner, call.cores, call.memory_bytes, tuple(gpus), runner
         with self._lock:
             if self._is_closed:
@@ -348,7 +355,7 @@ class Machine:
             lane.run = run
             lane.orders.put(
                 _QueuedCall(
-                    run, call, rest, folder, spool, on_log, devices, allowed_bytes, requester, notes, builds
+                    run, call, rest, folder, spool, restarts, devices, allowed_bytes, requester, notes, builds
                 )
             )
             jails_max = max(2 * self.settings.cores, JAILS_MIN)
@@ -386,7 +393,15 @@ class Machine:
             lane.orders.put(None)
 
     def _serve(self, lane: _JailThread, bootstrap: bytes) -> None:
-        """Run a jail from its start to its end, because bubblewrap dies with the thread that starts it."""
+        """Run a lane's jail, and a new one after each interruption."""
+        while self._serve_jail(lane, bootstrap):
+            lane.files = EMPTY_FOLDER
+
+    def _serve_jail(self, lane: _JailThread, bootstrap: bytes) -> bool:
+        """Run a jail from its start to its end, because bubblewrap dies with the thread that starts it.
+
+        Return whether its last call is in the lane's queue again.
+        """
         order = lane.orders.get()
         assert order is not None
         outcome: Ended | BaseException
@@ -398,8 +413,11 @@ class Machine:
                     relay = CallRelay(jail, entries, settings.connections, is_owners=settings.trusts_calls)
                     lane.relay = stack.enter_context(closing(relay))
                 watch = Watch(jail, self._storage, order.call.memory_bytes)
+                kills = MemoryKills(jail.memory_scope(), order.call.memory_bytes)
                 while True:
-                    outcome, is_reusable = self._run(lane, jail, watch, order)
+                    outcome, is_reusable = self._run(lane, jail, watch, kills, order)
+                    if order.restarts.count and order.call.connect:
+                        outcome = replace(outcome, log=with_repeat(outcome.log))
                     # An idle jail would keep its GPUs, with their memory and their random generators.
                     if not is_reusable or order.gpus:
                         break
@@ -409,11 +427,17 @@ class Machine:
                     order = None
                     del outcome
                     if (order := self._next_order(lane, watch)) is None:
-                        return
+                        return False
         except OSError as error:
             outcome = NodeFault(f"the machine cannot run the call: {error}")
         except Exception as error:
             outcome = error
+        if order is not None and isinstance(outcome, NodeFault) and self._is_interruption(outcome):
+            try:
+                self._queue_again(lane, order, outcome)
+                return True
+            except (MachineFailure, CancelledError) as error:
+                outcome = error
         with self._lock:
             self._retire(lane)
         if order is not None:
@@ -421,6 +445,25 @@ class Machine:
                 with suppress(OSError):
                     order.spool.unlink()
             order.run.settle(outcome)
+        return False
+
+    def _is_interruption(self, fault: NodeFault) -> bool:
+        if isinstance(fault, JailInterrupted):
+            self._interrupted_at = time.monotonic()
+            return True
+        is_recent = time.monotonic() - self._interrupted_at < SHUTDOWN_SECONDS
+        return is_recent and isinstance(fault, JailUnavailable)
+
+    def _queue_again(self, lane: _JailThread, order: _QueuedCall, cause: NodeFault) -> None:
+        """Prepare the restart of an interrupted call, or raise the error with which it ends."""
+        order.run.note = "starting again, because the system has ended its jail"
+        order.restarts.wait(cause, order.run.stopping)
+        with suppress(OSError):
+            order.spool.unlink()
+        # Under the lock, `close` cannot end the queue between the check and the call's return to it.
+        with self._lock:
+            order.run.check()
+            lane.orders.put(order)
 
     def _open_jail(self, order: _QueuedCall, bootstrap: bytes, stack: ExitStack) -> Jail:
         def on_wait() -> None:
@@ -491,7 +534,9 @@ class Machine:
                 add_programs(Path(sys.prefix, "bin"), programs / "bin", python)
         return [*folders, programs]
 
-    def _run(self, lane: _JailThread, jail: Jail, watch: Watch, order: _QueuedCall) -> tuple[Ended, bool]:
+    def _run(
+        self, lane: _JailThread, jail: Jail, watch: Watch, kills: MemoryKills, order: _QueuedCall
+    ) -> tuple[Ended, bool]:
         """Return a call's result, and whether its jail can run another."""
         call = order.call
         if call.command and not self.has_command(call.command[0]):
@@ -500,11 +545,11 @@ class Machine:
         earlier = lane.files
         self._lay_out(lane, jail, order)
         outdated = [entry.path for entry in entries_only_in(earlier, lane.files)]
-        exchange = Exchange(jail, call, order.on_log, outdated)
+        exchange = Exchange(jail, call, order.restarts.log, outdated)
         if not call.checkpoint:
-            return self._exchange(lane, jail, watch, order, exchange)
+            return self._exchange(lane, jail, watch, kills, order, exchange)
         with CheckpointKeeper(jail, call, self.settings.storage_bytes) as keeper:
-            ended, is_reusable = self._exchange(lane, jail, watch, order, exchange)
+            ended, is_reusable = self._exchange(lane, jail, watch, kills, order, exchange)
             if exchange.has_succeeded:
                 return ended, is_reusable
             saved = keeper.salvage(order.spool, exchange, is_out_of_time=ended.status == Status.OUT_OF_FUEL)
@@ -512,7 +557,13 @@ class Machine:
             return replace(ended, output=output, log=worker.clip(ended.log + keeper.notice)), False
 
     def _exchange(
-        self, lane: _JailThread, jail: Jail, watch: Watch, order: _QueuedCall, exchange: Exchange
+        self,
+        lane: _JailThread,
+        jail: Jail,
+        watch: Watch,
+        kills: MemoryKills,
+        order: _QueuedCall,
+        exchange: Exchange,
     ) -> tuple[Ended, bool]:
         call = order.call
 
@@ -521,26 +572,24 @@ class Machine:
             exchange.skip_suspension()
             exchange.check_time()
             exchange.look_for_handlers()
+            kills.check_if_due(exchange)
             watch.check(exchange.spooled_bytes, order.allowed_bytes)
             # A call can make the watch slow, and that time must not pass for a suspension.
             exchange.check_time()
 
         jail.tick = tick
         exchange.notes += order.notes
-        kills = _memory_kills()
         relaying = lane.relay.serve(exchange, order.run.stopping, order.requester) if lane.relay else None
         try:
             with claim_cores(call.cores, lane.cores) as lane.cores, relaying or nullcontext():
                 try:
                     status, output = exchange.run(order.payload, lane.cores, order.spool)
                 except JailBroken:
-                    # The kernel may have killed the jail for the call's use of memory. That is the call's
-                    # failure, and not the machine's.
-                    if _memory_kills() == kills:
-                        raise
-                    raise out_of_memory(call.memory_bytes) from None
-            if status == Status.FAILED and output == b"signal SIGKILL" and _memory_kills() > kills:
-                raise out_of_memory(call.memory_bytes)
+                    # The call's own use of memory may have ended the jail, unless that died while idle.
+                    if exchange.has_begun:
+                        kills.check_scope()
+                    raise
+            kills.check_end(exchange, output)
         except LimitReached as limit:
             usage = watch.usage.finish(exchange.used) if exchange.used else watch.usage.interrupt()
             exchange.notes += usage.line()
@@ -579,9 +628,3 @@ class Machine:
             own_bytes = self._storage.inputs.lay_out(source, jail.files, check, lane.files)
             self._storage.small_files[jail] = own_bytes
             lane.files = folder
-
-
-def _memory_kills() -> int:
-    """Return how many processes the kernel has killed for lack of memory, if scopes make it do that."""
-    lines = Path("/proc/vmstat").read_text().splitlines() if has_scopes() else []
-    return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))

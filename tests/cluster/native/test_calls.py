@@ -142,6 +142,9 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
 @pytest.mark.long
 async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(world, monkeypatch):
     monkeypatch.setattr(runner, "HOLD_SECONDS", 0)
+    # After a long run, the agent gives the call back instead of restarting it.
+    monkeypatch.setattr("noria.native.restarts.LOST_SECONDS_MAX", 0)
+    monkeypatch.setattr("noria.native.restarts.PAUSES_SECONDS", (0,))
     await world.add_agent()
     script = "trap 'echo partial; exit 0' TERM; echo begun >&2; sleep 100 & wait"
     run = world.start(script)

@@ -58,7 +58,7 @@ def test_a_stopped_node_neither_charges_its_pause_nor_ends_the_call(monkeypatch)
     assert running.milliseconds == 1000 * (3 + exchange.PAUSE_SECONDS_MAX)
 
 
-def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_path, monkeypatch):
+def test_a_scope_gets_the_limits(new_bench, tmp_path, monkeypatch):
     require_jail()
     mock = tmp_path / "systemd-run"
     mock.write_text(
@@ -67,9 +67,7 @@ def test_a_scope_gets_the_limits_and_its_kills_count_as_memory(new_bench, tmp_pa
     mock.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr("noria.native.jail.process.has_scopes", lambda: True)
-    monkeypatch.setattr("noria.native.machine._memory_kills", iter([7, 8]).__next__)
-    ended = new_bench().run("kill -9 $$", cores=2, memory_bytes=1024 * MIB)
-    assert (ended.status, ended.output) == (Status.MEMORY_LIMIT, b"it used more than 1 GiB of memory")
+    new_bench().stdout("true", cores=2, memory_bytes=1024 * MIB)
     options = set(mock.with_suffix(".log").read_text().split())
     assert {"--scope", "--property=CPUQuota=200%", f"--property=MemoryMax={1216 * MIB}"} <= options
 

@@ -173,7 +173,7 @@ def test_folders_with_keys_or_homes_are_refused(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("words", "remedy"),
     [
-        ("bwrap: setting up uid map: Permission denied", "apparmor_parser"),
+        ("bwrap: setting up uid map: Permission denied", "apparmor_parser -r /etc/apparmor.d/"),
         ("bwrap: Cannot bind mount /oldroot/usr on /newroot/usr: Invalid argument", "-B /usr"),
         ("bwrap: Unknown option --size", "0.8 or later"),
         ("python: error while loading shared libraries: libsite.so.1", "LD_LIBRARY_PATH"),

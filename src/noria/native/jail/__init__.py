@@ -17,7 +17,7 @@ The flow:
 - `exchange.Exchange` sends the call to `worker.py`, and receives its output, log and files.
 - In the worker, `copies.py` copies the files that a call may change, and keeps the intact ones for the next.
 - Meanwhile `watch.Watch` enforces the limits, with the measurements of `usage.py`. `peaks.py` keeps the
-  highest of them for the call's report.
+  highest of them for the call's report. `kills.py` finds the cause if the kernel kills for lack of memory.
 - `checkpoints.CheckpointKeeper` saves a failed call's checkpoint, with `versions.py` and `leftovers.py`.
   `leases.py` keeps writers away meanwhile.
 

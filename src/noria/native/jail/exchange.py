@@ -66,6 +66,7 @@ class Exchange:
         self._logged_bytes = 0
         self._since = self._checked = time.monotonic()
         self._processor_seconds = time.process_time()
+        self.has_begun = False
         self.is_running = False
         self.has_succeeded = False
         self.is_signalled = False
@@ -149,6 +150,7 @@ class Exchange:
         self._jail.send(worker.FRAME.pack(worker.ORDER, len(order)) + order)
         self._receive(worker.STARTED)
         self._since = time.monotonic()
+        self.has_begun = True
         self.is_running = True
         self.has_left_files = True
         self._jail.send(payload)

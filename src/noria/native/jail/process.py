@@ -6,6 +6,7 @@ import marshal
 import os
 import platform
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -37,6 +38,8 @@ AHEAD_BYTES: Final = 4096
 """A read takes up to this much more than it needs, which covers all frames of a short call."""
 START_SECONDS: Final = 60
 DEATH_SECONDS: Final = 30
+EXIT_SECONDS: Final = 5
+"""How long bubblewrap may take to exit once the worker's socket has closed."""
 THREADS_MAX: Final = 512 + 16 * (os.cpu_count() or 1)
 """The limit for a call's processes and threads. Many libraries start a thread for each core that exists."""
 INSTALL: Final = (
@@ -46,9 +49,10 @@ INSTALL: Final = (
 )
 ALLOW_NAMESPACES: Final = (
     "allow unprivileged user namespaces. On Ubuntu 24.04, install `apparmor-profiles` and run `sudo "
-    "apparmor_parser -r /usr/share/apparmor/extra-profiles/bwrap-userns-restrict` (on a desktop, that "
-    "profile can keep Flatpak programs from saving files); elsewhere, check the sysctls "
-    "`user.max_user_namespaces` and `kernel.unprivileged_userns_clone`, or the container's options"
+    "ln -s /usr/share/apparmor/extra-profiles/bwrap-userns-restrict /etc/apparmor.d/` and `sudo "
+    "apparmor_parser -r /etc/apparmor.d/bwrap-userns-restrict` (on a desktop, that profile can keep Flatpak "
+    "programs from saving files); elsewhere, check the sysctls `user.max_user_namespaces` and "
+    "`kernel.unprivileged_userns_clone`, or the container's options"
 )
 BIND_FOLDERS: Final = (
     "this container's root cannot be mounted again, so bind that path into the container. With Apptainer, "
@@ -82,6 +86,10 @@ class JailUnavailable(NodeFault):
 
 class JailBroken(NodeFault):
     """A jail has died, or has broken the protocol."""
+
+
+class JailInterrupted(JailBroken):
+    """The system has ended a jail or one of its processes. See `noria.native.restarts`."""
 
 
 def remove_folder(folder: Path) -> None:
@@ -210,6 +218,13 @@ class Jail:
         """The socket to the worker, for a resident's own protocol."""
         return self._socket
 
+    def memory_scope(self) -> Path | None:
+        """Return the folder of the jail's cgroup, if it has one of its own that limits its memory."""
+        if "memory" not in enforced_limits():
+            return None
+        groups = Path(f"/proc/{self._process.pid}/cgroup").read_text()
+        return Path("/sys/fs/cgroup" + groups.rpartition("0::")[2].strip())
+
     def lower_priority(self) -> None:
         """Give the jail's session its niceness, unless an earlier attempt has succeeded."""
         if self._autogroup is not None and lower_session(self._autogroup, self._niceness):
@@ -294,7 +309,19 @@ class Jail:
             return 0
         except ConnectionError:
             pass
+        self._check_signal()
         raise self.ended()
+
+    def _check_signal(self) -> None:
+        """Raise `JailInterrupted` if a signal has ended bubblewrap or the worker.
+
+        Like a shell, bubblewrap adds 128 to the signal that has ended its child.
+        """
+        with suppress(subprocess.TimeoutExpired):
+            code = self._process.wait(EXIT_SECONDS)
+            for ending in signal.SIGTERM, signal.SIGKILL:
+                if code in (-ending, 128 + ending):
+                    raise JailInterrupted(f"the jail got {ending.name} from outside")
 
     def _last_words(self) -> str:
         lines = (self.folder / "errors").read_text(errors="replace").strip().splitlines()

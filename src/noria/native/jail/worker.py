@@ -554,7 +554,7 @@ class Worker:
             code = self.follow(order["signal"], signal_at)
             if take_outer_sigterm():
                 # The call has probably got it too, and may have answered with an early success.
-                sys.exit("it got SIGTERM from outside")
+                sys.exit(128 + signal.SIGTERM)
             code = SUCCEEDED if order["command"] and code == 0 else code
             self.copies.check()
             results = (path for path in new_files(self.copies, self.lost) if path != order["checkpoint"])

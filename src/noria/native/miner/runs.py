@@ -24,6 +24,7 @@ from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.native.calls import Call
 from noria.native.gpus.devices import choose_gpus, sizes_of
+from noria.native.jail.process import JailInterrupted
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.miner.kept import ROW_BYTES_MAX, KeptResult, KeptResults, Key
 from noria.native.miner.places import MachineCluster, QueuedRun
@@ -182,6 +183,9 @@ class CallOrder:
 
     def fail(self, error: Exception) -> None:
         """End the order at no cost, unless it was withdrawn."""
+        if isinstance(error, JailInterrupted):
+            # A client orders a cancelled call again, but would keep a failed one away from this miner.
+            self.future.cancel()
         if isinstance(error, OSError | BlobStoreError):
             # The error names a path on this machine, which is not for the requester.
             _log.warning("native_storage_failed", reason=str(error))
