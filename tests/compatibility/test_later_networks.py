@@ -1,9 +1,9 @@
-"""The networks of releases 0.4.0 to 0.6.0, each with jobs, a data set and a service."""
+"""The networks of releases 0.4.0 to 0.7.0, each with jobs, a data set and a service."""
 
 import asyncio
 import json
 import shutil
-from contextlib import closing
+from contextlib import asynccontextmanager, closing
 
 import pytest
 
@@ -12,6 +12,7 @@ from noria.childchain.hub import calls as hub_calls
 from noria.childchain.hub import views as hub_views
 from noria.childchain.hub.periods import window_end
 from noria.childchain.replica.chain import Replica
+from noria.childchain.replica.kept_blocks import SIGNED_FILE
 from noria.client.providers.light.folder import Memory, read_folder
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import open_wallet
@@ -48,13 +49,17 @@ ANSWER = {"patients": 1453, "percent": 20.7}
 NOISY_INTEGERS = {
     "state-5": [819931, -173478, 526374, -28238, 651256, 15597, -3703, -3227],
     "state-6": [821112, -168205, 526258, -29810, 648126, 20014, 14629, -14210],
+    "state-7": [822226, -177028, 520704, -39064, 651953, 14516, -11482, 6189],
 }
-COUNTS = {"state-5": [820, 526, 651, -4], "state-6": [821, 526, 648, 15]}
-HEIGHTS = {"state-4": 113, "state-5": 224, "state-6": 266}
+COUNTS = {"state-5": [820, 526, 651, -4], "state-6": [821, 526, 648, 15], "state-7": [822, 521, 652, -11]}
+HEIGHTS = {"state-4": 113, "state-5": 224, "state-6": 266, "state-7": 201}
 JOBS = {"state-4": 3, "state-5": 3, "state-6": 5}
+"""The archive of 0.7.0 lacks the user's journal of jobs. `test_stored.py` opens one of that release."""
 only_fourth = pytest.mark.parametrize("stored", ["state-4"], indirect=True)
-from_fifth = pytest.mark.parametrize("stored", ["state-5", "state-6"], indirect=True)
+from_fifth = pytest.mark.parametrize("stored", ["state-5", "state-6", "state-7"], indirect=True)
 only_sixth = pytest.mark.parametrize("stored", ["state-6"], indirect=True)
+from_sixth = pytest.mark.parametrize("stored", ["state-6", "state-7"], indirect=True)
+only_seventh = pytest.mark.parametrize("stored", ["state-7"], indirect=True)
 
 
 @pytest.fixture(scope="module", params=HEIGHTS)
@@ -76,6 +81,7 @@ def test_the_whole_chain_is_executed_again(stored):
     assert height >= HEIGHTS[stored.name]
 
 
+@pytest.mark.parametrize("stored", JOBS, indirect=True)
 def test_the_jobs_fit_the_chain(stored):
     jobs = {str(number) for _, number, *_ in reading.jobs(stored)["jobs"]}
     assert jobs == set(reading.state(stored)["jobs"]) == {str(n + 1) for n in range(JOBS[stored.name])}
@@ -174,7 +180,7 @@ async def test_a_miner_that_joined_later_finds_its_keys_its_peers_and_its_bond(s
 
 
 @pytest.mark.long
-@only_sixth
+@from_sixth
 async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp_path):
     [child] = (stored / reading.USER / "children").glob("*/1")
     heads = set()
@@ -187,50 +193,94 @@ async def test_the_childs_folders_continue_on_the_main_chain(stored, access, tmp
     assert len(heads) == 1
 
 
-@pytest.mark.long
-@only_sixth
-async def test_the_child_crosses_the_fork_keepers_and_pays_its_old_withdrawal(stored, tmp_path):
-    folder = NodeFolder(shutil.copytree(reading.node_folder(stored).path, tmp_path / "node"))
-    [child] = (stored / reading.USER / "children").glob("*/1")
-    key = open_wallet(stored / reading.USER / "wallet", create=False).key
-    released = folder.specification(None)
-    assert KEEPERS_FORK in missing_forks(released)
-    with closing(Engine(str(folder.engine), released.engine_json())) as engine:
+@asynccontextmanager
+async def continued_chain(stored, scratch):
+    """Continue a copy of the stored chain without consensus. Missing forks begin after a minute."""
+    folder = NodeFolder(shutil.copytree(reading.node_folder(stored).path, scratch / "node"))
+    spec = folder.specification(None)
+    with closing(Engine(str(folder.engine), spec.engine_json())) as engine:
         old = engine.head
-    spec = scheduled(released, old.timestamp + 60, old.timestamp)
+    if missing_forks(spec):
+        spec = scheduled(spec, old.timestamp + 60, old.timestamp)
     with closing(Engine(str(folder.engine), spec.engine_json())) as engine:
         async with DevChain(engine, spec, clock=lambda: old.timestamp) as chain:
             parent = LocalParent(chain)
-            access = parent.access
-            access._chain.rules.genesis_root = chain_rules(
-                spec, engine.header(engine.genesis_hash)
-            ).genesis_root
-            before = await hub_views.read_child(access, 1)
-            await parent.advance(60)
-            assert await hub_views.has_keepers(access)
-            assert await hub_views.read_child(access, 1) == before
-            copy = shutil.copytree(child / "user", tmp_path / "user")
-            async with await Replica.open(access, 1, copy) as replica:
-                await replica.sync()
-                await parent.pass_deadline(window_end(spec.hub, replica.history.last_batch))
-                for n in range(before.final + 1, before.batches + 1):
-                    await parent.transact(key, hub_calls.finalize_call(replica.history.batch(n)))
-                await replica.sync()
-                [message] = replica.messages(to=key.address)
-                proof = replica.message_proof(message.index)
-            balance = await access.balance(message.to)
-            await parent.transact(key, hub_calls.claim_call(1, proof.batch.n, message, proof.path))
-            receipt = json.loads(engine.receipt_json(engine.head.hash, 0))
-            fee = int(receipt["gasUsed"], 16) * int(receipt["effectiveGasPrice"], 16)
-            assert await access.balance(message.to) == balance + message.value - fee
-            assert await hub_views.read_total_locked(access) == before.locked - message.value
+            rules = chain_rules(spec, engine.header(engine.genesis_hash))
+            parent.access._chain.rules.genesis_root = rules.genesis_root
+            yield parent, engine, spec
 
 
+async def assert_pays_the_withdrawal(parent, engine, spec, stored, child, folder, *, is_kept=False):
+    """Finalise a child's batches, and claim the stored user's withdrawal with a proof from `folder`."""
+    access = parent.access
+    key = open_wallet(stored / reading.USER / "wallet", create=False).key
+    before = await hub_views.read_child(access, child)
+    locked = await hub_views.read_total_locked(access, is_kept)
+    async with await Replica.open(access, child, folder) as replica:
+        await replica.sync()
+        await parent.pass_deadline(window_end(spec.hub, replica.history.last_batch))
+        for n in range(before.final + 1, before.batches + 1):
+            await parent.transact(key, hub_calls.finalize_call(replica.history.batch(n)))
+        await replica.sync()
+        [message] = replica.messages(to=key.address)
+        proof = replica.message_proof(message.index)
+    balance = await access.balance(message.to)
+    await parent.transact(key, hub_calls.claim_call(child, proof.batch.n, message, proof.path))
+    receipt = json.loads(engine.receipt_json(engine.head.hash, 0))
+    fee = int(receipt["gasUsed"], 16) * int(receipt["effectiveGasPrice"], 16)
+    assert await access.balance(message.to) == balance + message.value - fee
+    assert (await hub_views.read_child(access, child)).locked == before.locked - message.value
+    assert await hub_views.read_total_locked(access, is_kept) == locked - message.value
+
+
+@pytest.mark.long
 @only_sixth
-def test_a_groups_founder_keeps_its_invitations_and_a_laptop_its_checkpoint(stored):
+async def test_the_child_crosses_the_fork_keepers_and_pays_its_old_withdrawal(stored, tmp_path):
+    [child] = (stored / reading.USER / "children").glob("*/1")
+    assert KEEPERS_FORK in missing_forks(reading.node_folder(stored).specification(None))
+    async with continued_chain(stored, tmp_path) as (parent, engine, spec):
+        before = await hub_views.read_child(parent.access, 1)
+        await parent.advance(60)
+        assert await hub_views.has_keepers(parent.access)
+        assert await hub_views.read_child(parent.access, 1) == before
+        assert await hub_views.read_total_locked(parent.access) == before.locked
+        copy = shutil.copytree(child / "user", tmp_path / "user")
+        await assert_pays_the_withdrawal(parent, engine, spec, stored, 1, copy)
+
+
+@pytest.mark.long
+@only_seventh
+async def test_the_keepers_folder_alone_proves_the_withdrawal_from_the_kept_child(stored, tmp_path):
+    copy = shutil.copytree(stored / "kept", tmp_path / "kept")
+    async with continued_chain(stored, tmp_path) as (parent, engine, spec):
+        await assert_pays_the_withdrawal(parent, engine, spec, stored, 2, copy, is_kept=True)
+
+
+@pytest.mark.long
+@only_seventh
+async def test_the_keepers_signed_batches_rebuild_the_kept_childs_chain(stored, access, tmp_path):
+    [child] = (stored / reading.USER / "children").glob("*/2")
+    (tmp_path / "rebuilt").mkdir()
+    shutil.copy(stored / "kept" / SIGNED_FILE, tmp_path / "rebuilt")
+    heads = set()
+    for folder in (child / "operator", tmp_path / "rebuilt"):
+        async with await Replica.open(access, 2, folder) as replica:
+            await replica.sync()
+            assert replica.fault is None
+            assert replica.safe.number > 0
+            heads.add(replica.safe.hash)
+    assert len(heads) == 1
+
+
+@from_sixth
+def test_a_groups_founder_keeps_its_invitations(stored):
     group = stored / "founder/.local/share/noria/group"
     member = load_member(group)
     assert (member.name, member.is_creator) == ("uni", True)
     assert any(each.used for each in IssuedInvitations(group).all() if each.id != OWN)
+
+
+@only_sixth
+def test_a_laptop_keeps_its_checkpoint(stored):
     [path] = (stored / "laptop/.local/state/noria/networks").iterdir()
     assert Memory(path).anchor(read_folder(path).rules).encoded == (path / "anchor").read_bytes()

@@ -8,7 +8,7 @@ from noria.client import remote, runtime_choice
 from noria.client.graph.arguments import CALL_WITH
 from noria.client.integrations.task_batches import RUN_TASK
 from noria.client.maps.chunks import CALL_SOME
-from noria.work.capture import class_recipes, graph, libraries, pickled, pickling_hooks, recipes
+from noria.work.capture import class_recipes, estimators, graph, libraries, pickled, pickling_hooks, recipes
 from noria.work.capture.large import file_writer
 from noria.work.functions import capture
 from noria.work.preludes import patch_code
@@ -30,6 +30,7 @@ from noria.work.preludes.results_text import results_text
         (graph.EXTEND, "934f540d57aaea06"),
         (graph.KEEP_ATTRIBUTES, "204f24d14515024b"),
         (graph.KEEP_STATE, "5f438dd41a629e20"),
+        (estimators.RESTORE_ESTIMATOR, "0aa895f15213808d"),
         (pickled.RESTORE, "877f2b4801dda9bf"),
         (remote.USE, "de7ba95cb5cc21f3"),
         (remote.USE_WATCHED, "d29be6c8b8a0cef7"),

@@ -9,7 +9,7 @@ from tests.compatibility.surface import Surface, broken, surface
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("record", ["surface.json", *(f"surface-{number}.json" for number in range(2, 7))])
+@pytest.mark.parametrize("record", ["surface.json", *(f"surface-{number}.json" for number in range(2, 8))])
 def test_everything_of_the_release_is_there(record: str) -> None:
     assert broken(json.loads(Path(__file__).with_name(record).read_text()), surface()) == []
 

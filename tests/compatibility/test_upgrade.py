@@ -218,7 +218,7 @@ def test_light_clients_cross_the_fork_on_the_fifth_network_or_are_told_to_update
 
 
 @pytest.mark.parametrize(
-    "name", [*(pytest.param(each, marks=pytest.mark.soak) for each in ("state-4", "state-5")), "state-6"]
+    "name", [*(pytest.param(f"state-{number}", marks=pytest.mark.soak) for number in (4, 5, 6)), "state-7"]
 )
 def test_the_service_of_a_stored_network_answers_with_its_three_visits(tmp_path: Path, name: str) -> None:
     with tarfile.open(require_released(f"{name}.tar.gz")) as archive:
