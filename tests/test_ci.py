@@ -88,6 +88,14 @@ def test_a_change_with_an_old_time_is_built_and_its_failure_is_reported(project)
     assert outcomes == [["make test", "failed"], ["make test-long", "ok"], ["total", "failed"]]
 
 
+def test_a_steps_processor_time_includes_the_processes_that_it_does_not_wait_for(project):
+    busy = f"{sys.executable} -c 'import time\nwhile time.process_time() < 1: pass'"
+    project.add_program("busy", busy)
+    write(project.clone / "Makefile", MAKEFILE + "\t@(busy &) | cat\n")
+    [seconds] = re.findall(r"make test-long .*processor time (\d+) s", project.run())
+    assert int(seconds) >= 1
+
+
 def test_the_copy_loses_what_the_clone_lacks(project, tmp_path):
     write(project.copy / "src/gone/__pycache__/module.pyc")
     outside = write(tmp_path / "outside/file")
