@@ -1,4 +1,4 @@
-"""A user's script that moves large arguments, results and files. It runs on release 0.5.0 and on later ones.
+"""A user's script that moves large arguments, results and files. Each release can run it.
 
 It prints the folder of its Noria, and then the name of each check that has passed.
 """

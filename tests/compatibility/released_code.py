@@ -11,6 +11,7 @@ from packaging.version import Version
 
 from noria import _core
 
+COMMIT_4 = "144357cd"
 COMMIT_5 = "0d8796d8"
 COMMIT_6 = "7db0d9d2"
 COMMIT_7 = "0efde242"

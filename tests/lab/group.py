@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Sequence
 from typing import Final
+
+from packaging.version import Version
 
 from tests.lab.machines import Command, Machine, wait_for
 from tests.lab.wiring import Lab
@@ -17,6 +20,13 @@ INPUTS: Final = range(1, 21)
 def add_workstations(lab: Lab, count: int) -> list[Machine]:
     """Add ws1 at 10.77.0.11, ws2 at 10.77.0.12, and so on."""
     return [lab.add(f"ws{number}", f"10.77.0.{10 + number}") for number in range(1, count + 1)]
+
+
+def allow_jails(machines: Sequence[Machine]) -> None:
+    """Put bubblewrap into each machine's otherwise empty ``PATH``."""
+    for machine in machines:
+        (machine.home / "bin").mkdir()
+        (machine.home / "bin/bwrap").symlink_to(str(shutil.which("bwrap")))
 
 
 def start_founding(
@@ -51,6 +61,11 @@ def finish_job(job: Command) -> set[str]:
 
 def miner_of(machine: Machine) -> str:
     return str(machine.ask("noria_status")["miner"]["address"])
+
+
+def version_of(machine: Machine) -> Version:
+    """Return the version of Noria that the machine's node runs."""
+    return Version(machine.ask("noria_status")["version"].split("/")[1])
 
 
 def wait_for_final(machines: Sequence[Machine], epoch: int) -> None:

@@ -10,7 +10,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from tests.lab.group import FOLDER, invitation_of
+from tests.lab.group import FOLDER, allow_jails, invitation_of
 from tests.lab.hosted_apps import APPS, LabApp
 from tests.lab.links import Link, Meter
 from tests.lab.machines import NORIA, Command, Machine, wait_for
@@ -38,9 +38,7 @@ class HomeGroup:
         if release:
             for machine in lab.machines:
                 machine.environment["PYTHONPATH"] = str(release)
-        for machine in (*self.members, *self.laptops.values()):
-            (machine.home / "bin").mkdir()
-            (machine.home / "bin/bwrap").symlink_to(str(shutil.which("bwrap")))
+        allow_jails((*self.members, *self.laptops.values()))
 
     def found(self) -> None:
         """Start the group, connect the laptops, and wait until the homes offer hosting."""

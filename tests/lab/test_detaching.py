@@ -1,7 +1,6 @@
 """A laptop starts 1,000 native calls on three machines, goes offline, and returns for the results."""
 
 import json
-import shutil
 import sys
 from pathlib import Path
 from signal import SIGCONT
@@ -10,7 +9,7 @@ import pytest
 
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
-from tests.lab.group import add_workstations, start_founding
+from tests.lab.group import add_workstations, allow_jails, start_founding
 from tests.lab.machines import wait_for
 from tests.lab.native_calls import calls
 from tests.lab.wiring import Lab
@@ -44,9 +43,7 @@ def test_each_call_is_charged_once_although_a_miner_restarts(tmp_path: Path, sig
         founders = add_workstations(lab, 3)
         restarted = founders[-1]
         laptop = lab.add("laptop", "10.77.0.20")
-        for machine in founders:
-            (machine.home / "bin").mkdir()
-            (machine.home / "bin/bwrap").symlink_to(str(shutil.which("bwrap")))
+        allow_jails(founders)
         line, commands = start_founding(founders, "--native")
         for command in commands:
             command.finish()

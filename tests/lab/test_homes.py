@@ -39,25 +39,24 @@ def test_homes_keep_one_chain_without_their_relay_and_join_finds_it_again(lab: L
     wait_for_final([hub, *homes], hub.ask("noria_epoch"))
 
 
-def test_a_member_of_release_6_and_a_laptop_follow_a_host_name(lab: Lab, tmp_path) -> None:
+def test_a_member_with_a_folder_of_release_6_and_a_laptop_follow_a_host_name(lab: Lab, tmp_path) -> None:
     hub, home, laptop = lab.add("hub", OLD), lab.add_home("home"), lab.add_home("laptop")
     names = tmp_path / "hosts"
     names.write_text(f"{OLD} hub.test\n")
     for machine in (hub, home, laptop):
         machine.administer("mount", "--bind", str(names), "/etc/hosts")  # Each machine has its own mounts.
-    # The release can join only a chain whose forks it knows.
     released = str(unpack_release(COMMIT_6, tmp_path / "release"))
-    hub.environment["PYTHONPATH"] = released
+    for machine in (hub, home):
+        machine.environment["PYTHONPATH"] = released
     create = hub.noria("network create uni --machines 1 --cores 1 --address hub.test")
     create.finish()
-    hub.noria("network down").finish()
-    del hub.environment["PYTHONPATH"]
-    hub.noria("network up").finish()
     line = invitation_of(create)
-    home.environment["PYTHONPATH"] = released
     home.noria(f"network join {line} --cores 1").finish()
     assert "hub.test" not in (home.home / FOLDER / "group.json").read_text()
-    del home.environment["PYTHONPATH"]
+    for machine in (home, hub):
+        machine.noria("network down").finish()
+        del machine.environment["PYTHONPATH"]
+    hub.noria("network up").finish()
     home.noria(f"network join {line}").finish()
     laptop.noria(f"network use {line}").finish()
 

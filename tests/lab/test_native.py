@@ -1,14 +1,13 @@
 """A laptop maps a command over a group's native tier, as in docs/guide/native.md."""
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
 
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
-from tests.lab.group import add_workstations, miner_of, start_founding
+from tests.lab.group import add_workstations, allow_jails, miner_of, start_founding
 from tests.lab.machines import Machine, wait_for
 from tests.lab.native_calls import calls
 from tests.lab.wiring import Lab
@@ -25,9 +24,7 @@ def test_a_map_survives_a_killed_machine_and_its_fees_earn_a_block(tmp_path: Pat
     with Lab(tmp_path, cache_folder()) as lab:
         *survivors, victim = founders = add_workstations(lab, 3)
         laptop = lab.add("laptop", "10.77.0.20")
-        for machine in founders:
-            (machine.home / "bin").mkdir()
-            (machine.home / "bin/bwrap").symlink_to(str(shutil.which("bwrap")))
+        allow_jails(founders)
         line, commands = start_founding(founders, "--native")
         for command in commands:
             command.finish()

@@ -2,7 +2,6 @@
 
 import json
 import re
-import shutil
 import sys
 from pathlib import Path
 
@@ -11,7 +10,7 @@ import pytest
 from noria.work.folders import cache_folder
 from tests.client.runtime import python_runtime
 from tests.compatibility.released_code import COMMIT_7, unpack_release
-from tests.lab.group import FOLDER, add_workstations, start_founding
+from tests.lab.group import FOLDER, add_workstations, allow_jails, start_founding, version_of
 from tests.lab.machines import Command, Machine, wait_for
 from tests.lab.wiring import Lab
 from tests.native.jails import require_jail
@@ -47,9 +46,7 @@ def test_no_call_fails_while_a_group_updates_one_machine_at_a_time(tmp_path: Pat
         old_laptop, _ = laptops = lab.add("old", "10.77.0.20"), lab.add("new", "10.77.0.21")
         for machine in (*founders, old_laptop):
             machine.environment["PYTHONPATH"] = released
-        for machine in founders:
-            (machine.home / "bin").mkdir()
-            (machine.home / "bin/bwrap").symlink_to(str(shutil.which("bwrap")))
+        allow_jails(founders)
         line, commands = start_founding(founders, "--native")
         for command in commands:
             command.finish()
@@ -61,9 +58,9 @@ def test_no_call_fails_while_a_group_updates_one_machine_at_a_time(tmp_path: Pat
         for machine in founders:
             wait_for_calls_of_all(machine, sweeps)
             del machine.environment["PYTHONPATH"]
-            upgrade = machine.noria("network upgrade")
-            upgrade.finish()
-            assert upgrade.line_with("has the fork keepers")
+            old_version = version_of(machine)
+            machine.noria("network upgrade").finish()
+            assert version_of(machine) > old_version
             wait_for_calls_of_all(machine, sweeps)
 
         for laptop in laptops:

@@ -1,17 +1,19 @@
-"""Miners of release 0.5.0 exchange large data with today's client, and today's miners with its client."""
+"""Miners of the previous release work with today's client, and today's miners with that release's client."""
 
 import os
 import shutil
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 import noria
 from tests.cli.command import NORIA
+from tests.client.files.differential import compare
 from tests.client.runtime import python_runtime
-from tests.compatibility.released_code import COMMIT_5, unpack_release
+from tests.compatibility.released_code import COMMIT_7, unpack_release
 from tests.native.jails import require_jail
 
 pytestmark = [pytest.mark.conformance, pytest.mark.timeout(1200)]
@@ -34,8 +36,8 @@ def client_source(request, tmp_path_factory):
     """Start two miners of one version, and yield the folder with the other version's code."""
     require_jail()
     python_runtime()
-    home = tmp_path_factory.mktemp("fifth")
-    old, new = unpack_release(COMMIT_5, home), Path(noria.__file__).parents[1]
+    home = tmp_path_factory.mktemp("previous")
+    old, new = unpack_release(COMMIT_7, home), Path(noria.__file__).parents[1]
     miners, client = (old, new) if request.param == "old-miners" else (new, old)
     place = "--dir", home / "NORIA_NODE"
     with pytest.MonkeyPatch.context() as patch:
@@ -53,3 +55,13 @@ def test_large_arguments_results_and_files_arrive(client_source, tier, tmp_path)
     shutil.copy(Path(__file__).with_name("moved_data.py"), tmp_path)
     output = run(client_source, sys.executable, "moved_data.py", tier, folder=tmp_path)
     assert output.splitlines() == [str(client_source / "noria"), *CHECKS]
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("client_source", ["old-miners"], indirect=True)
+def test_generated_programs_keep_the_promises_of_writes(client_source, tmp_path, monkeypatch):
+    (tmp_path / "project/data").mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "project")
+    native = partial(noria.NativeExecutor, "60 NOR", time_limit="2m", memory="512 MiB")
+    assert compare(partial(noria.Executor, "20 NOR", linger=0), 1, 46, "../store/out")["differ"]
+    assert compare(native, 2, 46, "out")["differ"]
