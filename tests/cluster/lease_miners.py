@@ -7,12 +7,13 @@ from itertools import count
 import pytest
 
 from noria.cluster import messages
-from noria.cluster.messages import SANDBOX, Ended, Failed, Join, Offer, Put, Report, Take, encode, own_version
+from noria.cluster.messages import SANDBOX, Ended, Failed, Join, Offer, Put, Report, Take, encode
 from noria.cluster.miner import spool
 from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.server import FleetServer
 from noria.cluster.miner.work import ResourceNeed
 from noria.cluster.tickets import TicketStore
+from noria.cluster.versions import own_version
 
 GIB = 1 << 30
 CALL = "call"

@@ -220,12 +220,6 @@ async def test_only_the_miner_can_call_a_program_invalid(miner, tmp_path):
     assert miner.pool.workers == 1
 
 
-async def test_an_agent_of_another_version_exits_with_the_remedy(miner, monkeypatch):
-    monkeypatch.setattr(agent_service, "own_version", lambda: "0.0.1")
-    with pytest.raises(AgentRefused, match=r"this agent 0\.0\.1: install"):
-        await miner.add_agent()
-
-
 async def test_an_agent_rejoins_a_restarted_miner_and_gives_up_on_a_dead_one(miner, tmp_path):
     runner = Scripted()
     agent = await miner.add_agent(runners={SANDBOX: runner})

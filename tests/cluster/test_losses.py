@@ -2,7 +2,8 @@
 
 import pytest
 
-from noria.cluster.messages import Gone, Join, Leave, Offer, encode, own_version
+from noria.cluster.messages import Gone, Join, Leave, Offer, encode
+from noria.cluster.versions import own_version
 from noria.work.workers import MachineFailure
 from tests.cluster.lease_miners import GIB, miner, settle
 

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cache, cached_property
-from importlib.metadata import version
+from functools import cached_property
 from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
@@ -317,12 +316,6 @@ def decode(decoder: Decoder[T], data: bytes) -> T:
         return decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise BadReport(f"a message is malformed: {error}"[:200]) from None
-
-
-@cache
-def own_version() -> str:
-    """Return the version of Noria, on which an agent and its miner must agree."""
-    return version("noria")
 
 
 def transport_config(listen: tuple[str, ...] = ()) -> TransportConfig:

@@ -4,7 +4,6 @@ import os
 import subprocess
 from contextlib import closing
 
-import msgspec
 import pytest
 from structlog.testing import capture_logs
 
@@ -157,20 +156,14 @@ def test_a_table_s_list_counts_until_its_job_offers_less_and_again_once_it_is_co
 
 
 @pytest.mark.slow
-async def test_a_call_waits_for_a_consenting_agent_while_an_old_one_serves_other_work(world):
-    old = answering(b"old")
-    await world.add_agent(old)
+async def test_a_call_waits_for_a_consenting_agent_while_another_serves_other_work(world):
+    await world.add_agent(answering(b"old"))
     run = world.start(connect=(HUB,))
     assert await returned(world.start()) == (b"old", {})
     assert run.is_waiting
     await world.add_agent(answering(b"new"), features=features("*.noria.test"))
     assert await returned(run) == (b"new", {})
     assert not is_repeated(run.result().log)
-
-    # An agent of 0.4.0 refuses any other field.
-    [order] = [msgspec.msgpack.decode(task.body) for task in old.tasks]
-    assert " ".join(order) == "owner call payload payload_bytes folder manifest_bytes put_bytes_max"
-    assert "connect" not in order["call"]
 
 
 @pytest.mark.slow

@@ -37,12 +37,12 @@ from noria.cluster.messages import (
     Wait,
     Wrote,
     decode,
-    own_version,
 )
 from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.places import FleetMember, WorkLease
 from noria.cluster.miner.work import AttemptFailed, MemberFaulty
 from noria.cluster.tickets import TicketRefused, TicketStore, TicketsUnavailable, TicketUsed
+from noria.cluster.versions import objection_to
 from noria.primitives.text import mask_unprintable
 
 NOTE_CHARACTERS_MAX: Final = 150
@@ -105,11 +105,9 @@ class FleetServer:
         return place in self._placement
 
     async def _join(self, peer: str, request: Join) -> Answer:
-        if request.version != own_version():
-            return Refused(
-                f"the miner runs Noria {own_version()}, and this agent {request.version}: "
-                "install the miner's version here"
-            )
+        # This comes first, so that an agent can try another version with a ticket that admits it only once.
+        if objection := objection_to(request.version):
+            return Refused(objection)
         try:
             grant = await asyncio.to_thread(self._tickets.admit, request.secret, peer)
         except TicketUsed as error:
