@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -96,12 +97,14 @@ class Tap:
     """The requester's transport. `EnclaveWorld.host` handles each request on the miners' loop."""
 
     peer_id = "requester"
+    agent = ""
+    """The agent string of every miner."""
 
     def __init__(self, world):
         self.world = world
 
     def peers(self):
-        return [MinerContact(str(number), ()) for number in range(10)]
+        return [SimpleNamespace(peer=str(number), agent=self.agent) for number in range(10)]
 
     async def request(self, peer, protocol, data, *, timeout_seconds=None):
         world = self.world

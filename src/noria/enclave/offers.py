@@ -74,7 +74,7 @@ async def _ask(
         claims = (await search.verifier.describe(candidate.miner, answer)).claims
         programs = search.programs[candidate.miner]
         names = [name for name in ("python", SCIENCE) if pinned(name).program_id in programs]
-        offer = replace(offer, claims=claims, runtimes=tuple(names or ["python"]), takes_files=bool(programs))
+        offer = replace(offer, claims=claims, runtimes=tuple(names), takes_files=bool(programs))
         if rule is not None:
             await search.verifier.accept(candidate.miner, answer, rule)
             offer = replace(offer, accepted=True)

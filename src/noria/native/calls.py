@@ -47,8 +47,6 @@ PLATFORMS: Final = tuple(
     for machine in ("x86_64", "aarch64")
 )
 """The markers of the machines on which a call may run."""
-UNREADABLE: Final = "invalid native call"
-"""Begins a miner's refusal of a header that has a field or a form that its release does not know."""
 SENT: Final = "@source"
 """Follows the name of a package that the call brings itself, so that the miner does not install it."""
 JAILS_VARIABLES: Final = frozenset({"HOME", "PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONPLATLIBDIR"})
@@ -90,18 +88,18 @@ class Call(Message, frozen=True, omit_defaults=True):
     is_resumable
         Whether the call outlives its job, because a later job may order the same unit.
     env
-        The names and values of environment variables, sorted by name. Miners of 0.3.0 refuse any.
+        The names and values of environment variables, sorted by name.
     checkpoint
         The file or folder that returns if the call fails, and that it may change if its files have one. A
-        final slash declares a folder. Miners of 0.3.0 refuse any path, and those of 0.4.0 one with a slash.
+        final slash declares a folder.
     gpus, gpu_memory_bytes
         The number of whole GPUs, and the least memory of each.
     gpu_cores
         The agreed price of one GPU, as a number of cores. A miner that asks more refuses the call.
     signal, signal_seconds
-        One of `SIGNALS`, and how long before its time limit the call gets it. Miners of 0.4.0 refuse them.
+        One of `SIGNALS`, and how long before its time limit the call gets it.
     connect
-        The destinations that the call may reach, as sorted ``name:port``. Miners of 0.4.0 refuse any.
+        The destinations that the call may reach, as sorted ``name:port``.
     """
 
     cores: Annotated[int, Meta(ge=1, le=CORES_MAX)]
@@ -174,7 +172,7 @@ def split_input(data: bytes) -> tuple[Call, memoryview]:
     try:
         call = _CALLS.decode(data[4 : 4 + length])
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise InvalidCall(f"{UNREADABLE}: {error}"[:300]) from None
+        raise InvalidCall(f"invalid native call: {error}"[:300]) from None
     if bool(call.command) == bool(call.python) or (call.command and call.packages):
         raise InvalidCall("a native call runs either a command or a Python function")
     if not call.gpus and (call.gpu_memory_bytes or call.gpu_cores):

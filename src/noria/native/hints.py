@@ -1,7 +1,7 @@
 """What a call tells its jail about the client's machine. See `docs/protocol/native.md`.
 
-A miner refuses a header that it does not understand. Hints therefore end the payload, where miners up to
-release 0.5.0 overlook them, and still run the call.
+A miner refuses a header that it does not understand. Hints therefore end the payload, where a miner that
+does not know one overlooks it, and still runs the call.
 """
 
 from __future__ import annotations

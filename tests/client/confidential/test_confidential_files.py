@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from noria import FileNotSent, NoEnclave, ProgramExecutor
+from noria import FileNotSent, ProgramExecutor
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.receipt_files import verify_receipt
-from noria.market.messages import AskEnclave, Attest, Order, Put
-from noria.network.errors import RequestRefused
+from noria.market.messages import Order, Put
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.functions import capture, decode_result
 from noria.work.runtimes import SCIENCE, installed
@@ -100,25 +99,6 @@ def test_bad_files_stop_a_call_before_it_is_sent(world, monkeypatch):
         with pytest.raises(FileChanged, match=NAME):
             executor.submit(read_record, Path(NAME))
     assert world.requests == []
-
-
-def test_an_earlier_release_gets_no_files_and_no_ban(world):
-    async def host(number, request):
-        if number == BONDED and isinstance(request, AskEnclave):
-            raise RequestRefused("malformed: invalid work message")
-        return await world.forward(number, request)
-
-    world.host = host
-    with confidential(BONDED, files=[NAME]) as executor, pytest.raises(NoEnclave, match="1 takes no files"):
-        executor.submit(len, "").result(WAIT_SECONDS)
-    with confidential(files=[NAME]) as executor:
-        assert executor.submit(os.path.exists, NAME).result(WAIT_SECONDS)
-    assert {type(request) for miner, request in world.requests if miner == BONDED} == {Attest, AskEnclave}
-    with confidential(BONDED) as executor:
-        assert executor.submit(len, "plain").result(WAIT_SECONDS) == 5
-        with pytest.raises(NoEnclave, match=r"files=\[\]"):
-            executor.submit(read_record, Path(NAME)).result(WAIT_SECONDS)
-    assert banned(world) == {}
 
 
 def test_the_command_sends_and_saves_files(world, capsys):

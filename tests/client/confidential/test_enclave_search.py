@@ -11,9 +11,10 @@ from noria.attestation.identities import SIMULATED_CODE
 from noria.attestation.simulator import SimulatedMachine
 from noria.client.job.warnings import NetworkTrouble
 from noria.market.enclaves.verifier import EnclaveVerifier
-from noria.market.messages import AskEnclave, Attest
+from noria.market.messages import AskEnclave, Attest, EnclaveOffer
 from noria.market.requester.confidential import enclave_search
 from noria.network.errors import RequestRefused
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.work.runtimes import SCIENCE, pinned
 from tests.cli.command import noria_here
 from tests.client.enclave_world import SIMULATED, UNBONDED, WAIT_SECONDS, Tap, confidential, enclave_world
@@ -41,12 +42,12 @@ def world(chain, monkeypatch, tmp_path):
 
 
 def offer(world, answers):
-    """Let each miner answer with an attestation or a refusal. The others run a release without enclaves."""
+    """Let each miner answer with an attestation or a refusal. The others have no enclave."""
 
     async def host(number, request):
-        answer = answers.get(number, "malformed: invalid work message")
+        answer = answers.get(number, "no-enclave: this miner runs no enclave")
         if isinstance(request, AskEnclave):
-            answer = "malformed: invalid work message"
+            answer = EnclaveOffer([pinned("python").program_id])
         if isinstance(answer, str):
             raise RequestRefused(answer)
         return answer
@@ -184,3 +185,11 @@ def test_an_enclave_without_the_runtime_is_not_chosen(world):
     offer(world, {1: world.attestation(1)})
     with pytest.raises(NoEnclave, match=r"1 lacks the runtime.*no python-science.*--science"):
         choose(world, program=pinned(SCIENCE).program_id)
+
+
+def test_the_enclave_of_an_old_miner_is_named_and_not_hired(world, monkeypatch):
+    monkeypatch.setattr(Tap, "agent", "noria/v0.6.0.dev0/linux")
+    offer(world, {})
+    message = refusal(world)
+    assert "5 run an old Noria" in message
+    assert PEER_TOO_OLD in message

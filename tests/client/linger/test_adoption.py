@@ -19,11 +19,8 @@ from noria.client.linger.waiting import wait_while_lingering
 from noria.client.stored_jobs.store import job_values
 from noria.client.wallet import Wallet
 from noria.market.messages import Welcome
-from noria.market.miner.admission import Declined
-from noria.market.miner.storage.uploads import UploadStore
 from noria.market.requester.journal import JournalError
 from noria.market.requester.lifecycle.unlocking import unlocking
-from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.cover import CourtLimits
 from noria.primitives.types import NOR
 from tests.client.linger.lingering import latest
@@ -31,7 +28,7 @@ from tests.client.linger.lingering import running as running
 from tests.client.linger.lingering import world as world
 from tests.contracts.market import REQUESTER, key_of
 from tests.inference.streaming.conftest import patience  # noqa: F401
-from tests.market.lifecycle.world import ACCOUNT, BUDGET, FUEL_LIMIT, INPUT
+from tests.market.lifecycle.world import ACCOUNT, BUDGET
 from tests.market.miner.conftest import modules, pool  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -139,41 +136,6 @@ async def test_a_ban_names_the_earlier_programs_and_closes_the_job(world):
     assert world.kind.job.is_closed_on_chain
 
 
-@pytest.mark.long
-async def test_an_old_miner_that_old_inputs_have_filled_is_given_up_but_a_busy_one_is_not(
-    running, monkeypatch
-):
-    scripts = running.kind
-    results = []
-
-    def upload():
-        part = make_part(INPUT + bytes(2048 + len(results)), is_shared=True)
-        scripts.job.add(
-            WorkUnit(scripts.program, (part,), FUEL_LIMIT, on_result=results.append, on_error=results.append)
-        )
-
-    upload()
-    await running.until(lambda: results)
-    await scripts.close()
-    refusals = ["the assignment was reactivated during the request: try again"]
-    make_room = UploadStore._make_room
-
-    async def as_in_release_four(*arguments):
-        if refusals:
-            raise Declined("busy", refusals.pop())
-        await make_room(*arguments)
-
-    monkeypatch.setattr(UploadStore, "_make_room", as_in_release_four)
-    await scripts.next()
-    upload()
-    await running.until(lambda: len(results) == 2 or running.states() == ["closed"])
-    assert running.view().done == 1
-    refusals += ["this job would exceed its quota of 6000 bytes"] * 1000
-    upload()
-    await running.until(lambda: running.states() == ["closed"])
-    assert "inputs of earlier programs" in running.view().assignments[0].reason
-
-
 async def test_only_a_clean_job_may_linger(running, monkeypatch):
     job = running.kind.job
     [assignment] = job.assignments
@@ -192,7 +154,6 @@ async def test_only_a_clean_job_may_linger(running, monkeypatch):
         (assignment, "_reported_wei", running.cost + 1),
         (assignment.channel, "is_ready", False),
         (assignment._replicas, "all", {1: None}),
-        (assignment.orders, "uploaded_bytes", snapshot.UPLOADED_BYTES_MAX + 1),
     ]
 
     def check():

@@ -254,7 +254,6 @@ async def test_replicas_are_asked_alike_and_the_end_of_a_long_log_arrives(start)
 @pytest.mark.parametrize(
     ("error", "is_final"),
     [
-        (MinerRefused("malformed", ""), True),
         (MinerRefused("not-member", ""), True),
         (MinerRefused("busy", ""), False),
         (NotReachable(), False),

@@ -120,7 +120,6 @@ def test_one_units_fuel_limits_prompt_and_answer():
     model = replace(MODEL, price=lambda length, n, last: n * FUEL_MAX // 100)
     request = model.request([5] * 10)
     assert request.max_tokens == 90
-    assert model.request([5] * 10, fuel_max=FUEL_MAX // 2).max_tokens == 40
     assert AnswerUnit(Answer(model, request)).fuel_limit <= FUEL_MAX
     with pytest.raises(InvalidRequest, match="fuel"):
         model.request([5] * 100)

@@ -12,7 +12,6 @@ from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.settings import GatewaySettings
 from noria.inference.gateway.standing_job import StandingJob
 from noria.market.requester.errors import NoMiners
-from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import NOR
@@ -43,7 +42,7 @@ class Served:
     def __init__(self, world, honest):
         self.world, self.local, self.receipts = world, Pool(honest), world.folder / "receipts"
         self.pools, self.names, self.jobs, self.lines, self.completions = [], [], [], [], []
-        self.is_guided, self.fuel_max = True, FORMER_FUEL_MAX
+        self.is_guided = True
         self.truth = answer_of(honest, world.model).text
 
     async def add_miner(self, behaviour):
@@ -56,7 +55,6 @@ class Served:
         if not self.world.miners:
             raise NoMiners("no miner offers the model")
         self.jobs.append(job := await self.world.job(budget, guided=self.is_guided))
-        job.fuel_max = self.fuel_max
         try:
             yield job
         finally:

@@ -49,32 +49,26 @@ async def test_a_reader_that_leaves_cancels_all_choices(serve, honest):
     assert [each.is_paid for each in served.completions] == [True, False, False]
 
 
-async def test_old_miners_get_only_what_they_can_run(serve, honest):
+async def test_a_job_without_the_guided_program_gets_only_what_it_can_run(serve, honest):
     served = await serve()
-    model = served.world.model
-    request = answer_of(honest, model).request
-    served.is_guided, served.fuel_max = (
-        False,
-        model.fuel_bound(request, 0, 5, 5 * model.tokeniser.token_bytes_max),
-    )
+    served.is_guided = False
     await served.add_miner(honest)
     for _ in range(2):  # The first request opens the job.
         reply = await served.ask(**TOOLS)
-        assert reply.choices[0].message.content == answer_of(honest, model, max_tokens=5).text
-    served.jobs[0].fuel_max = 10**12
+        assert reply.choices[0].message.content == served.truth
     for options in ({"presence_penalty": 1}, TOOLS | {"tool_choice": "required"}):
-        with pytest.raises(openai.BadRequestError, match="old miners"):
+        with pytest.raises(openai.BadRequestError, match="such as a royalty"):
             await served.ask(**options)
     assert (len(served.pools[0].inputs), served.banned) == (2, [])
 
 
 @pytest.mark.long
-async def test_old_miners_neither_continue_nor_check_a_guided_answer(serve, honest):
+async def test_a_job_without_the_guided_program_neither_continues_nor_checks_a_guided_answer(serve, honest):
     served = await serve(hanging(honest, 10), honest)
     stream = await served.stream(presence_penalty=1)
     served.jobs[0].is_guided = False
     await served.world.miners[0].stop()
-    with pytest.raises(openai.APIError, match="old miners"):
+    with pytest.raises(openai.APIError, match="such as a royalty"):
         await read(stream)
     assert (served.pools[1].inputs, served.banned, served.completions[0].is_checked) == ([], [], True)
 

@@ -203,9 +203,7 @@ async def test_the_share_of_lies_that_is_caught(tiny_model, honest, smaller, mod
     }
 
     async def choose(*_, **__):
-        return SimpleNamespace(
-            start=start, is_guided=True, fuel_max=10**12
-        ), smaller if chance.random() < 0.3 else honest
+        return SimpleNamespace(start=start, is_guided=True), smaller if chance.random() < 0.3 else honest
 
     def start(miner, order):
         async def result():

@@ -13,7 +13,6 @@ from noria.inference.engine.formats import Guidance
 from noria.inference.engine.language_model import LanguageModel
 from noria.inference.gateway.errors import ApiError, api_error
 from noria.inference.gateway.openai_requests import _CompletionBody, parse_order
-from noria.inference.gateway.standing_job import Abilities
 from noria.inference.gateway.unsupported_fields import HINTS, NEUTRAL_VALUES
 
 BODY = {"model": "tiny", "messages": [{"role": "user", "content": "Hi"}], "seed": 1}
@@ -27,7 +26,7 @@ def parse(tiny_model):
     def run(body):
         is_chat = isinstance(body, bytes) or "prompt" not in body
         data = body if isinstance(body, bytes) else json.dumps(BODY | body).encode()
-        order = parse_order(data, model, ["tiny"], Abilities(), is_chat=is_chat, max_tokens=99)
+        order = parse_order(data, model, ["tiny"], is_chat=is_chat, max_tokens=99)
         return replace(order.requests[-1], salt=b"")
 
     return run
@@ -141,7 +140,7 @@ def test_a_hint_is_named_only_where_it_would_act_and_is_never_refused(parse, tin
 
     def ignored(body):
         data = json.dumps(BODY | body).encode()
-        return parse_order(data, model, ["tiny"], Abilities(), is_chat=True, max_tokens=99).ignored_hints
+        return parse_order(data, model, ["tiny"], is_chat=True, max_tokens=99).ignored_hints
 
     for field, value, condition in (
         ("min_tokens", 1, {}),

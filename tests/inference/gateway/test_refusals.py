@@ -44,19 +44,20 @@ async def test_the_cost_of_a_failed_stream_covers_all_its_choices(serve, honest)
 
 
 @pytest.mark.parametrize(
-    ("text", "options", "fuel_max", "advice"),
+    ("text", "options", "advice"),
     [
-        ("One two", {}, 10**15, "raise `max_tokens`"),
-        ("One two", {}, 1, "fuel limit allows no more"),
-        ("One two", {"is_full": True}, 10**15, "the context"),
-        ("One two", {"stop": "two"}, 10**15, "change `stop`"),
-        ("One" + " two" * 40, {}, 10**15, "repeats itself"),
+        ("One two", {}, "raise `max_tokens`"),
+        ("One two", {"fuel_max": 1}, "fuel limit allows no more"),
+        ("One two", {"is_full": True}, "the context"),
+        ("One two", {"stop": "two"}, "change `stop`"),
+        ("One" + " two" * 40, {}, "repeats itself"),
     ],
 )
-def test_the_advice_names_what_cut_the_answer(tiny_model, text, options, fuel_max, advice):
+def test_the_advice_names_what_cut_the_answer(tiny_model, monkeypatch, text, options, advice):
     model = LanguageModel.open(tiny_model)
     tokens = model.tokeniser.encode(text)
     prompt = [5] * (model.context_max - len(tokens) if options.get("is_full") else 1)
     answer = Answer(model, model.request(prompt, max_tokens=len(tokens), stop=options.get("stop", ())))
     answer.add(answer.read(b"".join(RECORD.pack(token, b"") for token in tokens)))
-    assert advice in str(refusal(InvalidAnswer(True), answer, fuel_max))
+    monkeypatch.setattr("noria.inference.engine.language_model.FUEL_MAX", options.get("fuel_max", 10**15))
+    assert advice in str(refusal(InvalidAnswer(True), answer))

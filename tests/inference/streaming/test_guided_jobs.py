@@ -9,10 +9,8 @@ from noria.inference.gateway.hiring import fetch_model
 from noria.inference.models import offers
 from noria.inference.models.store import ModelStore, is_intact
 from noria.market.messages import ModelList, Models
-from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.operate.receipt_rerun import CannotRerun, rerun
 from noria.oracle.observer_sandbox import FunctionSandbox, SandboxUnavailable
-from noria.primitives.types import FUEL_MAX
 from tests.contracts.network import up_to_wages, without_wages
 from tests.inference.streaming.world import PROMPT, ask, new_answer
 from tests.tiny_model import install_tiny
@@ -22,7 +20,7 @@ from tests.tiny_model import install_tiny
 async def test_the_remedy_of_a_guided_receipt_installs_its_model(world, tmp_path, monkeypatch):
     await world.miner()
     (job, notes), answer = await world.hire(guided=True), new_answer(world.model, 10, presence_penalty=1)
-    assert (job.is_guided, job.fuel_max, notes) == (True, FUEL_MAX, [])
+    assert (job.is_guided, notes) == (True, [])
     stream, path = ask(job, await job.choose(0, wait_seconds=60), answer), tmp_path / "receipt.json"
     JobReceipt("tiny", await stream.result(), input=stream.order.input).save(path)
     checked = verify_receipt_file(path)
@@ -40,19 +38,19 @@ async def test_the_remedy_of_a_guided_receipt_installs_its_model(world, tmp_path
 
 @pytest.mark.long
 async def test_a_job_is_guided_unless_that_costs_it_miners(world):
-    current, released = await world.miner(), await world.miner()
+    guided, plain = await world.miner(), await world.miner()
 
     async def list_plain(request, answer):
         return ModelList([world.installed.program_id]) if isinstance(answer, ModelList) else answer
 
-    released.tamper = list_plain
+    plain.tamper = list_plain
     job, [note] = await world.hire(guided=True)
-    assert (job.is_guided, job.fuel_max) == (False, FORMER_FUEL_MAX)
+    assert not job.is_guided
     assert "1 of 2 miners lack it" in note
     result = await ask(job, await job.choose(0, wait_seconds=60), new_answer(world.model, 1)).result()
     assert result.program == world.installed.program_id
     job, notes = await world.hire(guided=True, miners=1)
-    assert (job.is_guided, await job.choose(0, wait_seconds=60), notes) == (True, current.address, [])
+    assert (job.is_guided, await job.choose(0, wait_seconds=60), notes) == (True, guided.address, [])
 
 
 @pytest.mark.long

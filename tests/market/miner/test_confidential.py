@@ -102,7 +102,7 @@ async def test_bad_terms_and_keys_are_declined(miner: Miner, echo: ProgramId) ->
         assert await declined(client.send_key()) == "key-refused"
 
 
-async def test_ordinary_results_suit_earlier_releases(miner: Miner, echo: ProgramId, tmp_path: Path) -> None:
+async def test_ordinary_results_need_no_enclave_column(miner: Miner, echo: ProgramId, tmp_path: Path) -> None:
     miner.chain.open(program=echo)
     client = Requester(miner, echo)
     await client.hello()

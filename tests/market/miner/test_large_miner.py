@@ -119,7 +119,7 @@ async def test_the_miner_follows_its_workers_from_zero_and_back(start, hire):
     assert await running(boss) == [2]
 
 
-async def test_a_cold_batch_system_gets_a_full_order_from_older_clients(start, hire):
+async def test_a_cold_batch_system_gets_a_full_order(start, hire):
     boss = await hire(await start(0, batch_cores=1000), 0)
     assert (await boss.hello()).workers == 32
 

@@ -26,12 +26,15 @@ from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.tickets import HOLDERS_MAX, TICKETS_PER_DISCARD
 from noria.market.requester.status import explain
+from noria.primitives.addresses import checksum_address
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, SESSION, Market, key_of, market_spec
 from tests.contracts.network import bls_key, genesis_miner, possession, with_wages, without_wages
 from tests.market.chains import EngineAccess
 from tests.market.requester import fakes
-from tests.market.requester.fakes import PRICE, FakeMiner, FakeNetwork, TrackedUnit
+from tests.market.requester.fakes import PREVIOUS, PRICE, TOO_OLD, FakeMiner, FakeNetwork, TrackedUnit
+from tests.market.requester.old_miners import named  # noqa: F401
 from tests.virtual_time import run_virtually
 
 FUNDED_MINERS = 6
@@ -381,7 +384,39 @@ def test_best_leaves_the_draw_to_the_contract_where_a_released_program_needs_tha
     run_virtually(story())
 
 
-def rests_like_an_old_miner(miner, monkeypatch):
+@both_rules
+def test_an_old_miner_is_named_and_not_hired(start, choose, named):  # noqa: F811
+    world = start(3)
+    old = world.miners[0]
+    old.release = TOO_OLD
+    world.miners[1].release = PREVIOUS
+
+    async def story():
+        async with world.job(choose=choose):
+            assert await world.finishes()
+        hired = {each.miner for each in await read_assignments(world.chain, 1)}
+        assert hired == {each.address for each in world.miners[1:]}
+
+    run_virtually(story())
+    assert named() == [checksum_address(old.address)]
+
+
+@both_rules
+def test_a_job_locks_no_money_if_all_miners_are_old(start, choose):
+    world = start(2)
+    for miner in world.miners:
+        miner.release = TOO_OLD
+
+    async def story():
+        async with world.job(choose=choose):
+            with pytest.raises(NoMiners, match=f"miner 0x.* {PEER_TOO_OLD}, and 1 more"):
+                await world.finishes(1)
+        assert await world.transactions() == 0
+
+    run_virtually(story())
+
+
+def begins_to_rest(miner, monkeypatch):
     """Offer workers and take units, but start none."""
     miner.behaviour.delay_seconds = 10_000
     answer = fakes.FakeAssignment.answer
@@ -398,7 +433,7 @@ def rests_like_an_old_miner(miner, monkeypatch):
 
 
 @pytest.mark.parametrize("choose", ["lot", "best", "named"])
-def test_only_a_user_who_names_a_resting_miner_of_an_old_release_waits_for_it(start, monkeypatch, choose):
+def test_only_a_user_who_names_a_miner_waits_for_the_end_of_its_rest(start, monkeypatch, choose):
     world = start(3)
     options = {"miners": [each.address for each in world.miners]} if choose == "named" else {"choose": choose}
 
@@ -414,7 +449,7 @@ def test_only_a_user_who_names_a_resting_miner_of_an_old_release_waits_for_it(st
         while not (busy := [each for each in runner.view().assignments if each.ordered]):
             await asyncio.sleep(0)
         address = runner.assignments[busy[0].index].claimant.miner
-        rests_like_an_old_miner(next(each for each in world.miners if each.address == address), monkeypatch)
+        begins_to_rest(next(each for each in world.miners if each.address == address), monkeypatch)
         return busy[0].index
 
     run_virtually(story())

@@ -51,6 +51,12 @@ def make(tmp_path):
     return make
 
 
+@pytest.fixture
+def single_chunks(monkeypatch):
+    """Send each small chunk in a request of its own, as a large one would travel."""
+    monkeypatch.setattr("noria.market.requester.transfer.mover.CHUNKS_MAX", 1)
+
+
 def miner(number, **behaviour):
     return SlowLink(number, Behaviour(**behaviour))
 
@@ -126,7 +132,7 @@ async def test_the_empty_folder_is_a_folder_too():
 
 @pytest.mark.long
 @virtually
-async def test_only_a_few_chunks_are_in_memory(make, monkeypatch):
+async def test_only_a_few_chunks_are_in_memory(make, single_chunks, monkeypatch):
     source, only, in_memory = make(chunks=30), miner(0, chunk_seconds=0.1), []
     async with job_of(only, replicas=1) as job:
         units, read = job.order(b"unit", folder=source), FolderSource.read
@@ -194,7 +200,7 @@ async def test_the_bar_and_the_explanation_show_an_upload(make):
 
 
 @virtually
-async def test_the_upload_of_a_cancelled_call_stops(make):
+async def test_the_upload_of_a_cancelled_call_stops(make, single_chunks):
     only = miner(0, chunk_seconds=2.0)
     async with job_of(only, replicas=1) as job:
         [unit] = job.order(b"unit", folder=make(chunks=60))
@@ -283,18 +289,6 @@ async def test_a_blob_waits_for_the_room_of_a_folder_without_losing_the_session(
 
 
 @virtually
-async def test_a_full_miner_of_release_four_is_named_at_once(monkeypatch):
-    def refuse(self, request):
-        raise RequestRefused("busy: this job would exceed its quota of 1000 bytes")
-
-    monkeypatch.setattr(FakeAssignment, "put", refuse)
-    async with job_of(miner(0), replicas=1) as job:
-        [unit] = job.order(b"blob", shared=bytes(5000))
-        with pytest.raises(UnitRefused, match="older release, which keeps all inputs"):
-            await asyncio.wait_for(unit.future, 10)
-
-
-@virtually
 async def test_a_paused_job_finishes_its_units_and_orders_no_others():
     only = miner(0, workers=1, delay_seconds=1.0)
     async with job_of(only, replicas=1) as job:
@@ -355,12 +349,16 @@ def pretend(monkeypatch, fault):
             monkeypatch.setattr(FakeAssignment, "welcome", tell)
         case "no bitmap":
             patch("put_folder", lambda _, put: Stored(put.size, True))
-    faults = {"old": {"takes_folders": False}, "small": {"room_bytes": 1}, "loses": {"loses": lambda: True}}
+    faults = {
+        "refuses": {"takes_folders": False},
+        "small": {"room_bytes": 1},
+        "loses": {"loses": lambda: True},
+    }
     return faults.get(fault, {})
 
 
 FAULTS = {
-    "old": "older release",
+    "refuses": "it takes no files",
     "small": "refuses 32,768 bytes",
     "full": "no room for 32,768 bytes",
     "loses": "lost the same files",
@@ -398,7 +396,7 @@ async def test_a_miner_that_keeps_the_folder_and_hangs_up_at_each_order_holds_up
         assert ("banned" in states(job), job.runner.assignments[0].budget.received) == (False, 0)
 
 
-@pytest.mark.parametrize("fault", ["old", "full", "loses"])
+@pytest.mark.parametrize("fault", ["refuses", "full", "loses"])
 @virtually
 async def test_without_another_miner_only_the_calls_with_files_fail(make, monkeypatch, fault):
     async with job_of(miner(0, **pretend(monkeypatch, fault)), replicas=1) as job:
@@ -407,12 +405,12 @@ async def test_without_another_miner_only_the_calls_with_files_fail(make, monkey
         right(plain + await ended(job.order(b"later")))
         assert FAULTS[fault] in reasons(job)["no-files"]
     for unit in with_files:
-        with pytest.raises(UnitRefused, match=f"no other can be drawn.*{FAULTS[fault]}.*update Noria"):
+        with pytest.raises(UnitRefused, match=f"no other can be drawn.*{FAULTS[fault]}.*to make room"):
             unit.future.result()
 
 
 @virtually
-async def test_a_network_of_older_miners_costs_few_draws(make):
+async def test_a_network_of_miners_that_refuse_files_costs_few_draws(make):
     first, *spare = (miner(number, takes_folders=False) for number in range(12))
     async with job_of(first, replicas=1, spare=spare) as job:
         [unit] = await ended(job.order(b"unit", folder=make()))

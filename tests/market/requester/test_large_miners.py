@@ -20,7 +20,9 @@ def test_a_miners_claim_has_a_limit():
 @pytest.mark.long
 @pytest.mark.parametrize(("window", "at_first", "expected"), [(512, 100, 60), (LARGE_WINDOW, 1, 200)])
 @virtual
-async def test_units_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(window, at_first, expected):
+async def test_units_follow_the_workers_of_a_large_miner_but_not_of_an_ordinary_one(
+    window, at_first, expected
+):
     miner = FakeMiner(1, Behaviour(workers=at_first, window=window, delay_seconds=2))
     async with running_job([miner], replicas=1, budget=20 * NOR) as job:
         await job.results(first := job.order(b"first"))
@@ -38,8 +40,11 @@ async def test_units_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(w
 @pytest.mark.long
 @pytest.mark.parametrize(("window", "at_first", "expected"), [(2048, 80, 64), (LARGE_WINDOW, 1, 100)])
 @virtual
-async def test_calls_follow_the_workers_of_a_large_miner_but_not_of_an_old_one(window, at_first, expected):
+async def test_calls_follow_the_workers_of_a_large_miner_but_not_of_an_ordinary_one(
+    window, at_first, expected
+):
     miner = Miner(1, cores=at_first, memory=at_first * GIB)
+    miner.free_cores = asyncio.Semaphore(110)
     miner.behaviour.window = window
     async with native_job(miner) as world:
         await world.run(*calls(1))

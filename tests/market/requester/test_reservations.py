@@ -65,19 +65,9 @@ async def test_a_budget_for_so_many_calls_gives_so_many_results(count: int) -> N
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("paid", "accepted", "expected"),
-    [
-        (10**10, 2**45, 10**12),
-        (10**13, 2**45, 10**13),
-        (4 * 10**13, 2**45, 2**45),
-        (10**13, 5 * 10**12, 5 * 10**12),
-    ],
-)
-async def test_the_long_limit_follows_the_budget_and_the_miners(
-    paid: int, accepted: int, expected: int
-) -> None:
-    hired = [FakeMiner(number, Behaviour(workers=1, fuel_limit_max=accepted)) for number in range(4)]
+@pytest.mark.parametrize(("paid", "expected"), [(10**10, 10**12), (10**13, 10**13), (4 * 10**13, 2**45)])
+async def test_the_long_limit_follows_the_budget(paid: int, expected: int) -> None:
+    hired = [FakeMiner(number, Behaviour(workers=1)) for number in range(4)]
     async with running_job(hired, local_runs=TruthfulRuns(), budget=2 * paid * PRICE) as job:
         wanted = job.order(b"heavy 00", fuel_limit=UNIT_FUEL_MAX, long_limit=2**45, kind="heavy")
         await job.results(wanted)

@@ -23,7 +23,6 @@ pytestmark = pytest.mark.long
 
 RUNTIME = ProgramSource(program_id(b"another runtime"), Path("unused"))
 READY = {"runtime": RUNTIME}
-OLDER = {}
 REFUSING = {"runtime": ProgramSource(program_id(b"a third runtime"), Path("unused"))}
 LYING = READY | {"lie": lambda outcome, _: replace(outcome, output=b"wrong")}
 NEVER_READY = READY | {"preparing_answers": inf}
@@ -58,7 +57,7 @@ def banned(job):
 
 
 @pytest.mark.parametrize("choose", ["best", "lot"])
-@pytest.mark.parametrize("third", [OLDER, REFUSING, NEVER_READY])
+@pytest.mark.parametrize("third", [REFUSING, NEVER_READY])
 @virtually
 async def test_a_miner_without_the_runtime_keeps_the_plain_calls(third, choose):
     async with job_of(third, READY, READY, choose=choose) as job:
@@ -71,12 +70,14 @@ async def test_a_miner_without_the_runtime_keeps_the_plain_calls(third, choose):
 
 @virtually
 async def test_one_taker_causes_a_local_run():
-    async with job_of(READY | {"delay_seconds": 5}, OLDER) as job:
+    async with job_of(READY | {"delay_seconds": 5}, REFUSING) as job:
         right(units := await run(job, 2))
     assert all(unit.future.result().own_run for unit in units)
 
 
-@pytest.mark.parametrize(("miner", "reason"), [(OLDER, "older release"), (NEVER_READY, "still installing")])
+@pytest.mark.parametrize(
+    ("miner", "reason"), [(REFUSING, "has not installed it"), (NEVER_READY, "still installing")]
+)
 @virtually
 async def test_without_a_taker_a_call_fails_unpaid(miner, reason, monkeypatch):
     monkeypatch.setattr(placement, "INSTALL_WAIT_SECONDS", 40)
@@ -115,7 +116,7 @@ async def test_two_replicas_replace_audits():
     assert "runtime" in told[0]
 
 
-@pytest.mark.parametrize("honest", [OLDER, NEVER_READY])
+@pytest.mark.parametrize("honest", [REFUSING, NEVER_READY])
 @pytest.mark.parametrize("has_confidence", [False, True])
 @virtually
 async def test_with_a_confidence_colluders_gain_nothing_from_refusals(honest, has_confidence):
@@ -131,7 +132,7 @@ async def test_with_a_confidence_colluders_gain_nothing_from_refusals(honest, ha
 
 @virtually
 async def test_with_a_confidence_colluders_that_inherit_seats_are_caught():
-    async with job_of(OLDER, OLDER, LYING, LYING, READY, has_confidence=True) as job:
+    async with job_of(REFUSING, REFUSING, LYING, LYING, READY, has_confidence=True) as job:
         right(await run(job, 1))
         assert banned(job)
 
@@ -152,7 +153,7 @@ async def test_plain_calls_pass_the_units_that_wait_for_an_installation(choose):
 
 @virtually
 async def test_a_reruns_former_miner_inherits_its_seat_from_all_others():
-    async with job_of(READY, READY, OLDER, choose="lot", has_confidence=True) as job:
+    async with job_of(READY, READY, REFUSING, choose="lot", has_confidence=True) as job:
         right(await run(job, 1, None))
         unit = TrackedUnit(b"doubted", runtime=RUNTIME).unit
         state = UnitState(unit, unit.unit_id, unit.fuel_limit, unit.input_bytes, 2, False)

@@ -1,16 +1,15 @@
-"""What a client concludes from offers, which hostile and older miners send too."""
+"""What a client concludes from offers, which hostile miners send too."""
 
 from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
-from noria.market.messages import NativeOffer, encode_message
-from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
+from noria.market.messages import NativeOffer
+from noria.market.requester.assignment.connection import Connection, NotReachable
 from noria.native.client.consent import consent_lack
 from noria.native.client.search import NativeSearch, NoNativeOffer
 from tests.contracts.market import key_of
-from tests.hosting.rules.released import released_4
 
 MACHINE = NativeOffer(2, 1 << 30, 1 << 30, ["3.12"], True, [])
 HUB = ("*.hub.noria.test:443",)
@@ -29,7 +28,7 @@ def search_of(monkeypatch):
 
         monkeypatch.setattr(Connection, "ask", ask)
         access = SimpleNamespace(genesis_root=bytes(32), contact=found)
-        return NativeSearch(access, SimpleNamespace(peer_id="me"), key_of(1), connect)
+        return NativeSearch(access, SimpleNamespace(peer_id="me", peers=list), key_of(1), connect)
 
     monkeypatch.setattr(Connection, "connect", found)
     return make
@@ -42,22 +41,6 @@ def test_an_offer_allows_only_what_it_repeats_and_does_not_miss():
     assert "has not agreed to hub.noria.test:443" in consent_lack(agreed, ("hub.noria.test:443",))
     assert f"does not allow {HUB[0]}" in consent_lack(replace(agreed, missing=HUB), HUB)
     assert f"has not agreed to {HUB[0]}" in consent_lack(MACHINE, HUB)
-
-
-async def test_a_miner_of_the_fourth_release_allows_nothing_and_serves_the_rest(search_of):
-    old = released_4("market.messages")
-    read = []
-
-    def answer(request):
-        try:
-            read.append(old.decode_request(encode_message(request)))
-        except old.MalformedWorkMessage as error:
-            raise MinerRefused("malformed", str(error)) from None
-        return MACHINE
-
-    assert await search_of(answer, ()).offer_of(bytes(20), "") == MACHINE
-    assert "0.4.0" in consent_lack(await search_of(answer, HUB).offer_of(bytes(20), ""), HUB)
-    assert [request.wants_shapes for request in read] == [True, True]
 
 
 async def test_an_offer_with_a_malformed_list_is_no_offer(search_of):

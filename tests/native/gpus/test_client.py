@@ -4,22 +4,19 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from noria import NativeExecutor, NoMachine, RunChanged
 from noria.market.messages import Shape
-from noria.market.requester.assignment.connection import Connection, MinerRefused
 from noria.native.calls import split_input
 from noria.native.client import local
 from noria.native.client.detached.scheduler import machine_seconds
-from noria.native.client.search import NativeSearch
 from noria.native.client.thread import NativeJobThread
 from noria.native.gpus.prices import gpu_prices
-from tests.market.requester.fakes import key_of
 from tests.native.fake_miners import GIB, Miner, Submitted, call_of, ended, native_job
 from tests.native.jails import require_jail
+from tests.native.releases import release  # noqa: F401
 from tests.native.virtual_jobs import virtual
 
 
@@ -65,22 +62,6 @@ async def test_the_price_is_the_lowest_that_suffices_unless_a_miner_has_kept_the
     machines[2].kept.append(Submitted(replace(call, gpu_cores=40)).unit.unit_id)
     assert price(call) == 40
     assert price(replace(call, nonce=b"other")) == 5
-
-
-async def test_an_older_miner_is_asked_again_in_the_old_form(monkeypatch):
-    async def found(*_):
-        return "contact"
-
-    async def ask(_, request, kind, **options):
-        if b"shapes" in msgspec.msgpack.encode(request):
-            raise MinerRefused("malformed", "unknown field")
-        return Miner(1).machine
-
-    monkeypatch.setattr(Connection, "connect", found)
-    monkeypatch.setattr(Connection, "ask", ask)
-    access = SimpleNamespace(genesis_root=bytes(32), contact=found)
-    search = NativeSearch(access, SimpleNamespace(peer_id="me"), key_of(1))
-    assert await search.offer_of(bytes(20), "") == Miner(1).machine
 
 
 @virtual

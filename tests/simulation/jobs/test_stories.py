@@ -9,8 +9,6 @@ from unittest.mock import patch
 
 import pytest
 
-from noria.market.miner.assignment import Assignment
-from noria.market.miner.units import UnitStage
 from noria.market.requester.errors import BudgetSpent, JobStalled
 from noria.native.client.job.units import NativeUnitTable
 from tests.simulation.jobs.invariants import locked_wei
@@ -64,27 +62,17 @@ async def a_late_result_beyond_the_budget_closes_the_job_and_waits_for_the_next(
     assert not has_said(user, "BudgetRunsOut")
 
 
-async def a_paid_result_overtakes_a_late_one(world, is_released_miner):
-    if is_released_miner:
-        Assignment._hold = hold_in_order
+async def a_paid_result_overtakes_a_late_one(world):
     steps = [Sweep(seconds=(19, 9), cores=(2,)), Run(2, deadline=21), Pause(1.1)]
     # The caps rise late, so the first call ends only when the job is over.
     steps += [Congest(6), Pause(9), Kill(), Pause(20), Run(0.5), Wait(), Collect(), Wait()]
     user = await play(world, steps)
     script, command = user.programs[1:3]
-    assert len(script.errors) == command.collection.fetched == 1 + is_released_miner
+    assert len(script.errors) == command.collection.fetched == 1
 
 
-def hold_in_order(assignment, unit):
-    """Act as release 0.4.0."""
-    unit.state = UnitStage.HELD
-    assignment._held.append(unit)
-    assignment.notify()
-
-
-@pytest.mark.parametrize("is_released_miner", [False, True])
-def test_a_paid_result_overtakes_a_late_one_or_is_collected(is_released_miner):
-    check(a_paid_result_overtakes_a_late_one, is_released_miner)
+def test_a_paid_result_overtakes_a_late_one():
+    check(a_paid_result_overtakes_a_late_one)
 
 
 @dataclass(frozen=True)

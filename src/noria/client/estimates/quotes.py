@@ -102,7 +102,7 @@ async def _ask(access: RequesterAccess, transport: Transport, terms: MinerTerms)
         connection = Connection(transport, work_protocol(access.genesis_root).name)
         await connection.connect(contact)
         async with asyncio.timeout(QUOTE_SECONDS):
-            quote = await connection.ask(Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
+            quote = await connection.ask_offer(terms.miner, Ask(), Quote, timeout_seconds=QUOTE_SECONDS)
     except TimeoutError:
         return Offer(terms, None, f"no answer within {QUOTE_SECONDS:g} s")
     except (ChainAccessError, NotReachable, MinerRefused, MalformedWorkMessage) as error:

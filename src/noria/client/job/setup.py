@@ -486,7 +486,6 @@ async def hire_enclaves(
     rule: EnclaveRule,
     key: JobKey,
     banned: Container[Address],
-    has_files: bool,
 ) -> JobConfig:
     """Direct a job to miners whose enclaves the rule accepts, or raise `NoEnclave`."""
     plan = config.plan
@@ -498,11 +497,9 @@ async def hire_enclaves(
         named=plan.named,
         banned=banned,
         program=plan.program,
-        has_files=has_files,
     )
     return replace(
         config,
         plan=replace(plan, details=CONFIDENTIAL_DETAILS, named=named, miners=len(named)),
         custody=KeyCustody(key, rule, search.verifier, plan.program, plan.replicas),
-        takes_sealed_folders=all(search.programs[miner] for miner in named),
     )

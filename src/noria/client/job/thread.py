@@ -67,7 +67,6 @@ from noria.market.enclaves.verifier import EnclaveVerifier
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.confidential.key_custody import KeyCustody
-from noria.market.requester.confidential.sealed_units import SealedFolder
 from noria.market.requester.errors import JobError
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job import JobRunner
@@ -378,10 +377,7 @@ class JobThread:
         if settings.rule is not None and self.job_key is not None:
             search = EnclaveSearch(EnclaveVerifier(connected.access), transport, self._warn_network)
             banned = journal.bans(connected.access.genesis_root)
-            has_files = any(isinstance(unit.parts[0], SealedFolder) for unit in self._early)
-            config = await hire_enclaves(
-                connected, config, search, settings.rule, self.job_key, banned, has_files
-            )
+            config = await hire_enclaves(connected, config, search, settings.rule, self.job_key, banned)
             self.custody = config.custody
         config = await with_choice(connected, config, settings, has_wages=self.has_wages)
         self.is_lot = config.choose == "lot"

@@ -27,8 +27,6 @@ UNUSED_PART: Final = 4
 
 Money cannot leave a cap, so the next script could spend that part only on these very miners.
 """
-UPLOADED_BYTES_MAX: Final = 16 << 20
-"""A miner up to release 0.4.0 keeps a job's inputs until it ends, and counts them against a quota."""
 
 
 class LingerState(msgspec.Struct, frozen=True):
@@ -92,8 +90,6 @@ def _assignment_blocking_reason(assignment: AssignmentState) -> str:
     # The court's cover is per miner and job, so all scripts share it. Leave the next one at least half.
     if budget.cover is not None and 2 * budget.received >= budget.cover:
         return "it has used half of what the court refunds"
-    if assignment.orders.uploaded_bytes > UPLOADED_BYTES_MAX:
-        return "its inputs fill a miner's storage"
     return ""
 
 

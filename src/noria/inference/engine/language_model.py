@@ -133,7 +133,6 @@ class LanguageModel:
         stop: Sequence[str] = (),
         ignore_end: bool = False,
         salt: bytes | None = None,
-        fuel_max: int = FUEL_MAX,
         presence_penalty: float = 0,
         frequency_penalty: float = 0,
         repetition_penalty: float = 1,
@@ -142,7 +141,7 @@ class LanguageModel:
     ) -> Request:
         """Return a request on which the guest cannot fail.
 
-        ``max_tokens`` is lowered to what the context and ``fuel_max`` allow. With ``ignore_end``, the
+        ``max_tokens`` is lowered to what the context and a unit's fuel allow. With ``ignore_end``, the
         model's end tokens do not end the answer. The salt is random by default and does not affect the text.
         A penalty, ``top_k`` or a grammar gives the request `Guidance`, which needs the guided program.
         """
@@ -188,8 +187,7 @@ class LanguageModel:
                 prompt=tuple(prompt),
                 stops=stops,
                 guidance=None if guidance == Guidance() else guidance,
-            ),
-            min(fuel_max, FUEL_MAX),
+            )
         )
 
     def fuel_bound(self, request: Request, known: int, new: int, text_bytes: int) -> int:
@@ -197,11 +195,11 @@ class LanguageModel:
         guiding = guidance_fuel(request.guidance, self.tokeniser, known + new) if request.guidance else 0
         return fuel_bound(self.price, request, known, new, text_bytes) + guiding
 
-    def could_write_more(self, request: Request, fuel_max: int) -> bool:
-        """Return whether the context and ``fuel_max`` would allow a higher ``max_tokens``."""
+    def could_write_more(self, request: Request) -> bool:
+        """Return whether the context and a unit's fuel would allow a higher ``max_tokens``."""
         tokens = request.max_tokens + 1
         fuel = self.fuel_bound(request, 0, tokens, tokens * self.tokeniser.token_bytes_max)
-        return len(request.prompt) + tokens <= self.context_max and fuel <= min(fuel_max, FUEL_MAX)
+        return len(request.prompt) + tokens <= self.context_max and fuel <= FUEL_MAX
 
     def transcript(self, input: bytes, output: bytes) -> tuple[str, str]:
         """Return the prompt and the answer of a unit with status 0. May also raise `InvalidOutput`.
@@ -237,16 +235,16 @@ class LanguageModel:
         if not 0 <= min(prompt) <= max(prompt) < count:
             raise InvalidRequest("prompt", f"the prompt has an unknown token: use 0 to {count - 1}")
 
-    def _within_fuel(self, request: Request, fuel_max: int) -> Request:
-        """Lower ``max_tokens`` until even an answer of the longest tokens costs at most `fuel_max`."""
+    def _within_fuel(self, request: Request) -> Request:
+        """Lower ``max_tokens`` until even an answer of the longest tokens costs at most `FUEL_MAX`."""
 
         def fuel(tokens: int) -> int:
             return self.fuel_bound(request, 0, tokens, tokens * self.tokeniser.token_bytes_max)
 
-        tokens = bisect_right(range(1, request.max_tokens + 1), fuel_max, key=fuel)
+        tokens = bisect_right(range(1, request.max_tokens + 1), FUEL_MAX, key=fuel)
         if not tokens:
             raise InvalidRequest(
-                "prompt", f"the prompt needs {fuel(1)} fuel, but a unit has at most {fuel_max}: shorten it"
+                "prompt", f"the prompt needs {fuel(1)} fuel, but a unit has at most {FUEL_MAX}: shorten it"
             )
         return replace(request, max_tokens=tokens)
 

@@ -15,12 +15,11 @@ from starlette.responses import JSONResponse, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from noria.inference.gateway.choices import Choices
-from noria.inference.gateway.errors import ApiError, OutdatedMiners, api_error
+from noria.inference.gateway.errors import ApiError, NotGuided, api_error
 from noria.inference.gateway.gateway import Gateway
 from noria.inference.gateway.openai_requests import parse_order, require_model
 from noria.inference.gateway.openai_responses import Reply
 from noria.inference.gateway.settings import HOST, MAX_TOKENS, is_loopback
-from noria.inference.gateway.standing_job import Abilities
 from noria.primitives.proxies import shows_proxy
 
 BODY_BYTES_MAX: Final = 2 << 20
@@ -115,22 +114,28 @@ class GatewayApp:
 
     async def _complete(self, request: Request, send: Send, *, is_chat: bool) -> None:
         body = await _read_body(request)
-        abilities = self._gateway.abilities
+        is_guided = self._gateway.is_guided
         try:
-            await self._reply(request, send, body, abilities, is_chat=is_chat)
-        except OutdatedMiners as error:
-            if error.is_paid or abilities == self._gateway.abilities:
+            await self._reply(request, send, body, is_guided=is_guided, is_chat=is_chat)
+        except NotGuided as error:
+            if error.is_paid or is_guided == self._gateway.is_guided:
                 raise
-            # The job was replaced by one with older miners, and nothing has been paid. So parse the request
-            # again for their abilities: it may still run, with fewer tokens and without optional tools.
-            await self._reply(request, send, body, self._gateway.abilities, is_chat=is_chat)
+            # The job was replaced by one without the guided program, and nothing has been paid. So parse the
+            # request again: it may still run without its optional tools.
+            await self._reply(request, send, body, is_guided=self._gateway.is_guided, is_chat=is_chat)
 
     async def _reply(
-        self, request: Request, send: Send, body: bytes, abilities: Abilities, *, is_chat: bool
+        self, request: Request, send: Send, body: bytes, *, is_guided: bool, is_chat: bool
     ) -> None:
         model = self._gateway.model
         order = await asyncio.to_thread(
-            parse_order, body, model, self._names, abilities, is_chat=is_chat, max_tokens=self._max_tokens
+            parse_order,
+            body,
+            model,
+            self._names,
+            is_guided=is_guided,
+            is_chat=is_chat,
+            max_tokens=self._max_tokens,
         )
         if order.has_unused_tools:
             self._gateway.note_unused_tools()

@@ -155,7 +155,7 @@ class Checker:
             job, miner = await self._job.choose_hired(check.fuel_limit, {last.miner}, by_lot=True)
         except JobError:
             return
-        if not can_run(job, check.input, check.fuel_limit):
+        if not can_run(job, check.input):
             return
         stream = job.start(miner, StreamOrder(check.input, check.fuel_limit))
         try:

@@ -12,7 +12,7 @@ from noria.inference.engine.errors import Disagreement, InvalidOutput
 from noria.inference.engine.formats import RECORD, VERDICT
 from noria.inference.engine.units import AnswerUnit, CheckUnit
 from noria.inference.gateway.checks import Checker, Contribution, Inquiry
-from noria.inference.gateway.errors import ApiError, OutdatedMiners
+from noria.inference.gateway.errors import ApiError, NotGuided
 from noria.inference.gateway.settings import CheckMode
 from noria.inference.gateway.standing_job import StandingJob, can_run
 from noria.inference.streaming.unit_stream import StreamOrder, UnitStream
@@ -97,7 +97,7 @@ class Completion:
         """Finish the answer unless it is cancelled, or raise `ApiError`, `InvalidAnswer` or `JobError`."""
         try:
             await self._finish(prefer)
-        except (JobError, OutdatedMiners):
+        except (JobError, NotGuided):
             # A miner must not escape all checks by never finishing an answer.
             if self.contributions:
                 await self._check({})
@@ -146,8 +146,8 @@ class Completion:
         )
         if self.is_cancelled:
             return
-        if not can_run(job, unit.input, unit.fuel_limit):
-            raise OutdatedMiners
+        if not can_run(job, unit.input):
+            raise NotGuided
 
         def take(data: bytes) -> None:
             verdict.extend(data[: VERDICT.size - len(verdict)])

@@ -46,15 +46,15 @@ class ApiError(Error):
         return {"error": error | {"message": message, "usage": self.usage}, "usage": self.usage}
 
 
-class OutdatedMiners(ApiError):
-    """The job's miners cannot run a request."""
+class NotGuided(ApiError):
+    """A request needs the guided program, which the job does not run."""
 
     def __init__(self) -> None:
         super().__init__(
             400,
             "outdated_miners",
-            "the gateway's job cannot run tool calls, JSON, penalties, `top_k` or so many tokens: "
-            "leave these out, or see the gateway's log for the cause, such as old miners",
+            "the gateway's job cannot run tool calls, JSON, penalties or `top_k`: "
+            "leave these out, or see the gateway's log for the cause, such as a royalty",
         )
 
 

@@ -18,7 +18,7 @@ from noria.inference.gateway.conversations import Conversations
 from noria.inference.gateway.errors import ApiError, api_error
 from noria.inference.gateway.refusals import refusal
 from noria.inference.gateway.settings import GatewaySettings
-from noria.inference.gateway.standing_job import Abilities, StandingJob
+from noria.inference.gateway.standing_job import StandingJob
 from noria.inference.models.store import InstalledModel
 from noria.inference.structured.errors import InvalidAnswer
 from noria.inference.structured.form import AnswerForm
@@ -58,9 +58,9 @@ class Gateway:
         self._noted_hints: set[str] = set()
 
     @property
-    def abilities(self) -> Abilities:
-        """What the miners can run. A new job may change this at any time."""
-        return self._job.abilities
+    def is_guided(self) -> bool:
+        """Whether the miners run the guided program. A new job may change this at any time."""
+        return self._job.is_guided
 
     def start(self, requests: Sequence[Request], form: AnswerForm | None, *, is_streamed: bool) -> Choices:
         """Begin all answers, or raise `ApiError`. Their tasks outlive the reader, so no check is skipped."""
@@ -125,7 +125,7 @@ class Gateway:
         try:
             await completion.run(self._conversations.take(prompt))
         except InvalidAnswer as error:
-            failure = refusal(error, completion.answer, self.abilities.fuel_max)
+            failure = refusal(error, completion.answer)
             choices.cancel()
         except Exception as error:
             failure = api_error(error)

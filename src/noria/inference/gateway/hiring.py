@@ -29,7 +29,7 @@ from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.primitives.amounts import exact_amount
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import FUEL_MAX, Address, Wei
+from noria.primitives.types import Address, Wei
 from noria.work.runtimes.progress import Progress
 from noria.work.units.ids import ProgramId
 
@@ -114,12 +114,9 @@ async def open_model_job(
             banned=journal.bans(access.genesis_root),
             prefer_guided=guided,
         )
-        outdated = sum(not offer.is_guided for offer in offers)
-        if guided and outdated:
+        if guided and (lacking := sum(not offer.is_guided for offer in offers)):
             guided = False
-            notify(
-                f"{_UNGUIDED}: {outdated} of {len(offers)} miners lack it. Hire others, or ask for upgrades"
-            )
+            notify(f"{_UNGUIDED}: {lacking} of {len(offers)} miners lack it. Hire others")
         if (usual := Wei(floor * _usual_fuel(model))) > budget:
             notify(f"the budget is small for this model: a usual request costs {exact_amount(usual)} or more")
         # Money cannot move from one miner's cap to another's. So the caps start with half of the budget, and
@@ -157,8 +154,6 @@ async def open_model_job(
         )
         job.is_guided = guided
         job.model_bytes = model.size_bytes
-        if not outdated:
-            job.fuel_max = FUEL_MAX
         stack.enter_context(guarded(wallet, config, journal))
         stack.push_async_callback(job.close)
         await job.open()

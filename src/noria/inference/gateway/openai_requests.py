@@ -29,7 +29,6 @@ from noria.inference.gateway.openai_chat import (
     read_messages,
     read_tools,
 )
-from noria.inference.gateway.standing_job import Abilities
 from noria.inference.gateway.unsupported_fields import ignored_hints, refuse_truncation, refuse_unsupported
 from noria.inference.structured.form import AnswerForm
 from noria.primitives.json_limits import is_deep
@@ -101,8 +100,8 @@ def parse_order(
     data: bytes,
     model: LanguageModel,
     names: Sequence[str],
-    abilities: Abilities,
     *,
+    is_guided: bool = True,
     is_chat: bool,
     max_tokens: int,
 ) -> Order:
@@ -113,7 +112,7 @@ def parse_order(
     thinks = is_chat and _thinks(body, model)
     refuse_unsupported(fields, model, is_chat=is_chat, thinks=thinks)
     offered = body.tools or []
-    can_call = is_chat and abilities.is_guided and model.tokeniser.settings.ends and not body.ignore_eos
+    can_call = is_chat and is_guided and model.tokeniser.settings.ends and not body.ignore_eos
     if not (can_call or demands_call(body.tool_choice)):
         body.tool_choice = "none"
     try:
@@ -138,7 +137,6 @@ def parse_order(
             top_p=1 if body.top_p is None else body.top_p,
             stop=body.stop or (),
             ignore_end=bool(body.ignore_eos),
-            fuel_max=abilities.fuel_max,
             presence_penalty=body.presence_penalty or 0,
             frequency_penalty=body.frequency_penalty or 0,
             repetition_penalty=1 if repetition is None else repetition,

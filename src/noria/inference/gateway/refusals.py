@@ -14,10 +14,10 @@ LOOP_PERIOD_MAX: Final = 64
 LOOP_ROUNDS_MIN: Final = 3
 
 
-def refusal(error: InvalidAnswer, answer: Answer, fuel_max: int) -> ApiError:
-    """Return the error with status 422. `fuel_max` is the most that the miners spend on a unit."""
+def refusal(error: InvalidAnswer, answer: Answer) -> ApiError:
+    """Return the error with status 422."""
     code = "incomplete_answer" if error.is_cut else "malformed_answer"
-    failure = ApiError(422, code, f"{error}: {_advice(error, answer, fuel_max)}")
+    failure = ApiError(422, code, f"{error}: {_advice(error, answer)}")
     failure.is_paid = True
     failure.summary = error.summary
     if fault := error.fault:
@@ -25,7 +25,7 @@ def refusal(error: InvalidAnswer, answer: Answer, fuel_max: int) -> ApiError:
     return failure
 
 
-def _advice(error: InvalidAnswer, answer: Answer, fuel_max: int) -> str:
+def _advice(error: InvalidAnswer, answer: Answer) -> str:
     request = answer.request
     if error.is_too_slow:
         return "simplify the schema's patterns and references"
@@ -37,7 +37,7 @@ def _advice(error: InvalidAnswer, answer: Answer, fuel_max: int) -> str:
                 "the model repeats itself, so change the prompt, "
                 "or set `frequency_penalty`, `maxLength` or `maxItems`"
             )
-        if answer.model.could_write_more(request, fuel_max):
+        if answer.model.could_write_more(request):
             return "raise `max_tokens`, or ask for less"
         return "the context or the miners' fuel limit allows no more, so shorten the prompt or ask for less"
     advice = error.fault.advice if error.fault else USUAL_ADVICE

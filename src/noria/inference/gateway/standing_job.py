@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Set
 from contextlib import AbstractAsyncContextManager, suppress
-from dataclasses import dataclass
 from typing import Final
 
-from noria._core import FUEL_MAX
 from noria.bindings.access import ChainAccessError
 from noria.client.wallet import WalletError
 from noria.inference.engine.formats import GUIDED_MAGIC
@@ -28,20 +26,9 @@ OpenJob = Callable[[int], AbstractAsyncContextManager[StreamingJob]]
 """Opens a job with this budget in wei."""
 
 
-@dataclass(frozen=True, slots=True)
-class Abilities:
-    """The kinds of units that all miners of a job can run.
-
-    Miners of version 0.2.0 lack the guided program, and accept less fuel.
-    """
-
-    is_guided: bool = True
-    fuel_max: int = FUEL_MAX
-
-
-def can_run(job: StreamingJob, input: bytes, fuel_limit: int) -> bool:
-    """Return whether a job's miners can run a unit. Any other unit could get an honest miner banned."""
-    return fuel_limit <= job.fuel_max and (job.is_guided or not input.startswith(GUIDED_MAGIC))
+def can_run(job: StreamingJob, input: bytes) -> bool:
+    """Return whether a job's program can run a unit. Any other unit could get an honest miner banned."""
+    return job.is_guided or not input.startswith(GUIDED_MAGIC)
 
 
 class StandingJob:
@@ -78,9 +65,9 @@ class StandingJob:
         return self._spent + (self._job.spent if self._job else 0)
 
     @property
-    def abilities(self) -> Abilities:
-        """The abilities of the open job's miners, or all abilities if no job is open."""
-        return Abilities(self._job.is_guided, self._job.fuel_max) if self._job else Abilities()
+    def is_guided(self) -> bool:
+        """Whether the open job runs the guided program; True if no job is open."""
+        return self._job is None or self._job.is_guided
 
     async def run(self) -> None:
         """Keep a job open, and close it when cancelled.

@@ -17,7 +17,6 @@ from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMiners, first_of
-from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
@@ -41,8 +40,6 @@ class StreamingJob:
 
     is_guided: bool = False
     """Whether the job runs its model's guided program."""
-    fuel_max: int = FORMER_FUEL_MAX
-    """The highest fuel limit that all its miners accept."""
     model_bytes: int = 0
     """The size of the files that a miner may have to load before a unit's first output."""
     named: tuple[Address, ...] = ()

@@ -34,6 +34,7 @@ class Objection(Enum):
 
     NO_ENCLAVE = "has no enclave", "have no enclave"
     UNREACHABLE = "does not answer", "do not answer"
+    TOO_OLD = "runs an old Noria", "run an old Noria"
     NOT_ELIGIBLE = "cannot be hired", "cannot be hired"
     NOT_ASKED = "was not asked", "were not asked"
     BANNED = "is banned", "are banned"
@@ -47,7 +48,6 @@ class Objection(Enum):
     OTHER_STATUS = "has another status", "have another status"
     EXPOSED = "lacks a defence", "lack a defence"
     NO_PROGRAM = "lacks the runtime", "lack the runtime"
-    NO_FILES = "takes no files", "take no files"
     NOT_LISTED = "is not in the rule", "are not in the rule"
     SAME_PLATFORM = "shares a machine with another", "share a machine with another"
     EXPENSIVE = "is too expensive", "are too expensive"

@@ -4,7 +4,7 @@ The work protocol is a request-response protocol in MessagePack. The requests ar
 `Collect`, `Read`, `Ask`, `Attest`, `Models`, `Native`, `Stream`, `Follow`, `TailLogs` and `Detach`; each
 names its response. Only the requester sends requests, and it long-polls for results with `Collect`. A `Hello`
 signed by the job's session key authorises the sending peer until another peer sends a valid `Hello`.
-A miner of `TRANSFER_VERSION` also takes `PutChunks`, `ReadChunks`, `ProveOutput` and `Deflated`.
+`PutChunks`, `ReadChunks`, `ProveOutput` and `Deflated` save round trips and bytes when data moves.
 
 On the wire, ``allow`` is a payment voucher, ``seal`` a result commitment, ``open`` its reveal, and ``taken``
 an acknowledgement.
@@ -70,13 +70,11 @@ from noria.market.messages.fields import (
     PARTIAL_BYTES_MAX,
     PARTS_MAX,
     PIECE_BYTES_MAX,
-    QUEUE_VERSION,
     REASON_CHARACTERS_MAX,
     RECALLED,
     RUNTIME_KIND,
     RUNTIME_REFUSED,
     TAILED_BYTES_MAX,
-    TRANSFER_VERSION,
     UNIT_NUMBERS_MAX,
     UNITS_MAX,
     VERSION,
@@ -193,13 +191,11 @@ __all__ = [
     "PARTIAL_BYTES_MAX",
     "PARTS_MAX",
     "PIECE_BYTES_MAX",
-    "QUEUE_VERSION",
     "REASON_CHARACTERS_MAX",
     "RECALLED",
     "RUNTIME_KIND",
     "RUNTIME_REFUSED",
     "TAILED_BYTES_MAX",
-    "TRANSFER_VERSION",
     "UNITS_MAX",
     "UNIT_NUMBERS_MAX",
     "VERSION",

@@ -1,4 +1,4 @@
-"""Messages about who runs what on a machine, and its owner's orders. Miners of 0.6.0 refuse them."""
+"""Messages about who runs what on a machine, and its owner's orders."""
 
 from __future__ import annotations
 

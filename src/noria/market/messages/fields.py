@@ -13,9 +13,7 @@ from noria.work.units.ids import program_id
 VERSION: Final = 1
 """The version in a `Hello` and a `Quote`. A miner rejects a `Hello` with another, and reports its own."""
 WELCOME_VERSION: Final = 4
-"""The `Welcome.version` of this release. Each release raises it, so that clients can tell miners apart."""
-TRANSFER_VERSION: Final = 2
-QUEUE_VERSION: Final = 3
+"""The `Welcome.version` of this release. Each release raises it by one, so clients can tell miners apart."""
 
 MESSAGE_BYTES_MAX: Final = 4 << 20
 PIECE_BYTES_MAX: Final = 1 << 20
@@ -41,7 +39,7 @@ PARTIAL_BYTES_MAX: Final = 8 << 10
 UNITS_MAX: Final = 256
 """Most units in one `Order`, and most results or failures in one `Collected`."""
 NATIVE_WINDOW: Final = 2_048
-"""Most calls that wait or run in one native assignment. Miners of 0.3.0 take 512."""
+"""Most calls that wait or run in one native assignment."""
 UNIT_NUMBERS_MAX: Final = 4096
 """Most unit numbers or result commitments in one list."""
 WAIT_MILLISECONDS_MAX: Final = 20_000
@@ -78,7 +76,7 @@ OWNER_ENDED: Final = "owner-ended"
 NO_ROOM: Final = "no-room"
 """The name of a refusal if the assignment's units and results leave no room for a folder. Try again later."""
 DISK_FULL: Final = "this miner's disk is full"
-"""The text of a refusal ``busy`` that only the owner can end. Released miners have no other sign for it."""
+"""The text of a refusal ``busy`` that only the owner can end. The protocol has no other sign for it."""
 FOLDER_REFUSED: Final = "folder-refused"
 """The name of a refusal if this miner will never take the folder in this job. Choose another miner."""
 

@@ -49,9 +49,9 @@ class Native(Message, frozen=True, tag="native", omit_defaults=True):
     command
         A program that the miner should look for; empty for none.
     wants_shapes
-        Whether the offer may describe single machines and GPUs. Older miners refuse this as malformed.
+        Whether the offer may describe single machines and GPUs.
     connect
-        The destinations that the job's calls need. Miners of 0.4.0 refuse any as malformed.
+        The destinations that the job's calls need.
     """
 
     signature: Signed
@@ -189,5 +189,5 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     missing: Entries = ()
 
     def without_shapes(self) -> NativeOffer:
-        """Return the offer for an older client, which refuses further fields."""
+        """Return the offer for a request without `Native.wants_shapes`."""
         return msgspec.structs.replace(self, shapes=(), gpus=0, gpu_cores=0, has_agents=False)

@@ -73,12 +73,11 @@ class Unit(Message, frozen=True, omit_defaults=True):
     sealed
         Whether the miner first sends a result commitment and reveals the result only on `Collect.open`.
     folder
-        The id of the unit's folder. A unit without one omits the field, because older miners reject it.
+        The id of the unit's folder. A unit without one omits the field.
     runtime
         The program id of a runtime that replaces the job's program. See `RUNTIME_KIND`.
     files
-        The content of `folder`, in place of an upload. It needs `QUEUE_VERSION`, or for a native unit
-        `TRANSFER_VERSION`.
+        The content of `folder`, in place of an upload.
     """
 
     number: Count

@@ -55,7 +55,7 @@ class Put(Message, frozen=True, tag="put"):
 
     `kind` is ``input`` (`blob` is a `noria.work.units.ids.blob_id`), ``program`` (`blob` is a `program_id`),
     ``key`` (see `key_upload`) or ``folder`` (`blob` is a manifest's blob id). A folder's chunks follow its
-    manifest as inputs. At a miner of `TRANSFER_VERSION`, a piece waits briefly for those before it.
+    manifest as inputs. A piece waits briefly for those before it.
     The kind ``runtime`` uploads nothing: see `RUNTIME_KIND`.
     """
 
@@ -110,15 +110,15 @@ class Collect(Message, frozen=True, tag="collect"):
     flush
         The requester has no more units for now, so the miner should offer a batch immediately.
     seen
-        Units whose results the requester is downloading, so that the answer leaves them out. This field needs
-        `TRANSFER_VERSION`, and asks for a *lean* answer, which keeps polls quick on a slow line.
+        Units whose results the requester is downloading, so that the answer leaves them out. This field
+        asks for a *lean* answer, which keeps polls quick on a slow line.
     recall
-        Units to cancel only if they have not begun. They fail as `RECALLED`. It needs `TRANSFER_VERSION`.
+        Units to cancel only if they have not begun. They fail as `RECALLED`.
     gather_milliseconds
-        How long a result may wait for the other units, to share their answer. It needs `TRANSFER_VERSION`.
+        How long a result may wait for the other units, to share their answer.
     wanted
         The size of a native call that could come to this miner now, or None. Either asks for
-        `Collected.queue`, and needs `QUEUE_VERSION`.
+        `Collected.queue`.
     """
 
     job: Count
@@ -137,10 +137,7 @@ class Collect(Message, frozen=True, tag="collect"):
 
 
 class Read(Message, frozen=True, tag="read", omit_defaults=True):
-    """Download a piece of a released output, or a `chunk` of its native files. The response is `Piece`.
-
-    A `size`, and an `offset` within a chunk, need `TRANSFER_VERSION`.
-    """
+    """Download a piece of a released output, or a `chunk` of its native files. The response is `Piece`."""
 
     job: Count
     k: Count

@@ -40,7 +40,7 @@ class Welcome(Message, frozen=True, tag="welcome"):
     Attributes
     ----------
     version
-        The highest version that the miner speaks.
+        The `WELCOME_VERSION` of the miner's release.
     miner
         Address of the miner's account, which receives payment.
     workers

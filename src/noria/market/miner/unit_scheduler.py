@@ -157,7 +157,7 @@ class UnitScheduler:
 
     @property
     def announced_workers(self) -> int:
-        """The cores for which a requester should order. Older clients ask only once."""
+        """The cores for which a requester should order."""
         workers = max(1, self.workers, min(self._batch_cores, COLD_WORKERS))
         return min(workers, self.cores_per_member or workers)
 

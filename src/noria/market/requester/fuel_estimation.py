@@ -31,8 +31,6 @@ REMOTE_PROBE_SECONDS: Final = 3.0
 """How long units wait for miners to finish the first unit of their kind."""
 LONG_FUEL_MIN: Final = 10**12
 """A long unit gets at least this fuel limit, however small the budget is."""
-FORMER_FUEL_MAX: Final = 5 * 10**12
-"""Highest fuel limit that miners of release 0.2.0 accept."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 

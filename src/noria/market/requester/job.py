@@ -17,11 +17,9 @@ from noria.market.requester.assignment.orders import AssignmentOrders
 from noria.market.requester.assignment.session import MinerSession
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.closing_report import describe_charge
-from noria.market.requester.confidential.sealed_units import SealedFolder
 from noria.market.requester.errors import (
     JobClosed,
     JobError,
-    NoEnclave,
 )
 from noria.market.requester.fuel_estimation import FuelEstimates
 from noria.market.requester.job_config import JobConfig
@@ -156,11 +154,6 @@ class JobRunner:
         if unit.folder is not None and self._config.custody is not None:
             unit.on_start()
             unit.on_error(JobError("a confidential job sends no plain files, which miners would read"))
-            return
-        if isinstance(unit.parts[0], SealedFolder) and not self._config.takes_sealed_folders:
-            unit.on_start()
-            advice = "create the executor with files=[], so that it hires only enclaves that do"
-            unit.on_error(NoEnclave(f"an enclave of this job takes no files: {advice}"))
             return
         self.scheduler.add(unit)
         # A pass visits every unit in flight, so skip it while no miner can take another.

@@ -42,8 +42,6 @@ class JobConfig:
         The program to upload; None if the miners already have it.
     custody
         Holds the key of a confidential job; None for an ordinary job.
-    takes_sealed_folders
-        Whether the enclaves of all miners of a confidential job can mount a folder.
     audit
         Lowest share of the units that a second miner checks; 0 for a job without audits.
     cover
@@ -80,7 +78,6 @@ class JobConfig:
     court: CourtLimits | None = None
     may_grow: bool = False
     hires_later: bool = False
-    takes_sealed_folders: bool = False
     choose: Choice = "best"
     draw: DrawRules | None = None
     has_confidence: bool = False

@@ -8,7 +8,7 @@ from math import inf
 from typing import Final
 
 from noria.market.requester.assignment.channel import ChannelState, MinerChannel
-from noria.market.requester.assignment.connection import ANSWER_SECONDS, DIAL_SECONDS
+from noria.market.requester.assignment.connection import ANSWER_SECONDS, DIAL_SECONDS, MinerTooOld
 from noria.market.requester.assignment.session import RETRY_SECONDS
 from noria.market.requester.assignment.state import AssignmentState
 from noria.market.requester.errors import (
@@ -16,6 +16,7 @@ from noria.market.requester.errors import (
     MinersUnreachable,
     NoEnclave,
     NoMachine,
+    NoMiners,
     first_of,
 )
 from noria.market.requester.lifecycle.notices import JobNotices
@@ -93,7 +94,7 @@ class Watchdog:
         self._timer.seconds = self._patience + confirmation_seconds + self._scheduler.grace_seconds
         self._check_line()
         self._check_miners()
-        self._check_enclaves()
+        self._check_ended()
         self._check_program()
         self.report_runtimes()
         self._check_progress(signs)
@@ -179,15 +180,20 @@ class Watchdog:
                 )
             )
 
-    def _check_enclaves(self) -> None:
-        """Fail the units of a confidential job that has lost all its miners. It never hires others."""
-        assignments = self._assignments
+    def _check_ended(self) -> None:
+        """Fail the units of a job that has lost all its miners, if it is confidential or they are too old."""
         scheduler = self._scheduler
-        if not assignments or not scheduler.live or scheduler.is_running_locally:
+        channels = [each.channel for each in self._assignments]
+        if not channels or not scheduler.live or scheduler.is_running_locally:
             return
-        if all(each.is_over and each.terms.custody is not None for each in assignments):
-            reasons = first_of({each.channel.reason for each in assignments})
+        if not all(each.is_over for each in channels):
+            return
+        old = {str(MinerTooOld(each.claimant.miner)) for each in channels if each.abilities.is_too_old}
+        if channels[0].terms.custody is not None:  # Such a job never hires other miners.
+            reasons = first_of({each.reason for each in channels})
             scheduler.fail_all(NoEnclave(f"no miner of the job is left ({reasons}): start a new job"))
+        elif old and self._exhaustion():
+            scheduler.fail_all(NoMiners(f"no miner of the job is left: {first_of(old)}"))
 
     def _check_program(self) -> None:
         """Report miners that lack a pinned program, and fail the units if no other miner is left."""

@@ -21,10 +21,9 @@ def consent_lack(machine: NativeOffer, connect: Sequence[str]) -> str:
     names = ", ".join(map(str, unconfirmed))
     if machine.missing:
         return f"does not allow {names} (its owner allows destinations with --native-connect)"
-    # Either the miner cannot read lists, or a detached job has its offer for an earlier run's list.
     return (
-        f"has not agreed to {names} (its owner needs --native-connect, which Noria 0.4.0 lacks; if a "
-        "detached job has hired it for another list, run the script again while the miner is online)"
+        f"has not agreed to {names} (a detached job has hired it for another list: run the script again "
+        "while the miner is online)"
     )
 
 

@@ -16,6 +16,7 @@ from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
+    MinerTooOld,
     NotReachable,
     WorkTransport,
 )
@@ -31,6 +32,7 @@ from noria.native.python_versions import how_to_add
 from noria.native.shapes import price_lack, shape_lack, shapes_of, too_little
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 LISTED_MAX: Final = 32
@@ -209,14 +211,15 @@ class NativeSearch:
         if (contact := await self._access.contact(miner)) is None:
             return NoNativeOffer("is not registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
+        request = Native(self._signature, command[:4096], wants_shapes=True, connect=self._connect)
         try:
             await connection.connect(contact)
-            machine = await self._ask_newest_first(connection, command[:4096])
+            machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
             return machine
+        except MinerTooOld:
+            return NoNativeOffer(PEER_TOO_OLD)
         except MinerRefused as refusal:
-            if refusal.name == "malformed":
-                return NoNativeOffer("runs an older release, which has no native tier")
             if refusal.name == "no-native":
                 return NoNativeOffer(NOT_NATIVE)
             verb = "serves only members" if refusal.name == NOT_MEMBER else "refuses"
@@ -228,21 +231,3 @@ class NativeSearch:
             return NoNativeOffer(f"is unreachable: {plain_text(str(error))}")
         except InvalidDestination:
             return NoNativeOffer("has sent an offer with a malformed list of destinations")
-
-    async def _ask_newest_first(self, connection: Connection, command: str) -> NativeOffer:
-        """Leave out ever more of the newer fields, which an older miner refuses as malformed.
-
-        The offer of a miner that cannot read the list has no destinations, so it allows none.
-        """
-        oldest = Native(self._signature, command)
-        newer = [
-            Native(self._signature, command, True, self._connect),
-            Native(self._signature, command, True),
-        ]
-        for request in dict.fromkeys(newer):
-            try:
-                return await connection.ask(request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
-            except MinerRefused as refusal:
-                if refusal.name != "malformed":
-                    raise
-        return await connection.ask(oldest, NativeOffer, timeout_seconds=ANSWER_SECONDS)

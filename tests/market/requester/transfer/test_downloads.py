@@ -21,7 +21,6 @@ from tests.market.requester.transfer.lines import (
     MEGABIT,
     Line,
     LineMiner,
-    OlderMiner,
     SizedRuns,
     Wire,
     assert_no_blame,
@@ -54,15 +53,6 @@ async def test_each_output_crosses_a_slow_line_once(replicas, choose):
         assert sum(each.budget.units for each in job.runner.assignments) == 5 * replicas
     assert line.down.carried < 1.1 * 5 * SIZE
     assert line.down.longest_wait < 5
-
-
-@virtually
-async def test_an_older_miner_sends_its_whole_output():
-    line = Line()
-    async with job_of(older := OlderMiner(0, line, SIZE), LineMiner(1, line, SIZE)) as job:
-        await assert_right(job.order(b"unit"))
-        assert_no_blame(job)
-    assert older.own.up.carried > SIZE
 
 
 @virtually

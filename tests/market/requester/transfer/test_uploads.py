@@ -17,7 +17,6 @@ from tests.market.requester.transfer.lines import (
     MEGABIT,
     Line,
     LineMiner,
-    OlderMiner,
     SizedRuns,
     Wire,
     assert_no_blame,
@@ -42,11 +41,11 @@ def data(request, tmp_path):
     return {"folder": source_of(tmp_path, {"data": noise(SIZE)}, CHUNK_BYTES)}
 
 
-@pytest.mark.parametrize(("kind", "choose"), [(LineMiner, "lot"), (OlderMiner, "best")])
+@pytest.mark.parametrize("choose", ["lot", "best"])
 @virtually
-async def test_a_slow_line_only_makes_a_job_slower(data, kind, choose):
+async def test_a_slow_line_only_makes_a_job_slower(data, choose):
     line, told, began = Line(up=Wire(MEGABIT)), [], loop_time()
-    miners = [kind(number, line) for number in range(3)]
+    miners = [LineMiner(number, line) for number in range(3)]
     async with job_of(*miners, choose=choose, patience=15, told=told, local_runs=SizedRuns(10)) as job:
         await outputs(job.order(*inputs(12), **data))
         assert loop_time() - began < 1.25 * 3 * SIZE / MEGABIT
@@ -150,7 +149,9 @@ async def test_a_miner_that_never_completes_its_upload_does_not_keep_the_line():
         job.order(*inputs(16), shared=noise(SIZE))
         await until(lambda: line.up.carried > SIZE / 10)
         honest.is_up = True
-        await until(lambda: honest.chunks)
+        await until(
+            lambda: any(SIZE in map(len, each.blobs.values()) for each in honest.assignments.values())
+        )
     assert line.up.carried < 5 * SIZE
 
 

@@ -56,7 +56,7 @@ class OrderInputs:
             except Declined as declined:
                 if declined.kind not in (NO_ROOM, "malformed"):
                     raise
-                # Released clients wait after ``no-room`` only for a folder, but after ``full`` for any unit.
+                # Clients wait after ``no-room`` only for a folder, but after ``full`` for any unit.
                 refused = self._check_fits(unit) or Refused(unit.number, "full", declined.explanation)
             if refused is None:
                 self._uses.push(own.pop_all())

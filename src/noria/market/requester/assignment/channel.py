@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from noria.market.messages import (
     OWNER_ENDED,
-    TRANSFER_VERSION,
     UNIT_NUMBERS_MAX,
     Allow,
     Collect,
@@ -19,6 +18,7 @@ from noria.market.messages import (
     Welcome,
 )
 from noria.market.protocol import LARGE_WINDOW
+from noria.market.requester.assignment.abilities import MinerAbilities, name_old_miner
 from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
@@ -29,6 +29,7 @@ from noria.market.requester.transfer.flow import TransferFlow
 from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
 from noria.primitives.addresses import checksum_address
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.work.files.manifest import Folder
 from noria.work.units.receipts import Receipt
 
@@ -122,8 +123,8 @@ class MinerChannel:
         The miner's work for earlier programs, which snapshots leave out; None unless the job has lingered.
     has_orders, has_news, ended
         Tell the session to send an order, to poll at once, and to stop.
-    has_transfers
-        Whether the miner speaks `TRANSFER_VERSION`.
+    abilities
+        What the job may ask of the miner.
     up, down, proofs
         Limit the open requests that move data.
     downloads
@@ -163,7 +164,7 @@ class MinerChannel:
         self.has_orders = asyncio.Event()
         self.has_news = asyncio.Event()
         self.ended = asyncio.Event()
-        self.has_transfers = False
+        self.abilities = MinerAbilities()
         self.line = line or ClientLine(clock)
         self.up = TransferFlow(self.line.up)
         self.down = TransferFlow(self.line.down)
@@ -225,18 +226,19 @@ class MinerChannel:
         return min(self.workers, LARGE_WINDOW) if self.window >= LARGE_WINDOW else 0
 
     def on_welcome(self, welcome: Welcome) -> None:
-        """Start a session; raise `InvalidClaim` for an impostor."""
+        """Start a session, unless the miner is too old; raise `InvalidClaim` for an impostor."""
         self.answered_at = self.clock()
         if welcome.miner != self.claimant.miner:
             raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
         if self.is_over:
             return
+        self.abilities = MinerAbilities.of(welcome)
+        if self.abilities.is_too_old:
+            name_old_miner(self.claimant.miner)
+            self.close(f"it {PEER_TOO_OLD}")
+            return
         self.workers = welcome.workers
         self.window = welcome.window
-        has_transfers = welcome.version >= TRANSFER_VERSION
-        if has_transfers != self.has_transfers:
-            self.downloads.clear()  # The two versions use different piece sizes.
-        self.has_transfers = has_transfers
         self.sent_total = 0
         self._assignment.on_welcome(welcome)
 
@@ -340,7 +342,7 @@ class MinerChannel:
         self, kind: type[Poll], wait_milliseconds: int, *, seen: Iterable[int] | None = None, **fields: Any
     ) -> Poll:
         """Return a poll with the pending acknowledgements and approvals, and the assignment's `fields`."""
-        if seen is not None and self.has_transfers:
+        if seen is not None:
             fields["seen"] = list(seen)[:UNIT_NUMBERS_MAX]
         if self.is_job_resting:
             wait_milliseconds = IDLE_WAIT_MILLISECONDS

@@ -18,12 +18,16 @@ from noria.market.messages import (
     decode_answer,
     encode_message,
 )
+from noria.market.requester.assignment.abilities import name_old_miner
 from noria.market.requester.errors import closed_port, plain_text
 from noria.network.errors import TURNED_AWAY, PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
+from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
+from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.types import Address
 
 Answer = TypeVar("Answer")
 
@@ -36,7 +40,6 @@ ANSWER_SECONDS: Final = 6.0
 REDIALS_MAX: Final = 2
 """How often one request is repeated over a new circuit."""
 _TCP_ADDRESS: Final = re.compile(r"/(?:ip[46]|dns[46]?)/([\w.:-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
-KEEPS_INPUTS: Final = "runs an older release, which keeps all inputs of a job: its owner must upgrade Noria"
 
 
 class WorkTransport(RequestSender, Protocol):
@@ -73,15 +76,16 @@ class MinerRefused(Error):
         super().__init__(f"{name}: {message}" if message else name)
         self.name = name
 
-    @property
-    def is_old_quota(self) -> bool:
-        """Whether a miner up to release 0.4.0 has no room in this job. It frees no input before the end."""
-        # Such a miner answers `busy` for a full quota and for a temporary failure. Only the text differs.
-        return self.name == "busy" and "this job " in str(self)
-
 
 class NotReachable(Error):
     """The miner cannot be reached now; the message gives the reason."""
+
+
+class MinerTooOld(NotReachable):
+    """A miner is more than one release behind, so no job may hire it."""
+
+    def __init__(self, miner: Address) -> None:
+        super().__init__(f"miner {checksum_address(miner)} {PEER_TOO_OLD}")
 
 
 async def dial_miner(
@@ -207,6 +211,27 @@ class Connection:
         return expect_answer(
             decode_answer(await self.exchange(encode_message(request), timeout_seconds)), kind
         )
+
+    async def ask_offer(
+        self, miner: Address, request: WorkRequest, kind: type[Answer], *, timeout_seconds: float
+    ) -> Answer:
+        """Act like `ask` for a miner that a job might hire, but raise `MinerTooOld` for an old one.
+
+        Only the agent string shows the release before a job exists. It arrives beside the first answer, so
+        it is read afterwards. If it is late or false, the miner's greeting decides.
+        """
+        try:
+            answer = await self.ask(request, kind, timeout_seconds=timeout_seconds)
+        except (MinerRefused, MalformedWorkMessage):
+            self._check_release(miner)
+            raise
+        self._check_release(miner)
+        return answer
+
+    def _check_release(self, miner: Address) -> None:
+        if any(info.peer == self._peer and is_too_old(info.agent) for info in self._transport.peers()):
+            name_old_miner(miner)
+            raise MinerTooOld(miner)
 
     async def exchange(self, request: bytes, timeout_seconds: float) -> bytes:
         """Send an encoded request and return its answer, or raise `MinerRefused` or `NotReachable`."""

@@ -34,8 +34,6 @@ class FolderSender:
                 orders.on_no_room(folder, str(refusal))
             elif refusal.name == FOLDER_REFUSED:
                 folders.on_refused(folder, str(refusal))
-            elif refusal.name == "malformed":
-                folders.refuse("it runs an older release, which takes no files")
             else:
                 raise
 

@@ -13,7 +13,7 @@ from math import inf
 from typing import Final
 
 from noria.market.inline_folders import fits_inline, pack_inline
-from noria.market.messages import QUEUE_VERSION, InlineFolder
+from noria.market.messages import InlineFolder
 from noria.market.requester.errors import plain_text
 from noria.market.requester.units import Replica
 from noria.work.files.manifest import Folder, FolderId
@@ -72,7 +72,6 @@ class MinerFolders:
         self.lacks_room = False
         self._clock = clock
         self._refused_bytes = inf
-        self._takes_inline = False
         self._last_inline: FolderId | None = None
         self._uploaded_at: dict[FolderId, float] = {}
         self._lost_at: dict[FolderId, float] = {}
@@ -99,7 +98,7 @@ class MinerFolders:
     def inline_source(self, replica: Replica) -> FolderSource | None:
         """Return a replica's files if they travel in its order. Those that come again are uploaded once."""
         source = source_of(replica)
-        if source is None or not self._takes_inline or not fits_inline(source.folder):
+        if source is None or not fits_inline(source.folder):
             return None
         is_repeated = source.folder.id == self._last_inline or source.folder.id in self._uploaded_at
         return None if is_repeated else source
@@ -135,10 +134,9 @@ class MinerFolders:
 
     # ------------------------------------------------------------ the miner's answers
 
-    def on_welcome(self, version: int) -> None:
+    def on_welcome(self) -> None:
         """Ask about every folder again, because the miner may have restarted."""
         self._uploaded_at.clear()
-        self._takes_inline = version >= QUEUE_VERSION
 
     def on_chunk(self, folder: Folder) -> None:
         """Record that the miner has stored a chunk."""

@@ -34,10 +34,7 @@ FINISH_SECONDS: Final = 2.0
 """Longest time for which results wait for the ends of their logs."""
 THROTTLED_BYTES_PER_SECOND: Final = 32 << 10
 """The mean rate for logs that this process does not print, and for those that pass a relay."""
-REFUSALS: Final = {
-    "malformed": "a miner runs an older release: its owner can upgrade Noria",
-    NOT_MEMBER: "a miner sends live logs only to the members of its group",
-}
+ONLY_MEMBERS: Final = "a miner sends live logs only to the members of its group"
 
 
 @dataclass(slots=True, eq=False)
@@ -108,7 +105,6 @@ class LogPoller:
 
     async def _ask(self, sources: Mapping[int, _PolledLog]) -> int | None:
         """Feed the new bytes to their logs, and return their number; None without an answer."""
-        # An older miner lowers this peer's score for each request that it cannot read.
         if self._is_refused or not sources:
             return None
         positions = [Position(number, source.position) for number, source in sources.items()]
@@ -116,9 +112,9 @@ class LogPoller:
         try:
             answer = await self._connection.ask(request, Tailed, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
-            if refusal.name in REFUSALS:
+            if refusal.name == NOT_MEMBER:
                 self._is_refused = True
-                next(iter(sources.values())).log.explain_delay(REFUSALS[refusal.name])
+                next(iter(sources.values())).log.explain_delay(ONLY_MEMBERS)
             return None
         except (NotReachable, MalformedWorkMessage):
             return None

@@ -45,8 +45,8 @@ class OrderSender:
             await self._uploader.send_blob(program, module, PROGRAM_KIND)
             orders.on_uploaded(program)
         orders.return_refused()
-        # Nothing may queue a replica between this check and `next_replicas`: an older miner would reject the
-        # whole order if one unit named a runtime.
+        # Nothing may queue a replica between this check and `next_replicas`. A miner refuses a unit whose
+        # runtime it has not prepared, and that refusal would last for the whole job.
         if (runtime := orders.runtimes.next_question()) is not None:
             await self._ask_for(runtime)
             return
@@ -62,12 +62,9 @@ class OrderSender:
         try:
             answer = await self._connection.ask(question, Stored, timeout_seconds=SILENCE_SECONDS)
         except MinerRefused as refusal:
-            if refusal.name == "malformed":
-                orders.runtimes.on_refused(runtime, "it runs an older release")
-            elif refusal.name == RUNTIME_REFUSED:
-                orders.runtimes.on_refused(runtime, str(refusal).removeprefix(f"{RUNTIME_REFUSED}: "))
-            else:
+            if refusal.name != RUNTIME_REFUSED:
                 raise
+            orders.runtimes.on_refused(runtime, str(refusal).removeprefix(f"{RUNTIME_REFUSED}: "))
             return
         if answer.complete:
             orders.runtimes.on_ready(runtime)
@@ -87,6 +84,5 @@ class OrderSender:
                     if not orders.on_blob_refused(replica, refusal):
                         raise
                     return replicas[:position]
-                orders.uploaded_bytes += len(data)
                 orders.on_uploaded(blob)
         return replicas

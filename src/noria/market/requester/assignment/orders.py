@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from noria.market import messages
 from noria.market.messages import Order, Ordered
 from noria.market.requester.assignment.channel import MinerChannel
-from noria.market.requester.assignment.connection import KEEPS_INPUTS, MinerRefused
+from noria.market.requester.assignment.connection import MinerRefused
 from noria.market.requester.assignment.folders import MinerFolders, blockers, source_of
 from noria.market.requester.assignment.pace import ORDER_UNITS, Pace
 from noria.market.requester.assignment.replicas import MinerReplicas
@@ -60,15 +60,13 @@ class AssignmentOrders:
         self._events = events
         self._clock = channel.clock
         self.uploaded: set[bytes] = set()
-        self.uploaded_bytes = 0 if channel.earlier is None else channel.earlier.uploaded_bytes
-        """An upper bound on the size of the uploaded blobs. A miner up to release 0.4.0 keeps them all."""
         self._reuploads_left = PROGRAM_REUPLOADS
         self._order_at = 0.0
 
-    def on_welcome(self, version: int) -> None:
+    def on_welcome(self) -> None:
         """Forget all uploads, because the miner may have restarted."""
         self.uploaded.clear()
-        self.folders.on_welcome(version)
+        self.folders.on_welcome()
         self.runtimes.on_welcome()
 
     # ------------------------------------------------------------ folders
@@ -192,18 +190,10 @@ class AssignmentOrders:
 
     def on_blob_refused(self, replica: Replica, refusal: MinerRefused) -> bool:
         """Let a replica wait for room, or give it up at this miner; return False if the session must end."""
-        # Unacknowledged outputs take room too.
-        may_free_room = bool(self._sent() or self.channel.to_acknowledge)
         is_busy_with_folders = refusal.name == "busy" and bool(self._holders())
-        earlier = self.channel.earlier
         if refusal.name == "malformed":
             self._refuse(replica, str(refusal).removeprefix("malformed: "))
-        elif refusal.is_old_quota and not may_free_room:
-            if earlier is not None and earlier.uploaded_bytes:
-                self.channel.close(f"it has no room beside the inputs of earlier programs: {refusal}")
-                return False
-            self._refuse(replica, f"the miner {KEEPS_INPUTS} ({refusal})")
-        elif refusal.name == messages.NO_ROOM or refusal.is_old_quota or is_busy_with_folders:
+        elif refusal.name == messages.NO_ROOM or is_busy_with_folders:
             self._wait_for_room(replica)
         else:
             return False

@@ -45,7 +45,8 @@ class MinerSession:
                 hello = channel.terms.hello(channel.claimant.index)
                 channel.on_welcome(await connection.ask(hello, Welcome, timeout_seconds=ANSWER_SECONDS))
                 backoff.reset()
-                await exchange()
+                if not channel.is_over:
+                    await exchange()
             except MinerRefused as refusal:
                 channel.on_refused(refusal.name, str(refusal))
             except (NotReachable, MalformedWorkMessage, ChainAccessError) as error:

@@ -49,10 +49,7 @@ WORK_SECONDS: Final = 30.0
 """How long a miner's report of work in progress stays valid. Polls are much more frequent."""
 BUSY_WAIT_MILLISECONDS: Final = 5_000
 RESTING_NOTE: Final = "this miner rests"
-"""How the note of a resting miner begins.
-
-A miner of release 0.4.0 still offers its workers while it rests, so only this note shows it.
-"""
+"""How the note of a resting miner begins. Only this note shows a rest that began after the draw."""
 
 
 class AssignmentState:
@@ -208,7 +205,6 @@ class AssignmentState:
             count=receipts.count,
             last_receipts=receipts.last_receipts(BATCH_RECEIPTS_MAX),
             last_unit=self._replicas.highest_number,
-            uploaded_bytes=self.orders.uploaded_bytes,
         )
         return ParkedChannel(
             claimant.job, claimant.index, claimant.miner, self.price, self.budget.allowed, earlier=earlier
@@ -351,7 +347,7 @@ class AssignmentState:
             return
         self._pace.workers = max(1, welcome.workers)
         self._pace.window = max(1, welcome.window)
-        self.orders.on_welcome(welcome.version)
+        self.orders.on_welcome()
         self._replicas.on_welcome(set(welcome.known))
         self.channel.wake()
         if self._lacks_key:

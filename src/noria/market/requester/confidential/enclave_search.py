@@ -6,7 +6,6 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -22,11 +21,13 @@ from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
     MinerRefused,
+    MinerTooOld,
     NotReachable,
     WorkTransport,
 )
 from noria.market.requester.errors import NoEnclave, plain_text
 from noria.primitives.addresses import checksum_address
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, pinned
 from noria.work.units.ids import ProgramId
@@ -40,6 +41,7 @@ RETRY_SECONDS: Final = 1.0
 WITHOUT_OFFER: Final = (
     Objection.NO_ENCLAVE,
     Objection.UNREACHABLE,
+    Objection.TOO_OLD,
     Objection.NOT_ELIGIBLE,
     Objection.NOT_ASKED,
     Objection.BANNED,
@@ -59,7 +61,7 @@ class EnclaveSearch:
     """Asks miners for their enclaves. All methods raise `ChainAccessError` if the node does not answer.
 
     `warn` is called once, with the reason, if `choose` has to wait for an enclave. `programs` holds what each
-    attested miner has announced. An enclave that announces nothing runs only Python, without files.
+    attested miner has announced.
     """
 
     def __init__(
@@ -98,16 +100,17 @@ class EnclaveSearch:
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
         try:
             await connection.connect(contact)
-            attestation = await connection.ask(Attest(), Attestation, timeout_seconds=ANSWER_SECONDS)
-            self.programs[candidate.miner] = []
-            with suppress(MinerRefused):  # Earlier releases call the request malformed.
-                offer = await connection.ask(AskEnclave(), EnclaveOffer, timeout_seconds=ANSWER_SECONDS)
-                self.programs[candidate.miner] = offer.programs
+            attestation = await connection.ask_offer(
+                candidate.miner, Attest(), Attestation, timeout_seconds=ANSWER_SECONDS
+            )
+            offer = await connection.ask(AskEnclave(), EnclaveOffer, timeout_seconds=ANSWER_SECONDS)
+            self.programs[candidate.miner] = offer.programs
             return attestation
+        except MinerTooOld:
+            return EnclaveRejected(Objection.TOO_OLD, f"it {PEER_TOO_OLD}")
         except MinerRefused as refusal:
             if refusal.name == "busy":
                 return EnclaveRejected(Objection.STARTING, plain_text(str(refusal)))
-            # Releases without enclaves call the request malformed.
             return EnclaveRejected(Objection.NO_ENCLAVE, "it has no enclave")
         except (NotReachable, MalformedWorkMessage) as error:
             return EnclaveRejected(Objection.UNREACHABLE, plain_text(str(error)))
@@ -122,7 +125,6 @@ class EnclaveSearch:
         named: Sequence[Address] = (),
         banned: Container[Address] = (),
         program: ProgramId | None = None,
-        has_files: bool = False,
     ) -> tuple[Address, ...]:
         """Return the cheapest miners that the rule accepts: at least `replicas`, and at most `miners`.
 
@@ -136,9 +138,7 @@ class EnclaveSearch:
         """
         among = named or rule.miners
         candidates = await self.candidates(among)
-        choice = _EnclaveSelection(
-            rule, miners, replicas, max_price, program or pinned("python").program_id, has_files
-        )
+        choice = _EnclaveSelection(rule, miners, replicas, max_price, program or pinned("python").program_id)
         for miner in set(among or ()) - {each.miner for each in candidates}:
             choice.reject(miner, Objection.NOT_ELIGIBLE, "it is not registered, lacks a bond or is in jail")
         queue: list[Candidate] = []
@@ -192,10 +192,8 @@ class _EnclaveSelection:
         replicas: int,
         max_price: int,
         program: ProgramId,
-        has_files: bool,
     ) -> None:
         self._program = program
-        self._has_files = has_files
         self.rule = rule
         self.miners = miners
         self._replicas = replicas
@@ -211,13 +209,11 @@ class _EnclaveSelection:
 
     def offer(self, candidate: Candidate, platform: bytes, programs: list[bytes]) -> None:
         miner = candidate.miner
-        if self._program not in (programs or [pinned("python").program_id]):
+        if self._program not in programs:
             name = SCIENCE if self._program == pinned(SCIENCE).program_id else "python"
             advice = "its miner must run `noria enclave build --science`, or a network with --science"
             remedy = f": {advice}" if name == SCIENCE else ""
             self.reject(miner, Objection.NO_PROGRAM, f"its enclave has no {name}{remedy}")
-        elif self._has_files and not programs:
-            self.reject(miner, Objection.NO_FILES, "its enclave is of an earlier release, and takes no files")
         elif candidate.price > self._max_price:
             self.reject(
                 miner, Objection.EXPENSIVE, f"it asks {candidate.price} wei per fuel: raise max_price"

@@ -67,7 +67,7 @@ class ClientDraw:
         Raises
         ------
         NoMiners, MinersUnreachable, ChainAccessError
-            If a lot gets no ticket.
+            If a lot gets no ticket, or if all drawn miners are too old.
         """
         if not self._outcome.tickets:
             self.is_asking = True
@@ -90,13 +90,20 @@ class ClientDraw:
         self._outcome = await without_withdrawn(self._market, former)
         return self._outcome != former
 
+    async def _draw(self, banned: Container[Address]) -> DrawOutcome:
+        """Draw once. Raise `NoMiners` if all miners are too old, because no other draw would help."""
+        outcome = await draw_tickets(self._market, self._rules, banned)
+        if not outcome.tickets and 0 < outcome.too_old == outcome.asked:
+            raise NoMiners(f"no drawn miner can be hired: {first_of(set(outcome.problems))}")
+        return outcome
+
     async def _best(self, banned: Container[Address]) -> DrawOutcome:
         """Draw once. Without a ticket, return no miners, so that the contract draws them.
 
         The contract's draw is repeated until a miner registers or the node answers, which lets the job wait.
         """
         try:
-            outcome = await draw_tickets(self._market, self._rules, banned)
+            outcome = await self._draw(banned)
         except ChainAccessError:
             return DrawOutcome(())
         return outcome if outcome.tickets else DrawOutcome(())
@@ -108,7 +115,7 @@ class ClientDraw:
         """
         began = self._clock()
         backoff = Backoff(*REDRAW_SECONDS)
-        while not (outcome := await draw_tickets(self._market, self._rules, banned)).tickets:
+        while not (outcome := await self._draw(banned)).tickets:
             self._market.disconnect_others(())
             if not outcome.asked:
                 raise NoMiners(

@@ -68,7 +68,7 @@ class LiveMarket:
         connection = Connection(self._transport, self._protocol)
         await connection.connect(contact)
         try:
-            quote = await connection.ask(Ask(), Quote, timeout_seconds=ASK_SECONDS)
+            quote = await connection.ask_offer(miner, Ask(), Quote, timeout_seconds=ASK_SECONDS)
         except (MinerRefused, MalformedWorkMessage) as error:
             reason = plain_text(str(error))
             raise NotReachable(f"miner {checksum_address(miner)} gave no quote ({reason})") from error

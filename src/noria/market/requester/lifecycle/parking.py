@@ -28,14 +28,14 @@ class EarlierWork(msgspec.Struct, frozen=True):
     last_unit
         The highest unit number.
     uploaded_bytes
-        The size of the inputs that the miner keeps until the job ends.
+        Unused. Release 0.7.0 reads the same journal, and needs the field.
     """
 
     wei: int
     count: int
     last_receipts: tuple[bytes, ...]
     last_unit: int
-    uploaded_bytes: int
+    uploaded_bytes: int = 0
 
 
 class ParkedChannel(msgspec.Struct, frozen=True):

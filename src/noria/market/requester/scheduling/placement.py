@@ -106,13 +106,13 @@ class MinerEligibility:
             state.wants_local_run = self.is_substituting = True
             return self.lacks_takers(state, now)
         what = "files"
-        remedy = "or to make room, or send fewer files"
+        remedy = "to make room, or send fewer files"
         if state.runtime is not None and any(each.runtimes.objection(state.runtime) for each in others):
             what = "runtime"
-            remedy = "and to run `noria runtime install python-science`, or run the work locally"
+            remedy = "to run `noria runtime install python-science`, or run the work locally"
         error = UnitRefused(
             f"too few miners take the call's {what}, and no other can be drawn. A miner was passed over "
-            f"because {first_of(objections)}. Ask its operator to update Noria {remedy}"
+            f"because {first_of(objections)}. Ask its operator {remedy}"
         )
         self._table.fail(state, error)
         return True

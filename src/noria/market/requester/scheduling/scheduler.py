@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import NoMachine, UnitRefused
-from noria.market.requester.fuel_estimation import FORMER_FUEL_MAX, FuelEstimates, FuelProbes
+from noria.market.requester.fuel_estimation import FuelEstimates, FuelProbes
 from noria.market.requester.lifecycle.top_ups import AutomaticTopUps
 from noria.market.requester.scheduling.demands import PaymentDemands
 from noria.market.requester.scheduling.overtaking import LateReplicaWatch
@@ -370,14 +370,7 @@ class Scheduler:
         if self._has_enough_miners(state):
             self._table.request_replica(state)
             return
-        others = self.has_others(state)
-        unit = state.unit
-        is_last = reason == "fuel-limit" and (not others or len(state.failures) >= FAILURES_MAX)
-        if is_last and unit and unit.base_limit < FORMER_FUEL_MAX < state.fuel_limit:
-            unit.cap_long_limit(FORMER_FUEL_MAX)
-            self._table.withdraw(state)
-            return
-        if refused and not others:
+        if refused and not self.has_others(state):
             reasons = "; ".join(state.failures[-3:])
             self._table.fail(state, UnitRefused(f"no miner accepts the unit: {reasons}"))
             return

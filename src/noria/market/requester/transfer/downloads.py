@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any, Final
 
 from noria.market.messages import (
-    PIECE_BYTES_MAX,
     Piece,
     ProveOutput,
     Read,
@@ -46,14 +45,10 @@ class Downloader:
         """Return the output with a result's id. `known` returns it if this machine already has it."""
         miner = self._claimant.miner
         assembly = self._assembly_of(result)
-
-        def shortcut() -> bytes | None:
-            return known() if self._channel.has_transfers else None
-
-        while (output := shortcut()) is None:
+        while (output := known()) is None:
             self._channel.downloads[result.number, None] = assembly
             if assembly.has_gaps:
-                await self._fill_gaps(result.number, assembly, lambda: shortcut() is None)
+                await self._fill_gaps(result.number, assembly, lambda: known() is None)
             elif assembly.missing_bytes:
                 if not await assembly.wait_for_requests(OTHERS_SECONDS):
                     assembly = assembly.copy()
@@ -77,9 +72,7 @@ class Downloader:
         assembly = self._channel.downloads.get((result.number, None))
         if assembly is not None and (assembly.blob, assembly.size) == key:
             return assembly
-        if self._channel.has_transfers:
-            return self._channel.line.outputs.setdefault(key, Assembly(*key))
-        return Assembly(*key)  # An older miner can give no proof, so it sends the whole output.
+        return self._channel.line.outputs.setdefault(key, Assembly(*key))
 
     async def _fill_gaps(self, number: int, assembly: Assembly, is_needed: Callable[[], bool]) -> None:
         with self._flow.transfer(assembly.missing_bytes, assembly) as transfer:
@@ -133,7 +126,7 @@ class Downloader:
         def steps() -> Iterator[TransferStep]:
             for batch in self._mover.batches(self._flow, missing):
                 size = sum(batch.values())
-                if self._channel.has_transfers and (len(batch) > 1 or size <= self._flow.piece_bytes):
+                if len(batch) > 1 or size <= self._flow.piece_bytes:
                     yield TransferStep(size, read_whole(batch))
                 else:
                     (chunk,) = batch
@@ -146,12 +139,9 @@ class Downloader:
     async def check_sample(self, number: int, chunk: BlobId, data: bytes) -> None:
         """Raise `InvalidClaim` unless the miner has a random piece of a chunk that another has sent."""
         claimant = self._claimant
-        request = Read(claimant.job, claimant.index, number, 0, chunk)
-        if self._channel.has_transfers:
-            offset = secrets.choice(range(0, len(data), SAMPLE_BYTES))
-            request = Read(claimant.job, claimant.index, number, offset, chunk, SAMPLE_BYTES)
-            data = data[offset : offset + SAMPLE_BYTES]
-        if (await self._mover.ask(self._flow, request, Piece)).data != data:
+        offset = secrets.choice(range(0, len(data), SAMPLE_BYTES))
+        request = Read(claimant.job, claimant.index, number, offset, chunk, SAMPLE_BYTES)
+        if (await self._mover.ask(self._flow, request, Piece)).data != data[offset : offset + SAMPLE_BYTES]:
             raise _wrong_file(number)
 
     # ------------------------------------------------------------ pieces
@@ -160,9 +150,7 @@ class Downloader:
         self, assembly: Assembly, read: Callable[[int, int], Coroutine[Any, Any, None]]
     ) -> Iterator[TransferStep]:
         while assembly.has_gaps:
-            # An older miner always sends the largest piece.
-            wanted = self._flow.piece_bytes if self._channel.has_transfers else PIECE_BYTES_MAX
-            offset, size = assembly.reserve(wanted)
+            offset, size = assembly.reserve(self._flow.piece_bytes)
             yield TransferStep(size, read(offset, size), partial(assembly.release, offset, size))
 
     async def _read_piece(
@@ -175,8 +163,7 @@ class Downloader:
         size: int,
     ) -> None:
         claimant = self._claimant
-        stated_size = size if self._channel.has_transfers else None
-        request = Read(claimant.job, claimant.index, number, offset, chunk, stated_size)
+        request = Read(claimant.job, claimant.index, number, offset, chunk, size)
         data = (await self._mover.ask(self._flow, request, Piece)).data
         if len(data) != size and chunk is not None:
             raise _wrong_file(number)

@@ -95,7 +95,7 @@ class Mover:
     ) -> Answer:
         """Act like `ask` for an encoded request. If it `is_read`, the data comes in its answer."""
         deflated = None
-        if flow.wants_compression and self.channel.has_transfers:
+        if flow.wants_compression:
             if is_read:
                 deflated = deflate(plain)  # This asks for a compressed answer.
             else:
@@ -114,11 +114,10 @@ class Mover:
     def batches(self, flow: TransferFlow, chunks: Mapping[BlobId, int]) -> Iterator[dict[BlobId, int]]:
         """Yield the sizes of chunks that fit in one piece together, or of a single chunk that may not."""
         waiting = deque(chunks.items())
-        count_max = CHUNKS_MAX if self.channel.has_transfers else 1
         while waiting:
             room = flow.piece_bytes
             batch: dict[BlobId, int] = {}
-            while waiting and len(batch) < count_max and (not batch or waiting[0][1] <= room):
+            while waiting and len(batch) < CHUNKS_MAX and (not batch or waiting[0][1] <= room):
                 chunk, size = waiting.popleft()
                 batch[chunk] = size
                 room -= size

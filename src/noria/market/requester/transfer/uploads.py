@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
 from noria.market.messages import (
-    PIECE_BYTES_MAX,
     BytesPart,
     Order,
     Ordered,
@@ -146,7 +144,7 @@ class Uploader:
         def steps() -> Iterator[TransferStep]:
             for batch in self._mover.batches(self._flow, unsent):
                 size = sum(batch.values())
-                if self._channel.has_transfers and (len(batch) > 1 or size <= self._flow.piece_bytes):
+                if len(batch) > 1 or size <= self._flow.piece_bytes:
                     yield TransferStep(size, put_whole(batch))
                     continue
                 (chunk,) = batch
@@ -202,9 +200,7 @@ class Uploader:
         offset = 0
         while outgoing.answer is None and not outgoing.is_behind:
             offset = max(offset, outgoing.have)
-            # An older miner takes one piece of a blob at a time, so that piece must fill the window.
-            wanted = self._flow.piece_bytes if self._channel.has_transfers else self._flow.window
-            size = min(wanted, PIECE_BYTES_MAX, outgoing.size - offset)
+            size = min(self._flow.piece_bytes, outgoing.size - offset)
             yield TransferStep(size, self._put_piece(outgoing, offset, size, transfer))
             offset += size
             if offset == outgoing.size:
@@ -217,8 +213,7 @@ class Uploader:
             if callable(outgoing.content):
                 outgoing.content = await asyncio.to_thread(outgoing.content)
         request = self._put(outgoing, offset, outgoing.content[offset : offset + size])
-        async with nullcontext() if self._channel.has_transfers else outgoing.lock:
-            answer = await self._mover.ask(self._flow, request, Stored)
+        answer = await self._mover.ask(self._flow, request, Stored)
         if outgoing.on_answer(answer, offset + size):
             self._flow.on_moved(transfer, outgoing.blob, size, outgoing.size)
 

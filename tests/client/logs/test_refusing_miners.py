@@ -1,4 +1,4 @@
-"""A job whose miners cannot read `TailLogs`."""
+"""A job whose miners send it no live logs."""
 
 import asyncio
 import threading
@@ -26,9 +26,10 @@ def test_the_sessions_go_on_and_the_lines_come_with_the_result(monkeypatch, tmp_
     with world(monkeypatch, tmp_path, program=place(tmp_path, ECHO)) as made:
         for miner in made.miners:
             miner.behaviour.run = run_later
+            miner.behaviour.sends_logs = False
         with ProgramExecutor(ECHO, wallet=Wallet(key_of(4_711)), logs=True) as executor:
             future = executor.submit_input(b"hello", label="greeting")
-            wait_for("the note", lambda: "older release" in capsys.readouterr().err, 60)
+            wait_for("the note", lambda: "only to the members" in capsys.readouterr().err, 60)
             may_run.set()
             assert future.result(60) == b"hello"
             assert len(future.receipt.miners) == 2

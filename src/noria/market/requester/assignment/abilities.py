@@ -1,0 +1,50 @@
+"""What a miner's release can do. No other module of a client reads `Welcome.version`.
+
+Every miner that a job uses takes all requests of the previous release. A message that is newer needs a field
+in `MinerAbilities`, until the miners that lack it are too old themselves.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from typing import Final
+
+from noria.market.messages import WELCOME_VERSION, Welcome
+from noria.primitives.addresses import checksum_address
+from noria.primitives.releases import PEER_TOO_OLD
+from noria.primitives.types import Address
+
+NAMED_MAX: Final = 8
+"""Most old miners that one process names in its log. A search on a public network may meet hundreds."""
+
+LOGGER: Final = logging.getLogger("noria.jobs")
+
+_named: set[Address] = set()
+
+
+@dataclass(frozen=True, slots=True)
+class MinerAbilities:
+    """What a job may ask of one miner. Each greeting sets it anew.
+
+    It rests on the miner's own word, so it must never relax a check or raise a payment.
+
+    Attributes
+    ----------
+    is_too_old
+        Whether the miner is more than one release behind, so that it gets no order and no voucher.
+    """
+
+    is_too_old: bool = False
+
+    @classmethod
+    def of(cls, welcome: Welcome) -> MinerAbilities:
+        """Return the abilities of a miner that has sent this greeting."""
+        return cls(is_too_old=welcome.version < WELCOME_VERSION - 1)
+
+
+def name_old_miner(miner: Address) -> None:
+    """Tell the user that a miner is too old, once, because searches and jobs meet it again and again."""
+    if miner not in _named and len(_named) < NAMED_MAX:
+        _named.add(miner)
+        LOGGER.warning("miner %s gets no calls, because it %s", checksum_address(miner), PEER_TOO_OLD)
