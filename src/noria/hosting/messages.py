@@ -103,7 +103,7 @@ class GetChunks(_AppMessage, frozen=True):
 class GetPatches(_AppMessage, frozen=True):
     """A seated host or the owner: as `GetChunks`, but the answer has each chunk as a patch of its base.
 
-    The answer is empty if the host lacks the first chunk. Hosts of release 0.6.0 refuse the call.
+    The answer is empty if the host lacks the first chunk.
     """
 
     ids: _Ids
@@ -174,7 +174,7 @@ class Replicate(_AppMessage, frozen=True):
 
 
 class PackedNote(_AppMessage, frozen=True):
-    """A seated host: the data of `Replicate`, compressed. Hosts of release 0.6.0 refuse it.
+    """A seated host: the data of `Replicate`, compressed.
 
     The dictionary is the sender's last such note, whose hash begins with ``base``, unless that is empty.
     """
@@ -192,10 +192,7 @@ class GetWrite(_AppMessage, frozen=True):
 
 
 class GetRescued(_AppMessage, frozen=True):
-    """Any account: its own data from lost branches. The answer is `Rescued`, or with `ids` it is `Chunks`.
-
-    Hosts of release 0.6.0 refuse it.
-    """
+    """Any account: its own data from lost branches. The answer is `Rescued`, or with `ids` it is `Chunks`."""
 
     ids: _Ids = ()
 

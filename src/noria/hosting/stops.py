@@ -1,8 +1,8 @@
 """The stop of a service's server before its owner closes or restores it, as the signed head records it.
 
 The stop is a suffix of the state's salt, so the snapshot that confirms the last copy also confirms the stop.
-Every later leader starts from that head, and finds it there. A new field of the head would change its hash,
-which hosts, gateways and owners of release 0.4.0 could then not check. A salt is only bytes to them.
+Every later leader starts from that head, and finds it there. A new field of the head would change the hashes
+of the heads that hosts and backups store.
 """
 
 from __future__ import annotations

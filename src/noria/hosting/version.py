@@ -86,7 +86,7 @@ class Update(msgspec.Struct, frozen=True, array_like=True):
 
     A restore also replaces the `state`. `is_static` tells gateways, which cannot read secret settings, to
     check each file. The methods' `scope` names the chain and the lease, so that an order counts nowhere else.
-    `is_native` marks a service. Other orders leave it out, and so keep the bytes that release 0.3.0 knows.
+    `is_native` marks a service. Other orders leave it out, because stored heads cover their bytes.
     """
 
     number: Annotated[int, msgspec.Meta(gt=0, lt=1 << 62)]

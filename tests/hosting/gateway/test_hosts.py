@@ -115,7 +115,7 @@ async def test_a_write_that_may_have_happened_is_not_repeated(fake, get, method,
         HostNotReached("down"),
         RequestRefused("not a member"),
         Response(b"Nothing was changed.", status=503),
-        Response(b"Release 0.6.0 keeps no response.", status=504),
+        Response(b"The hosts have not confirmed this request.", status=504),
         Response(OK + b"unsigned"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Couriers and their large writes, with old, restarted and hostile hosts at the other end."""
+"""Couriers and their large writes, with restarted and hostile hosts at the other end."""
 
 import asyncio
 import random
@@ -12,11 +12,9 @@ from noria.hosting.host import courier, large_writes
 from noria.hosting.host.courier import NOTES_MAX, UNPACKED_BYTES_MAX, NoteCourier
 from noria.hosting.host.events import Note
 from noria.hosting.host.large_writes import OPEN_PER_SOURCE, LargeWrites
-from noria.hosting.messages import MalformedAppMessage, PackedNote, Replicate, decode, encode
+from noria.hosting.messages import MalformedAppMessage, PackedNote, Replicate, encode
 from noria.network.errors import Refusal, RequestRefused
 from noria.primitives.concurrency.background import BackgroundTasks
-from tests.compatibility.released_code import COMMIT_6
-from tests.hosting.rules.released import released
 
 NOTE = Note(bytes(32), 1.0, silence=10.0)
 LARGE = Write(0, bytes(16), random.Random(0).randbytes(2 << 20))
@@ -101,18 +99,7 @@ async def test_a_slow_host_takes_bounded_memory(desk):
     for write in writes:
         slow.receive(naming(write))
     assert [note.write for note in slow._waiting] == NOTES_MAX * [None]
-    assert len(slow._pushed) == len(desk.writes._open) == OPEN_PER_SOURCE
-
-
-@pytest.mark.parametrize("field", ["write", "forward"])
-async def test_an_old_host_gets_every_beat_and_a_large_write_once(desk, field):
-    old = desk.courier(gives_nothing)
-    old.receive(Replicate(encode(replace(NOTE, silence=None))))
-    for _ in range(3):
-        old.send(replace(NOTE, **{field: LARGE}))
-        await desk.tasks.wait()
-    notes = [decode(body.data, released("events", COMMIT_6).Note) for body in desk.sent]
-    assert [getattr(note, field) for note in notes] == [LARGE, None, None, None]
+    assert len(desk.writes._open) == OPEN_PER_SOURCE
 
 
 async def test_a_repeated_note_is_short_and_a_restarted_host_misses_none(desk):
@@ -123,8 +110,6 @@ async def test_a_repeated_note_is_short_and_a_restarted_host_misses_none(desk):
             raise RequestRefused(str(refusal)) from refusal
 
     sender = desk.courier(answer)
-    sender.receive(Replicate(encode(NOTE)))
-    desk.delivered.get_nowait()
     for _ in range(2):
         receiver = desk.courier(hangs)
         for clock in (1.5, 2.5, 3.5):

@@ -121,11 +121,11 @@ async def test_a_small_write_costs_little_with_any_number_of_files(stores, count
 @pytest.mark.parametrize(
     "host",
     [
-        Mock(side_effect=RequestRefused("invalid message")),
+        Mock(side_effect=RequestRefused("too many open requests")),
         lambda _: (step(1, 0, 0) + b"x",),
         lambda _: (step(0, 0, 10) * 100_000,) * 2,
     ],
-    ids=["release 0.6.0", "another chunk", "endless"],
+    ids=["a refusal", "another chunk", "endless"],
 )
 async def test_a_host_without_usable_patches_is_asked_for_whole_chunks(stores, host):
     old = save_state({"app/db": NOISE}, *stores)

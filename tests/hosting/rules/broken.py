@@ -157,7 +157,7 @@ class NeverAborts(Member):
 
 class TrustsItsClock(Member):
     def _receive(self, sender, note):
-        super()._receive(sender, replace(note, time=None))
+        super()._receive(sender, replace(note, time=int(self._time)))
 
 
 class ForgetsStamps(Member):

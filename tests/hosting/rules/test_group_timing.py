@@ -1,48 +1,30 @@
-"""A group's timeouts, also beside hosts of release 0.6.0, which has shorter ones."""
+"""A group's timeouts, and the promises between hosts whose timeouts differ."""
 
 import pytest
+from msgspec.structs import replace
 
-from noria.hosting.host.rules import Member
-from noria.node.services.hosting import GROUP_TIMING, LOCAL_TIMING
-from tests.compatibility.released_code import COMMIT_6
-from tests.hosting.rules.released import released
-from tests.hosting.rules.world import BLOCK_SECONDS, FOREVER, A, B, C, World
-
-pytestmark = pytest.mark.slow
+from noria.hosting.heads import Certificate, Head
+from noria.hosting.host.events import Note, Timing
+from noria.hosting.host.watch import CLOCK_RATE_MIN, Watch
+from noria.hosting.messages import decode, encode
+from tests.hosting.rules.world import BLOCK_SECONDS, A, B, C, World
 
 
-def group(*old_hosts):
-    def rules(key, timing, *rest):
-        if key.address in old_hosts:
-            return released("rules", COMMIT_6).Member(key, LOCAL_TIMING, *rest)
-        return Member(key, timing, *rest)
+@pytest.mark.parametrize(("stated", "seconds"), [(0, 0), (3, 3), (60, 10)])
+def test_a_promise_lasts_for_the_shorter_of_the_two_timeouts(stated, seconds):
+    note = Note(bytes(32), clock=0, echo=0, head=Certificate(Head(bytes(32), (A, B))))
+    note = replace(note, silence=stated) if stated else note
+    watch = Watch(heard=0, probed=0)
+    watch.observe(decode(encode(note), Note), born=0, now=0, timing=Timing(silence=10))
 
-    world = World(0, rules, timing=GROUP_TIMING)
+    assert watch.promised == seconds * CLOCK_RATE_MIN
+
+
+@pytest.mark.slow
+def test_a_reboot_of_five_minutes_costs_no_seat():
+    world = World(0, timing=Timing())
     assert world.writes_within(8)
     world.quieten()
-    return world
-
-
-def test_a_promise_of_old_hosts_ends_before_they_take_over():
-    world = group(B, C)
-    leader = world.host(A)
-    world.isolate(A, FOREVER)
-
-    assert world.run(LOCAL_TIMING.silence + 1, lambda: world.host(B).disk.changes)
-    assert 0 < leader.member.leads_until < leader.now
-
-
-def test_an_old_host_always_has_the_promise_of_new_ones():
-    world = group(A)
-    leader = world.host(A)
-    world.run(2)
-
-    assert not world.run(20, lambda: leader.member.leads_until < leader.now + 1)
-
-
-@pytest.mark.parametrize("old_hosts", [(), (B,), (C,)], ids=["new", "old leader", "old follower"])
-def test_a_reboot_of_five_minutes_costs_no_seat(old_hosts):
-    world = group(*old_hosts)
     world.host(A).member = None
     assert not world.run(7, lambda: world.ledger.seats.term.number)
     assert world.run(3 + 2 * BLOCK_SECONDS, lambda: world.members == (B, C))

@@ -7,8 +7,7 @@ import pytest
 from noria.hosting.heads import Write
 from noria.hosting.host import events as e
 from noria.hosting.host import rules
-from tests.hosting.rules.failing_hosts import idle, ignores_forwarded_writes, serving
-from tests.hosting.rules.released import COMMIT_4, released
+from tests.hosting.rules.failing_hosts import idle, ignores_forwarded_writes
 from tests.hosting.rules.world import EPOCH, TIMING, A, B, C
 
 pytestmark = pytest.mark.slow
@@ -21,14 +20,6 @@ def skip_hours(world, *addresses) -> None:
         world.host(address).clock_error = HOURS
 
 
-def idle_with_released(address):
-    """Return an idle world in which one host, if any, has the rules of release 0.4.0."""
-    old = released("rules", COMMIT_4).Member if address else None
-    world = serving(rules=lambda key, *rest: (old if key.address == address else rules.Member)(key, *rest))
-    world.quieten()
-    return world
-
-
 def old_write(world) -> Write:
     nonce = world.rng.randbytes(16)
     return Write(EPOCH, nonce, nonce.hex().encode())
@@ -38,15 +29,15 @@ def forward(world, sender, receiver, write) -> None:
     world.host(receiver).handle(e.Received(sender, e.Note(bytes(32), 0, forward=write)))
 
 
-@pytest.mark.parametrize(("has_rule", "old_host"), [(True, None), (True, C), (False, None)], ids=bool)
-def test_a_leader_whose_heads_stay_old_is_dropped(monkeypatch, has_rule, old_host):
+@pytest.mark.parametrize("has_rule", [True, False])
+def test_a_leader_whose_heads_stay_old_is_dropped(monkeypatch, has_rule):
     """Attack: a host denies the others their rent with old times.
 
     When the head is an hour old, a follower submits a write, and a leader that ignores it is dropped.
     """
     if not has_rule:
         monkeypatch.setattr(rules, "LAG_SECONDS_MAX", math.inf)
-    world = idle_with_released(old_host)
+    world = idle()
     skip_hours(world, B, C)
     world.run(SPAN)
     assert (world.judge.newest.members[0] != A) == has_rule
@@ -69,9 +60,8 @@ def test_a_leader_cannot_hide_behind_old_writes_of_its_own():
     assert world.judge.newest.members[0] != A
 
 
-@pytest.mark.parametrize("old_host", [None, A], ids=["this release", "release 0.4.0"])
-def test_a_follower_that_keeps_the_leader_busy_with_old_writes_cannot_have_it_blamed(old_host):
-    world = idle_with_released(old_host)
+def test_a_follower_that_keeps_the_leader_busy_with_old_writes_cannot_have_it_blamed():
+    world = idle()
     skip_hours(world, A, B, C)
     world.host(C).member._submit = lambda _: None
     for _ in range(SPAN // 2):

@@ -7,7 +7,6 @@ import pytest
 from noria.hosting.host import events as e
 from noria.hosting.host.absences import FAREWELL_SILENCES, REUNION_SILENCES
 from tests.hosting.rules.failing_hosts import idle
-from tests.hosting.rules.released import released
 from tests.hosting.rules.storm import REUNION_SECONDS
 from tests.hosting.rules.world import BLOCK_SECONDS, FOREVER, TIMING, A, B, C
 
@@ -56,15 +55,6 @@ def test_the_leader_boots_last_after_a_power_cut():
         world.after(seconds, world.host(address).start)
 
     assert not signs_within(world, 25)
-
-
-def test_one_follower_of_this_release_is_enough():
-    world = idle()
-    world.host(B).restart(released("rules").Member)
-    world.run(2)
-    separate(world, 15, 15, 5)
-
-    assert not signs_within(world, 20)
 
 
 def test_a_liar_cannot_prolong_its_excuse_with_notes():

@@ -145,7 +145,9 @@ class SimulatedTransport:
     def _describe(self, peer: str) -> SimpleNamespace:
         relay = self._relay_to(peer)
         address = relay + CIRCUIT if relay else peer
-        return SimpleNamespace(peer=peer, relayed=bool(relay), address=address, connected_seconds=math.inf)
+        return SimpleNamespace(
+            peer=peer, agent="simulated", relayed=bool(relay), address=address, connected_seconds=math.inf
+        )
 
     def _relay_to(self, peer: str) -> str | None:
         relay = self.network.relays.get(peer) or self.network.relays.get(self.peer_id)

@@ -11,7 +11,6 @@ import typer
 from typer.core import TyperCommand
 
 from noria.cli.shared.quantities import parse_memory, parse_seconds
-from noria.hosting.services.attributes import LOSES_ATTRIBUTES
 from noria.hosting.services.client.hosts import ServiceState
 from noria.hosting.services.client.packing import ServiceOptions
 from noria.hosting.services.client.set_aside import describe_oversized
@@ -190,8 +189,6 @@ def service_rows(standing: ServiceState, expelled: list[Address]) -> list[tuple[
         address = checksum_address(host)
         if host != standing.leader and host in standing.app.hosts and not each.is_ready:
             rows.append(("not ready", f"{address} cannot take over now: {each.reason or each.phase}"))
-        if host in standing.app.hosts and not each.keeps_attributes:
-            rows.append(("older host", f"{address} {LOSES_ATTRIBUTES}"))
     rows += set_aside_rows(standing)
     for host in expelled:
         rows.append(("expelled", f"{checksum_address(host)} gets no new data, but keeps what it has"))

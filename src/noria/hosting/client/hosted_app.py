@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Self
 
@@ -16,12 +16,18 @@ from noria.client.providers.network_access import RequesterAccess
 from noria.hosting.client.backup_files import new_backup_path, save_backup
 from noria.hosting.client.backups import Backup
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key
-from noria.hosting.client.first_version import Say, await_final_draw, is_local, replace_dead_hosts
+from noria.hosting.client.first_version import (
+    Say,
+    await_final_draw,
+    is_local,
+    replace_dead_hosts,
+    warn_of_old_hosts,
+)
 from noria.hosting.client.gateways import address_of
 from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
 from noria.hosting.client.kept_terms import Announce, EndedApp, earlier_terms, keep_rates, plan_on_kept_miners
 from noria.hosting.client.last_backups import Flush, LastBackups, warn_of_lone_host
-from noria.hosting.client.lease import Lease
+from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.client.local import try_start
 from noria.hosting.client.owner import PATIENCE_SECONDS, PAUSE_SECONDS, HostsFailed, Owner, StartFailed
 from noria.hosting.client.packing import Packed
@@ -29,10 +35,11 @@ from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.client.visiting import open_links
+from noria.hosting.heads import SEATS
 from noria.hosting.http_messages import HttpError
 from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
-from noria.hosting.links import Links
+from noria.hosting.links import HostNotReached, Links
 from noria.hosting.version import OPTIONS, SETTINGS, Read, Settings, Update
 from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
@@ -406,8 +413,27 @@ class HostedApp:
     async def _report_only(self, warning: str) -> None:
         self.report(warning)
 
+    async def _without_old_miners(self, terms: Terms) -> Terms:
+        """Take the miners that are too old out of ``--hosts``. One that does not answer stays."""
+
+        async def identify(miner: Address) -> None:
+            with suppress(HostNotReached):
+                await self.links.identify(miner)
+
+        named = terms.allowed()
+        await asyncio.gather(*map(identify, named))
+        warn_of_old_hosts(self.links, named, self.report)
+        kept = [checksum_address(each) for each in named if not self.links.is_too_old(each)]
+        if named and len(kept) < SEATS:
+            raise LeaseError(
+                f"only {len(kept)} of the named miners can host, so nothing was paid: have the others "
+                "updated, or name other miners with --hosts"
+            )
+        return replace(terms, miners=",".join(kept)) if named else terms
+
     async def _miners_for_restore(self, terms: Terms, old: App, backup: Backup) -> list[Address]:
         async def plan(terms: Terms) -> list[Address]:
+            terms = await self._without_old_miners(terms)
             await self.lease.quote(old.price, terms.allowed())
             return terms.allowed()
 
@@ -420,6 +446,7 @@ class HostedApp:
         earlier = earlier_terms(self.name, ended, backup, self.report, is_native=False)
 
         async def plan(terms: Terms) -> tuple[int, int, int, list[Address]]:
+            terms = await self._without_old_miners(terms)
             if earlier:
                 named = terms.allowed()
                 price = await self.lease.quote(terms.price_wei(), named)
@@ -502,6 +529,7 @@ class HostedApp:
                 f"{', '.join(hidden)}"
             )
         record = await self.lease.read()
+        warn_of_old_hosts(self.links, record.hosts, self.report)
         hosts = len(confirmed.head.members)
         url = await address_of(self.access, record.name)
         return InstalledVersion(record, update.number, hosts, url, owner.uploaded, hidden)

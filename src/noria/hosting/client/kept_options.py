@@ -1,6 +1,6 @@
 """The options that a version remembers, so that the next one keeps those that the owner omits.
 
-They are a file of the version, which hosts of every release store unread. Any machine of the owner therefore
+They are a file of the version, which hosts store unread. Any machine of the owner therefore
 finds them, and so does a backup. Options that grant something, such as ``--connect``, are not kept.
 """
 

@@ -180,8 +180,7 @@ class Owner:
             problem = survey.problem
             if survey.confirmed and order and survey.shown == order:
                 return survey.confirmed
-            may_skip = not state and not (basis and basis.is_stopped)
-            if survey.confirmed and may_skip and await self._serves(survey, version):
+            if survey.confirmed and not state and await self._serves(survey, version):
                 return survey.confirmed
             if basis is None and survey.is_known:
                 basis = BaseVersion.of(self.app, survey)

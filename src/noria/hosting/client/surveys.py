@@ -94,18 +94,16 @@ class Survey:
 class BaseVersion:
     """The version on which an update was decided: its `number` in a `lease`. By default there is none.
 
-    The update gets the next number, and the owner's signature covers the lease. Hosts of every release obey
+    The update gets the next number, and the owner's signature covers the lease. Hosts obey
     only a number above their present one, so they refuse the update after any other. The owner must
     therefore never give it a higher number when it learns of another version.
 
     A restore names the lease that it has `dismissed`, which a reorganisation can show again for some blocks.
-    A version that `is_stopped` is replaced even by equal files, because that starts its server.
     """
 
     lease: Hash32 | None = None
     number: int = 0
     dismissed: Hash32 | None = None
-    is_stopped: bool = False
 
     @classmethod
     def of(cls, app: App, survey: Survey) -> BaseVersion:

@@ -208,7 +208,7 @@ class Content:
                 asked = GetPatches(ids, similar) if takes_patches and any(similar) else GetChunks(ids)
                 taken = await self._take(host, asked, sizes_max)
                 if taken is None and isinstance(asked, GetPatches):
-                    # The host may have release 0.6.0, or a base may be damaged.
+                    # A base may be damaged, here or on that host.
                     takes_patches = False
                 elif taken:
                     pace.record(sum(taken.values()), loop_time() - began)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -14,11 +13,11 @@ from msgspec.structs import replace
 
 from noria.hosting.heads import Write
 from noria.hosting.host.events import RECENT_BYTES_MAX, Note, WriteName
-from noria.hosting.host.large_writes import OPEN_PER_SOURCE, LargeWrites, WriteSource
+from noria.hosting.host.large_writes import LargeWrites, WriteSource
 from noria.hosting.messages import Body, MalformedAppMessage, PackedNote, Replicate, decode, encode
-from noria.hosting.travel import SMALL_WRITE_BYTES_MAX, travel_seconds
+from noria.hosting.travel import SMALL_WRITE_BYTES_MAX
 from noria.network.errors import Refusal, RequestRefused, TransportError
-from noria.primitives.concurrency.background import BackgroundTasks, loop_time
+from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.hashes import blake3
 from noria.primitives.types import ZERO_HASH
 
@@ -36,8 +35,6 @@ class NoteCourier:
     The rules put whole writes into their notes, as often as they like. Here a large one is replaced by its
     name, and the receiver puts it back once it has it. A note without a request is compressed against the one
     before, so an idle one carries little more than its clocks.
-
-    A host of release 0.6.0 understands neither. It gets whole notes, and each large write beside them.
     """
 
     def __init__(
@@ -58,19 +55,13 @@ class NoteCourier:
         """The host's last note. A fetched write arrives as a part of it, because an older one is outdated."""
         self._proposals = WriteSource(ask, lambda write: deliver(replace(self._heard, write=write)))
         self._forwards = WriteSource(ask, lambda write: deliver(replace(self._heard, forward=write)))
-        self._pushing = asyncio.Lock()
-        self._pushed: dict[object, float] = {}
-        """When each large write may go to an old host again. That is never while it is under way."""
 
     def send(self, note: Note) -> None:
         """Send a note in the background. It replaces a waiting one that it makes unnecessary."""
-        whole = note
         if note.write and (name := _name_of(note.write)):
             note = replace(note, write=None, write_name=name)
-            self._push_if_old(replace(whole, forward=None), name)
         if note.forward and (name := _name_of(note.forward)):
             note = replace(note, forward=None, forward_name=name)
-            self._push_if_old(replace(whole, write=None), name)
         if self._waiting and _covers(note, self._waiting[-1]):
             self._waiting.pop()
         self._waiting.append(note)
@@ -87,10 +78,6 @@ class NoteCourier:
             note = replace(note, forward=self._writes.obtain(note.forward_name, self._forwards))
         self._deliver(note)
 
-    @property
-    def _may_be_old(self) -> bool:
-        return self._heard.silence is None
-
     async def _send_waiting(self) -> None:
         try:
             while self._waiting:
@@ -102,7 +89,7 @@ class NoteCourier:
         data = encode(note)
         # A compressed size could tell one visitor about the secrets in another's request.
         has_request = any(write and write.request for write in (note.write, note.forward))
-        if not (self._may_be_old or has_request):
+        if not has_request:
             base = self._sent_base
             self._sent_base = b""
             # A host that has restarted lacks the base, and gets the whole note.
@@ -125,23 +112,6 @@ class NoteCourier:
             raise MalformedAppMessage("a packed note is incomplete or too long")
         self._received_base = data
         return data
-
-    def _push_if_old(self, note: Note, name: WriteName) -> None:
-        self._pushed = {key: until for key, until in self._pushed.items() if until > loop_time()}
-        key = note.term, name.stamp, note.write is None
-        has_room = sum(map(math.isinf, self._pushed.values())) < OPEN_PER_SOURCE
-        if self._may_be_old and has_room and key not in self._pushed:
-            self._pushed[key] = math.inf
-            self._tasks.spawn(self._push(note, key, travel_seconds(name.size_bytes)))
-
-    async def _push(self, note: Note, key: object, pause_seconds: float) -> None:
-        try:
-            async with self._pushing:
-                await self._ask(Replicate(encode(note)))
-        except TransportError:
-            del self._pushed[key]
-        else:
-            self._pushed[key] = loop_time() + pause_seconds
 
 
 def _name_of(write: Write) -> WriteName | None:

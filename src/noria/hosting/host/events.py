@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from dataclasses import dataclass
 from typing import Annotated, Final, TypeAlias
 
@@ -30,15 +29,11 @@ CHANGES_MAX: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Seconds until a silent member fails, an unanswered write or probe fails one, and a seat is drawn.
-
-    `old_silence` is the timeout of a host whose notes state none, if that is shorter than `silence`.
-    """
+    """Seconds until a silent member fails, an unanswered write or probe fails one, and a seat is drawn."""
 
     silence: float = 10
     patience: float = 60
     vacancy: float = 600
-    old_silence: float = math.inf
 
 
 class Entry(Struct, frozen=True, array_like=True):
@@ -96,9 +91,9 @@ class Note(Struct, frozen=True, array_like=True):
     `head` is None if the sender has no place in `term`. `echo` repeats the receiver's `clock`, and promises
     not to drop it soon. `write` made `head`, and a joining host also gets the `recent` stamps.
     `forward` is a write for the leader. `draw` is the sender's signature for the next draw.
-    `time` is its Unix time, and `promise` is from its record. Release 0.3.0 ignores these two, so a new field
-    must come last. `silence` is how long the echo's promise lasts. Releases up to 0.6.0 do not state it.
+    `time` is its Unix time, and `promise` is from its record. `silence` is how long the echo's promise lasts.
     The `courier` sends `write_name` and `forward_name` in place of large writes.
+    A new field must come last, where the previous release ignores it.
     """
 
     term: Word
@@ -116,9 +111,9 @@ class Note(Struct, frozen=True, array_like=True):
     draw: Annotated[Signature, Meta(max_length=65)] | None = None
     probe: Probe | None = None
     proof: Word | None = None
-    time: Number | None = None
+    time: Number = 0
     promise: Word | None = None
-    silence: Annotated[float, Meta(gt=0)] | None = None
+    silence: Annotated[float, Meta(ge=0)] = 0
     write_name: WriteName | None = None
     forward_name: WriteName | None = None
 

@@ -70,8 +70,8 @@ class Member:
         self._seat = ThirdSeat(self._own)
         self._reads = PendingReads(self._own)
         self._born = self._time = self._next_beat = self._job_since = now
-        self._offsets: dict[Address, float | None] = {}
-        """How far each host's Unix time is ahead of `now`. Release 0.3.0 reports none."""
+        self._offsets: dict[Address, float] = {}
+        """How far each host's Unix time is ahead of `now`."""
         self._entropy = b""
         self._job: _OpenRun | None = None
         self._backlog = Backlog()
@@ -207,7 +207,7 @@ class Member:
         if sender == own.me or (sender not in own.members and sender not in own.latest.hosts):
             return
         self._absences.note_contact(sender)
-        self._offsets[sender] = None if note.time is None else note.time - own.now
+        self._offsets[sender] = note.time - own.now
         self._terms.complete_changes(sender, note)
         # With writes of its own, a leader could keep those that it ignores from ever being the oldest.
         is_follower = sender in own.members and sender != own.leader
@@ -358,7 +358,7 @@ class Member:
         return oldest.write if own.now - oldest.since > own.beat + travel else None
 
     def _renew_time(self) -> None:
-        """If the head's time is old, submit a write that every release refuses without a run.
+        """If the head's time is old, submit a write that the leader refuses without a run.
 
         The refusal is a head with the write's time, and a leader that ignores the write is at fault. An old
         time itself proves nothing against the leader, because a follower can keep it busy with old writes.
@@ -462,8 +462,7 @@ class Member:
         """Return the latest time that another member would sign, or None before any has sent a note."""
         own = self._own
         offsets = [self._offsets[host] for host in own.others if host in self._offsets]
-        times = [self._time if offset is None else own.now + offset for offset in offsets]
-        return max(times) + 2 * SKEW_SECONDS if times else None
+        return own.now + max(offsets) + 2 * SKEW_SECONDS if offsets else None
 
     def _lead(self) -> None:
         """Propose the next head if this host leads: the oldest waiting write, or else an empty one."""

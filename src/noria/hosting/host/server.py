@@ -177,7 +177,7 @@ class HostServer:
         if Update.decode(replica.roots.update).is_static:
             raise Refusal("a static site runs no requests")
         if replica.is_service:
-            raise Refusal("a native service needs a gateway of a later release")
+            raise Refusal("a native service takes its requests through the services' protocol")
         age_max = CLOCK_SECONDS * (3 if visit.at else 1) + travel_seconds(len(visit.request))
         if not -CLOCK_SECONDS <= time.time() - visit.time <= age_max:
             raise Refusal(f"the clocks of the gateway and the host differ by more than {CLOCK_SECONDS} s")

@@ -54,9 +54,8 @@ class MemberState:
 
     @property
     def beat(self) -> float:
-        """The seconds between two notes to each host. They suit the host with the shortest timeout."""
-        silence = self.timing.old_silence if any(map(self.is_hasty, self.watches)) else self.timing.silence
-        return silence / BEATS_PER_SILENCE
+        """The seconds between two notes to each host."""
+        return self.timing.silence / BEATS_PER_SILENCE
 
     @property
     def entry(self) -> Entry:
@@ -123,10 +122,6 @@ class MemberState:
     def travel(self, write: Write | None) -> float:
         """Return the seconds that a write may take to reach the members. The largest doubles the patience."""
         return travel_seconds(len(write.request), self.timing.patience) if write else 0
-
-    def is_hasty(self, host: Address) -> bool:
-        """Return whether a host runs an earlier release that has shorter timeouts on this chain."""
-        return self.timing.old_silence < self.timing.silence and self.watch(host).is_old
 
     def is_silent(self, host: Address) -> bool:
         """Return whether a host has given no sign of life for the timeout."""

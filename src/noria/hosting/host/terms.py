@@ -122,7 +122,7 @@ class TermChanges:
             self._shun(failed)
         if not own.has_failed(failed):
             return
-        # After a partition a host of release 0.6.0 suspects both others for a moment.
+        # A partner that accuses both other members may itself be the one that has failed.
         if own.me in note.suspects and not own.own_changes and not offers(note):
             return
         # The new term starts from the newer of the two heads, so it loses no confirmed write. If the failed

@@ -49,8 +49,6 @@ class ThirdSeat:
         self._restart_vacancy()
         self._asked: int | None = None
         """The number of draws at which the partner has signed the next one."""
-        self._is_asked_early = False
-        """Whether the partner has a shorter vacancy, and would withdraw its draw for a promise."""
 
     # ------------------------------------------------------------ listing
 
@@ -145,7 +143,7 @@ class ThirdSeat:
         # Before the term's first confirmed head, the candidate has nothing to copy.
         if not host or not own.confirmed_in_term or self._is_promised:
             self._restart_vacancy()
-        elif self._is_welcome(host) and (is_leader or own.latest.is_wary or self._is_asked_early):
+        elif self._is_welcome(host) and (is_leader or own.latest.is_wary):
             self._restart_vacancy()
             if is_asked and not is_leader:
                 own.store(promise=self._digest)
@@ -165,8 +163,6 @@ class ThirdSeat:
             own.store(draws=latest.draws, promise=digest)
         elif note.draw and signer(digest, note.draw) == partner:
             self._asked = latest.draws
-            # Release 0.3.0 states no time, and knows no promises.
-            self._is_asked_early = own.is_hasty(partner) and note.time is not None
             self.consider_draw()
             if signature := self.signed_draw:
                 own.actions.append(

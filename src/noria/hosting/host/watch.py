@@ -26,8 +26,6 @@ class Watch:
         When the last sign of life came, and the clock in it. To echo it promises to wait out the timeout.
     promised, counter
         Until when the host will not drop this member, and the newest head that it has shown.
-    is_old
-        Whether its last note has stated no timeout.
     shown, idle_at
         The head in its last note, and that head's counter if the host was not running a write.
     probe, expected, probed, is_doubted
@@ -43,7 +41,6 @@ class Watch:
     heard: float
     probed: float
     is_known: bool = False
-    is_old: bool = False
     has_copy: bool = False
     clock: float | None = None
     promised: float = 0
@@ -78,13 +75,12 @@ class Watch:
         """Take in a note of the same term. An echo from before `born` is another process's."""
         counter = note.head.head.counter if note.head else -1
         self.is_known = True
-        self.is_old = note.silence is None
         self.has_copy = note.has_copy
         self.shown = note.head
         self.counter = max(self.counter, counter)
         self.idle_at = None if note.is_busy else counter
         if note.head and note.echo is not None and born <= note.echo <= now:
-            silence = min(timing.silence, note.silence or timing.old_silence)
+            silence = min(timing.silence, note.silence)
             self.promised = max(self.promised, note.echo + silence * CLOCK_RATE_MIN)
         if self.expected and note.proof == self.expected:
             self.probe = None

@@ -8,9 +8,9 @@ other content, and no backup contains a link::
 
 A path's hash chooses its file, so a change sends only a small part of all attributes again.
 
-A host of release 0.4.0 runs a server without the attributes, and copies them unread into its next states.
-They would then bring back a link that the server has long replaced. The digest reveals this, and they count
-no more.
+A stored state may come from a host of release 0.4.0, which ran the server without the attributes and copied
+them unread. They would bring back a link that the server has long replaced. The digest reveals this, and they
+count no more.
 """
 
 from __future__ import annotations
@@ -39,7 +39,6 @@ NAMES_MAX: Final = 4 * FILES_MAX
 PARTS: Final = 64
 ROOT: Final = ""
 """The path of ``/data`` itself. The others are relative to it, and none ends with ``/``."""
-LOSES_ATTRIBUTES: Final = "has release 0.4.0: if it runs the service, /data loses its links, times and modes"
 _PROGRAMS: Final = (b"#!", b"\x7fELF")
 SET_ID: Final = stat.S_ISUID | stat.S_ISGID
 """A file with these bits would run with the rights of the host's user."""

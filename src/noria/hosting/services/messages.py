@@ -24,10 +24,7 @@ OUTPUT_BYTES_MAX: Final = MEBIBYTE
 EARLIER_MAX: Final = 7
 LEADERS_MAX: Final = 32
 RELEASE: Final = 1
-"""The value of `stop_seconds` that ends a stop.
-
-A host of release 0.4.0 takes it for a stop of one second, which replaces the earlier stop and so ends it too.
-"""
+"""The value of `stop_seconds` that ends a stop."""
 
 
 _Id: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
@@ -48,7 +45,7 @@ class AskConsent(_ServiceMessage, frozen=True):
     has_command: bool = False
     """Whether the version or its packages bring the command, so that the machine need not have it."""
     binaries: Annotated[tuple[Binary, ...], Meta(max_length=BINARIES_MAX)] = ()
-    """What the machine must be able to run. Release 0.4.0 ignores these."""
+    """What the machine must be able to run."""
 
 
 class Consent(_ServiceMessage, frozen=True):
@@ -59,7 +56,7 @@ class Consent(_ServiceMessage, frozen=True):
     """
 
     refusal: _Text = ""
-    keeps_attributes: bool = False
+    keeps_attributes: bool = True
 
 
 class TryPackages(_ServiceMessage, frozen=True):
@@ -106,21 +103,17 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         Some paths of ``/data`` that are not copied, such as sockets.
     left_at
         The Unix time at which this host has set newer data aside, or 0.
-    awaits_answers
-        False for a host of release 0.4.0, whose server is ``running`` as soon as it opens its port.
+    awaits_answers, replicates_stops, keeps_attributes
+        Always true. Owners of release 0.7.0 read them, and ``noria app status --json`` shows them.
     is_slow
         Whether a start of this version has gone a minute without an answer. Its open port then counts as
         ``running``, but `port` stays 0 until the answer.
-    replicates_stops
-        False for a host of release 0.4.0, which keeps the owner's stop only in its memory.
     stopped_until
         The Unix time at which the stop in this host's newest head ends, or 0.
     has_data
         Whether it has a ``/data``. One that no longer leads has yet to set that aside.
     term, former_leaders
         The hash of a term, and the leaders that were replaced in the week before, if it has seen them all.
-    keeps_attributes
-        False for a host of release 0.4.0, whose copies have no links, times or modes.
     oversized_at
         The Unix time at which it has last set data aside that no copy can hold, or 0.
     is_copy_failing
@@ -141,13 +134,13 @@ class ServiceStatus(_ServiceMessage, frozen=True):
     copied_at: Number = 0
     skipped: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
     left_at: Number = 0
-    awaits_answers: bool = False
-    replicates_stops: bool = False
+    awaits_answers: bool = True
+    replicates_stops: bool = True
     stopped_until: Number = 0
     has_data: bool = False
     term: Annotated[bytes, Meta(max_length=32)] = b""
     former_leaders: Annotated[tuple[Host, ...], Meta(max_length=LEADERS_MAX)] | None = None
-    keeps_attributes: bool = False
+    keeps_attributes: bool = True
     oversized_at: Number = 0
     is_slow: bool = False
     is_copy_failing: bool = False
@@ -255,7 +248,7 @@ class Prepare(_ServiceMessage, frozen=True):
 class AwaitLeader(_ServiceMessage, frozen=True):
     """A leader that stops without a last copy asks a follower to wait for its return, or takes that back.
 
-    The answer is true. A host of release 0.6.0 refuses the call.
+    The answer is true.
     """
 
     is_awaited: bool

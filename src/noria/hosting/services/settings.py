@@ -45,8 +45,8 @@ class ServiceSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     visitors
         Who may visit.
     connect
-        The destinations that it may reach, as in a native `Call`. Release 0.4.0 refuses an unknown field,
-        so an empty list is left unset, and is then not encoded.
+        The destinations that it may reach, as in a native `Call`. An empty list is left unset, and is then
+        not encoded, so that such a version keeps the bytes of stored ones.
     """
 
     command: Command

@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 
 LOCAL_TIMING: Final = Timing(silence=3, vacancy=20)
 """For a local network or a rehearsal, whose slots take one second."""
-GROUP_TIMING: Final = Timing(old_silence=LOCAL_TIMING.silence)
-"""A group has such slots too, so releases up to 0.6.0 give it `LOCAL_TIMING`."""
 READERS_MAX: Final = 8
 
 
@@ -130,9 +128,9 @@ def assemble_host(
 
 
 def _timing_of(spec: ChainSpec) -> Timing:
-    if spec.parameters.slot_seconds != 1:
-        return Timing()
-    return GROUP_TIMING if spec.is_group else LOCAL_TIMING
+    # A group also has slots of one second, but its machines are apart.
+    is_local = spec.parameters.slot_seconds == 1 and not spec.is_group
+    return LOCAL_TIMING if is_local else Timing()
 
 
 def _no_services(node: FullNode) -> str:

@@ -18,13 +18,12 @@ from noria.native.connections.policy import ConnectionPolicy
 from noria.native.machine import MachineSettings
 from noria.network.errors import RequestRefused
 from noria.primitives.errors import BadArgument
-from tests.hosting.rules.released import released_4
 from tests.hosting.services.client.scripted_hosts import PRICE, A, B, C, D, E, Scripted, returning
 
 DATABASE = "db.noria.test:5432"
 MAIL = "mail.noria.test:587"
-YES = Consent(keeps_attributes=True)
-OLD = RequestRefused("malformed")
+YES = Consent()
+BUSY = RequestRefused("too many open requests")
 
 
 def settings_with(*entries: str) -> ServiceSettings:
@@ -37,7 +36,7 @@ def answer_of(allowed: str, settings: ServiceSettings) -> Consent:
     limits = MachineSettings(Path(), 2, 4 << 30, 1 << 30, connections=ConnectionPolicy.parse(allowed))
     machine = ServiceMachine(limits, view, None, None, None)
     refusal = Consents(A, None, machine, 1).refuse_settings(bytes(32), settings)
-    return decode(encode(Consent(refusal, keeps_attributes=True)), Consent)
+    return decode(encode(Consent(refusal)), Consent)
 
 
 @pytest.fixture
@@ -46,12 +45,8 @@ def project(tmp_path):
     return tmp_path
 
 
-def test_settings_without_a_list_keep_the_bytes_of_release_0_4_0():
-    old = released_4("services.settings").ServiceSettings(("serve",), "3.12")
-    assert settings_with().encode() == old.encode()
-    assert encode(AskConsent(settings_with())) == encode(AskConsent(old))
-    with pytest.raises(MalformedAppMessage):
-        decode(encode(AskConsent(settings_with(DATABASE))), released_4("services.messages").AskConsent)
+def test_settings_without_a_list_keep_the_bytes_of_stored_versions():
+    assert b"connect" not in settings_with().encode()
 
 
 @pytest.mark.parametrize(
@@ -116,7 +111,7 @@ async def test_only_members_that_allow_every_destination_are_chosen(monkeypatch)
     lists = {A: f"{DATABASE},{MAIL}", B: f"*.noria.test:5432,{MAIL}", C: "*.noria.test", D: DATABASE}
 
     def members() -> Scripted:
-        return Scripted({each: [answer_of(text, settings)] for each, text in lists.items()} | {E: [OLD]})
+        return Scripted({each: [answer_of(text, settings)] for each, text in lists.items()} | {E: [BUSY]})
 
     reasons = rf"(?s)nothing was paid.*03: .*{DATABASE},{MAIL}.*04: .*allow {MAIL}.*05: .*--native-connect"
     with pytest.raises(consent.NoHosts, match=reasons):
@@ -125,7 +120,7 @@ async def test_only_members_that_allow_every_destination_are_chosen(monkeypatch)
     assert await consent.consenting(members(), settings, (), (), print) == [A, B, D]
 
 
-@pytest.mark.parametrize("fault", [TimeoutError(), OLD])
+@pytest.mark.parametrize("fault", [TimeoutError(), BUSY])
 @pytest.mark.parametrize(
     ("present", "is_added"),
     [

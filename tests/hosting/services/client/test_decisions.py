@@ -9,7 +9,7 @@ from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.client.owner import HostsFailed
 from noria.hosting.client.terms import Terms
 from noria.hosting.hub import money
-from noria.hosting.messages import Logs, decode, encode
+from noria.hosting.messages import Logs
 from noria.hosting.services.binaries import Binary, BuildRequirements
 from noria.hosting.services.client import consent, hosts, terms
 from noria.hosting.services.client.hosts import ServiceHosts, ServiceState
@@ -50,20 +50,6 @@ async def test_too_few_members_are_listed_with_their_reasons(monkeypatch):
     assert await consent.consenting(Scripted(script), settings, [("sh",), ("node",)], (), print) == [A, C, D]
 
 
-async def test_the_owner_hears_of_each_host_that_would_lose_links(monkeypatch):
-    monkeypatch.setattr(consent, "read_members", returning([A, B, C, D]))
-    monkeypatch.setattr(consent, "read_offers", returning(dict.fromkeys([A, B, C, D], PRICE)))
-    settings = ServiceSettings(("python", "app.py"), "3.12")
-    newer = Consent(keeps_attributes=True)
-    older = decode(encode(["Consent", ""]), Consent)
-    service = Scripted({A: [newer] * 2, B: [older] * 2, C: [newer] * 2, D: [Consent("no Python")]})
-    service.expelled = returning([])
-    said = []
-    await consent.consenting(service, settings, (), (), said.append)
-    await consent.check_seated(service, SimpleNamespace(hosts=(A, B, C)), settings, (), said.append)
-    assert [f"{B.hex()} has release 0.4.0" in line for line in said] == [True, True]
-
-
 @pytest.mark.parametrize(("unfit", "chosen"), [([A], [B, C, D]), ([A, B], [A, B, C, D])])
 async def test_an_optional_binary_excludes_members_only_if_three_remain(monkeypatch, unfit, chosen):
     monkeypatch.setattr(consent, "read_members", returning([A, B, C, D]))
@@ -71,7 +57,7 @@ async def test_an_optional_binary_excludes_members_only_if_three_remain(monkeypa
     settings = ServiceSettings(("npm", "start"), "3.12")
     binaries = (Binary("a.node", (BuildRequirements("Linux", "s390x"),), is_optional=True),)
     answers = {each: Consent("a.node is for s390x" * (each in unfit)) for each in (A, B, C, D)}
-    hosts = Scripted({each: [Consent(keeps_attributes=True), answer] * 2 for each, answer in answers.items()})
+    hosts = Scripted({each: [Consent(), answer] * 2 for each, answer in answers.items()})
     hosts.expelled = returning([])
     said = []
     assert await consent.consenting(hosts, settings, (), (), said.append, (), binaries) == chosen
@@ -81,16 +67,15 @@ async def test_an_optional_binary_excludes_members_only_if_three_remain(monkeypa
     assert {question.binaries for question in hosts.asked[:4]} == {()}
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-async def test_the_owner_is_told_if_a_host_cannot_judge_a_compiled_server(is_older):
-    hosts = Scripted({A: [Consent(keeps_attributes=not is_older)]})
+async def test_a_seated_host_is_asked_about_a_compiled_server():
+    hosts = Scripted({A: [Consent()]})
     hosts.expelled = returning([])
     binaries = (Binary("server", (BuildRequirements("Linux", "x86_64"),)),)
     said = []
     settings = ServiceSettings(("./server",), "3.12")
     await consent.check_seated(hosts, SimpleNamespace(hosts=[A]), settings, (), said.append, binaries)
     assert [question.binaries for question in hosts.asked] == [binaries]
-    assert any("whether they can run server" in line for line in said) == is_older
+    assert said == []
 
 
 async def test_a_command_keeps_its_id_through_lost_answers(monkeypatch):

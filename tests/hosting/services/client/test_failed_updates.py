@@ -25,7 +25,7 @@ BROKEN = StartupFailure("it has ended", is_own=True)
 UNHEALTHY = StartupFailure("GET /health gets the status 500", is_own=True, answers=True)
 UNKNOWN = StartupFailure("the running host gives no answer", is_own=False)
 SILENT = StartupFailure("it has not answered", is_own=True, is_silent=True)
-PROMPT = {"awaits_answers": True, "has_served": True}
+PROMPT = {"has_served": True}
 NO_ANSWER = HttpError(502, "no response")
 
 
@@ -41,8 +41,8 @@ def clock(monkeypatch):
     monkeypatch.setattr(starting, "PAUSE_SECONDS", 0)
 
 
-async def outcome(replies, check="/health", awaits_answers=True, **fields):
-    hosts = Mock(standing=AsyncMock(return_value=standing(awaits_answers=awaits_answers, **fields)))
+async def outcome(replies, check="/health", **fields):
+    hosts = Mock(standing=AsyncMock(return_value=standing(**fields)))
     return await await_serving(hosts, 2, AsyncMock(side_effect=replies), check, Mock())
 
 
@@ -60,10 +60,8 @@ async def test_a_check_that_does_not_reach_the_server_blames_no_version():
     assert not (await outcome([ChainAccessError("the node is gone")])).is_own
 
 
-async def test_the_owner_probes_only_in_the_place_of_an_older_host():
+async def test_without_a_check_the_owner_sends_no_request():
     assert await outcome([], check="") is None
-    assert await outcome([NO_ANSWER, 500], check="", awaits_answers=False) is None
-    assert (await outcome([NO_ANSWER] * 90, check="", awaits_answers=False)).is_silent
 
 
 async def test_a_server_that_ignores_the_probe_is_silent_unless_it_passes_the_check():
@@ -107,8 +105,8 @@ async def test_the_last_words_say_what_serves(before, failures, back, words, mon
 
 @pytest.mark.parametrize(
     ("before", "keeps_silent"),
-    [({"has_served": True}, False), (PROMPT | {"is_slow": True}, False), (PROMPT, True)],
-    ids=["an older host", "a slow predecessor", "a rollback"],
+    [({}, False), (PROMPT | {"is_slow": True}, False), (PROMPT, True)],
+    ids=["a predecessor that has not answered", "a slow predecessor", "a rollback"],
 )
 async def test_a_silent_version_that_may_only_be_slow_stays_with_a_warning(before, keeps_silent, monkeypatch):
     monkeypatch.setattr(hosted_service.HostedService, "_warn_of_hidden", AsyncMock())

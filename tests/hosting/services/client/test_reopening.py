@@ -44,7 +44,8 @@ def hosted(request, monkeypatch):
     monkeypatch.setattr(lease, "TransactionSender", Mock())
     monkeypatch.setattr(hosted_service, "consenting", consenting)
     monkeypatch.setattr(hosted_service, "ServiceHosts", Mock())
-    hosted = HostedApp(Mock(), Mock(), Mock(), "dash", Mock())
+    links = AsyncMock(is_too_old=lambda _: False)
+    hosted = HostedApp(Mock(), links, Mock(), "dash", Mock())
     hosted.lease.check_budget = hosted.lease.await_enrolment = AsyncMock()
     hosted.lock = AsyncMock()
     hosted.reopen, hosted.offers, hosted.shares = reopen, offers, request.param

@@ -127,13 +127,12 @@ async def test_no_decision_rests_on_fewer_than_two_hosts(hosted, command, answer
     hosted.lease.reset.assert_not_called()
 
 
-@pytest.mark.parametrize("phase", ["running", "stopped"])
-async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_have_told(hosted, phase):
+async def test_an_update_outlasts_a_stall_and_names_the_version_that_two_hosts_have_told(hosted):
     hosted.surveys = [survey(C, number=1), survey(A, C, number=2)]
     service = HostedService(hosted)
-    service._hosts.standing.return_value = Mock(running=ServiceStatus(phase, has_served=True))
+    service._hosts.standing.return_value = Mock(running=ServiceStatus("running", has_served=True))
     await service.deploy(packed, Terms(), print)
-    assert hosted.install.call_args.kwargs["basis"] == BaseVersion(LEASE, 2, is_stopped=phase == "stopped")
+    assert hosted.install.call_args.kwargs["basis"] == BaseVersion(LEASE, 2)
 
 
 @pytest.mark.parametrize(("state", "words"), [(None, "stay as they were"), (VERSION, "dash is empty")])

@@ -38,7 +38,7 @@ class Scene(ServiceHosts):
             id=b"", name="dash", state=State.OPEN, lease=LEASE, hosts=HOSTS, allowed=HOSTS
         )
         self.app.term = Term(LEASE, HOSTS)
-        self.statuses = dict.fromkeys(HOSTS, ServiceStatus("standby", replicates_stops=True))
+        self.statuses = dict.fromkeys(HOSTS, ServiceStatus("standby"))
         self.former, self.silent = (), set()
         self.loses = lambda order: False
         self.is_stopped, self.copy_problem = False, ""
@@ -214,19 +214,9 @@ def test_nothing_hides_that_an_update_has_ended_the_stop_right_after_the_last_co
     assert ["may lack the server's last writes" in line for line in scene.warnings] == [True]
 
 
-def test_the_owner_hears_of_an_older_leader_before_it_gets_an_order(scene):
-    scene.statuses[A] = ServiceStatus("running")
-    orders_before = []
-    scene.hosted.report = lambda line: "0.4.0" in line and orders_before.append(len(scene.orders))
-    scene.close()
-    assert orders_before == [0]
-
-
-@pytest.mark.parametrize("takes_over", [False, True])
-def test_an_older_standby_matters_only_if_it_takes_over(scene, takes_over):
-    scene.statuses[B] = ServiceStatus("standby")
-    scene.close(transaction=AsyncMock(side_effect=lambda: takes_over and scene.replace_member(B, C)))
-    assert len(scene.warnings) == takes_over
+def test_a_stop_outlasts_a_takeover_during_the_transaction(scene):
+    scene.close(transaction=AsyncMock(side_effect=lambda: scene.replace_member(B, C)))
+    assert scene.warnings == []
 
 
 def test_data_that_is_set_aside_during_the_backup_is_saved_once(scene):

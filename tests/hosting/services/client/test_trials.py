@@ -53,8 +53,8 @@ async def miners(monkeypatch):
 
     async def ask(address, body, _kind):
         miner = made[address]
-        if miner.kind in ("older", "silent"):
-            raise RequestRefused("invalid message") if miner.kind == "older" else TimeoutError
+        if miner.kind in ("busy", "silent"):
+            raise RequestRefused("too many trials") if miner.kind == "busy" else TimeoutError
         return await miner.trials.answer(miner, OWNER, body.settings)
 
     def make(kinds):
@@ -78,10 +78,10 @@ async def test_three_members_with_the_packages_end_the_wait(miners):
 
 async def test_only_a_failure_excludes_a_member_and_the_owner_is_told_what_is_unknown(miners):
     said = []
-    hosts = miners("works fails older silent")
+    hosts = miners("works fails busy silent")
     assert await trials.try_on_members(hosts, [A, B, C, D], SETTINGS, said.append) == [A, C, D]
     assert "only after the payment" in said[0]
-    assert "0.4.0" in said[0]
+    assert "too many trials" in said[0]
 
 
 async def test_an_update_needs_one_host_that_can_install(miners):
@@ -90,13 +90,13 @@ async def test_an_update_needs_one_host_that_can_install(miners):
 
 async def test_an_update_that_no_host_can_install_changes_nothing(miners):
     said = []
-    await trials.try_on_seated(miners("fails works older"), APP, SETTINGS, said.append)
+    await trials.try_on_seated(miners("fails works busy"), APP, SETTINGS, said.append)
     assert "01: pip cannot install" in said[0]
     with pytest.raises(NoHosts, match="nothing has changed"):
         await trials.try_on_seated(miners("fails fails silent"), APP, SETTINGS, pytest.fail)
 
 
-@pytest.mark.parametrize("kinds", ["older older fails", "fails older older", "silent fails fails"])
+@pytest.mark.parametrize("kinds", ["busy busy fails", "fails busy busy", "silent fails fails"])
 async def test_an_update_goes_on_while_a_host_may_still_install(miners, kinds):
     said = []
     await trials.try_on_seated(miners(kinds), APP, SETTINGS, said.append)
@@ -104,7 +104,7 @@ async def test_an_update_goes_on_while_a_host_may_still_install(miners, kinds):
 
 
 async def test_an_expelled_host_is_not_asked(miners):
-    hosts = miners("older older fails")
+    hosts = miners("busy busy fails")
     hosts.expelled.return_value = [C]
     await trials.try_on_seated(hosts, APP, SETTINGS, pytest.fail)
 

@@ -32,7 +32,6 @@ from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import blob_id
 from tests.hosting.chain import OWNER, hosting_chain
 from tests.hosting.cluster import Cluster
-from tests.hosting.rules.released import released_4
 from tests.native.jails import require_jail
 from tests.network.memory import MemoryNetwork
 
@@ -96,7 +95,7 @@ def settings_of(**fields) -> ServiceSettings:
 class Group(Cluster):
     """`reserved` is the memory that each miner's services use.
 
-    The miners in `released` start with the code of release 0.4.0. `policy_of` gives a miner's connections.
+    `policy_of` gives a miner's connections.
     """
 
     def __init__(self, folder, chain, timing, intervals, policy_of=None):
@@ -107,7 +106,6 @@ class Group(Cluster):
         self.network = MemoryNetwork((), (self.protocol, self.service_protocol), delay=(0, 0.001))
         self.owner = self.links()
         self.services = {}
-        self.released = set()
         self.reserved = {}
         self.packages = None
         self.number = 0
@@ -125,10 +123,8 @@ class Group(Cluster):
             partial(is_member, links.access),
             partial(self.reserved.__setitem__, miner),
         )
-        is_old = miner in self.released
-        judge = released_4("services.host.consent").Consents if is_old else Consents
-        consents = judge(miner, links.access, machine, self.intervals.membership)
-        self.hosts[miner] = host = (released_4("hosting.host.service").Host if is_old else Host)(
+        consents = Consents(miner, links.access, machine, self.intervals.membership)
+        self.hosts[miner] = host = Host(
             folder,
             key,
             links,
@@ -140,8 +136,7 @@ class Group(Cluster):
             consents=consents.accepts,
             service_timing=self.timing,
         )
-        kind = released_4("services.host.server").Services if is_old else ServiceServer
-        services = kind(folder, key, host, wire.service_links(links), consents, self.intervals)
+        services = ServiceServer(folder, key, host, wire.service_links(links), consents, self.intervals)
         self.services[miner] = services
         links.transport.serve(self.protocol.name, host.answer)
         links.transport.serve(self.service_protocol.name, services.answer)

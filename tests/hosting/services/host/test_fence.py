@@ -47,7 +47,9 @@ def test_a_late_relay_resets_before_the_earliest_takeover_even_with_the_slowest_
     head = Certificate(Head(bytes(32), (OWNER.address, OWNER.address)))
     watch = Watch(heard=0, probed=0)
     # The follower has heard the leader at once, and may drop it one timeout later.
-    watch.observe(Note(bytes(32), clock=0, echo=0, head=head), born=0, now=0, timing=timing)
+    watch.observe(
+        Note(bytes(32), clock=0, echo=0, head=head, silence=timing.silence), born=0, now=0, timing=timing
+    )
     fence = ConnectionFence(
         SimpleNamespace(serves_until=watch.promised), SimpleNamespace(refusal=""), lambda: True
     )

@@ -1,4 +1,4 @@
-"""The owner's stop on real hosts, also beside hosts and owners of release 0.4.0; and a leader's full disk."""
+"""The owner's stop on real hosts, and a leader's full disk."""
 
 import asyncio
 from dataclasses import replace
@@ -14,7 +14,6 @@ from noria.hosting.services.messages import RELEASE
 from noria.hosting.version import CHUNK_BYTES
 from noria.work.files.manifest import Entry, Folder
 from tests.hosting.chain import OWNER
-from tests.hosting.rules.released import released_4
 from tests.hosting.services.host.group import BRISK, FAST, NAME, service_group
 
 pytestmark = pytest.mark.long
@@ -56,52 +55,21 @@ async def test_a_stop_outlasts_a_restart_and_a_takeover_and_only_its_owner_ends_
         assert await group.request("rows") == ["last"]
 
 
-async def test_hosts_and_owners_of_the_last_release_work_beside_a_stop(tmp_path):
+async def test_a_renewed_stop_keeps_its_state_and_an_update_on_a_stale_survey_is_refused(tmp_path):
     async with service_group(tmp_path) as group:
-        new, *old = group.members()
-        group.released.update(old)
-        for host in old:
-            await group.restart(host)
         await group.deploy()
-        await group.request("add last")
+        leader = group.replica(group.leader)
         app = await group.chain.app()
-        old_owner = released_4("hosting.client.owner").Owner(group.owner, app, OWNER)
-        old_calls = released_4("services.client.hosts").ServiceHosts(group.owner, OWNER, NAME)
-
-        assert await group.finish(old_calls.take_copy(new, 600)) == ""
-        assert await stays_stopped(group)
-        await group.until(
-            lambda: all(group.replica(h).roots.state == group.replica(new).roots.state for h in old)
-        )
-        survey = await old_owner.survey()
-        assert (survey.confirmed.head.members, survey.is_native) == ((new, *old), True)
-        assert "app/app.db" in {entry.path for entry in (await old_owner.backup(survey)).state.entries}
-        assert await group.finish(old_calls.take_copy(new, 600)) == ""
-        assert group.replica(new).roots.state == survey.roots.state, "a renewal would cause another backup"
-        assert (await old_calls.standing()).running.phase == "stopped"
-        assert await group.finish(old_calls.take_copy(new, 1)) == ""
-        await group.serving()
-
-        # Now all three have the old release, and the owner has today's.
-        group.released.add(new)
-        await group.restart(new)
-        await group.serving()
         calls = ServiceHosts(group.owner, OWNER, NAME)
-        assert not any(each.replicates_stops for each in (await calls.standing()).answers.values())
-        assert await group.finish(calls.take_copy(600, b"session")) == ""
-        assert group.status().phase == "stopped"
-        assert await group.finish(calls.take_copy(RELEASE, b"session")) == ""
-        await group.serving()
-        assert await group.request("rows") == ["last"]
+        assert await group.finish(calls.take_copy(600, b"killed")) == ""
+        stopped = leader.roots.state
+        assert await group.finish(calls.take_copy(600, b"killed")) == ""
+        assert leader.roots.state == stopped
 
         owner = Owner(group.owner, app, OWNER)
         stale = await owner.survey()
-        assert await group.finish(calls.take_copy(600, b"killed")) == ""
         equal = await owner.folder(stale.update.root)
-        stopped = BaseVersion(app.lease, 1, is_stopped=True)
-        await group.finish(
-            owner.install(equal, {}, is_static=False, seconds=60, is_native=True, basis=stopped)
-        )
+        await group.finish(owner.install(equal, {}, is_static=False, seconds=60, is_native=True))
         await group.serving()
 
         surveys, survey = [stale], owner.survey
@@ -112,7 +80,7 @@ async def test_hosts_and_owners_of_the_last_release_work_beside_a_stop(tmp_path)
         )
         with pytest.raises(HostsFailed, match="another command has changed the version"):
             await group.finish(late)
-        assert any(each.head.refusal == 409 for each, _ in group.replica(new).heads.values())
+        assert any(each.head.refusal == 409 for each, _ in leader.heads.values())
         assert (await survey()).update.root != other.id
 
 

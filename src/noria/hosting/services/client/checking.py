@@ -1,4 +1,4 @@
-"""The owner's own request to a new version. It is sent like a visitor's, so hosts of any release take it."""
+"""The owner's own request to a new version. It is sent like a visitor's."""
 
 from __future__ import annotations
 

@@ -12,7 +12,6 @@ from noria.hosting.client.lease import LeaseError
 from noria.hosting.heads import SEATS
 from noria.hosting.hub.calls import ALLOWED_MAX
 from noria.hosting.hub.views import App, read_offers
-from noria.hosting.services.attributes import LOSES_ATTRIBUTES
 from noria.hosting.services.binaries import CONTINUES_ANYWAY, Binary
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.messages import AskConsent, Consent
@@ -49,12 +48,12 @@ async def consenting(
     offers = await read_offers(hosts.access)
     reasons = {each: "it is no member's miner" for each in named if each not in members}
     asked = [each for each in named or members if each not in reasons]
-    refusals, faults, older = await _ask(hosts, asked, settings, foreign, binaries)
+    refusals, faults = await _ask(hosts, asked, settings, foreign, binaries)
     for each in asked:
         if each not in offers and each not in seated:
             reasons[each] = "it offers no hosting now: its owner can start it with --native --hosting"
     options = "--native --hosting --native-connect" if settings.destinations else "--native --hosting"
-    silent = {each: f"{fault}; it needs this release, and {options}" for each, fault in faults.items()}
+    silent = {each: f"{fault}; it needs {options}" for each, fault in faults.items()}
     reasons = silent | reasons | refusals
     # The contract takes only a limited list of miners, so the cheapest come first.
     found = sorted((each for each in asked if each not in reasons), key=lambda each: offers.get(each, 0))
@@ -65,14 +64,13 @@ async def consenting(
         raise NoHosts(
             f"a service needs three members that consent, but has {len(found)}, so nothing was paid: {rest}"
         )
+    hosts.warn_of_old(faults, report)
     unfit = await _ask_about_optional(hosts, found, settings, binaries)
     if len(found) - len(unfit) >= SEATS:
         found = [each for each in found if each not in unfit]
     else:
         _warn_of_unfit(unfit, report)
-    chosen = sorted(found[:ALLOWED_MAX])
-    _warn_of_older(older.intersection(chosen), binaries, report)
-    return chosen
+    return sorted(found[:ALLOWED_MAX])
 
 
 async def check_seated(
@@ -90,7 +88,7 @@ async def check_seated(
     """
     expelled = await hosts.expelled(app)
     members = [host for host in app.hosts if host not in expelled]
-    refusals, faults, older = await _ask(hosts, members, settings, foreign, binaries)
+    refusals, faults = await _ask(hosts, members, settings, foreign, binaries)
     if refusals:
         raise NoHosts(
             f"not all hosts can run this version, so nothing has changed: {listed(refusals)}. "
@@ -101,14 +99,13 @@ async def check_seated(
     if faults and added:
         raise NoHosts(
             f"every host must allow {', '.join(map(str, added))}, but these have not consented, so nothing "
-            f"has changed: {listed(faults)}. Try again when they run this release with --native-connect, "
+            f"has changed: {listed(faults)}. Try again when they run with --native-connect, "
             "or draw other hosts with `noria app backup` and `noria app restore --hosts`"
         )
     if faults:
         report(f"warning: these hosts may be unable to take over: {listed(faults)}")
     answering = [each for each in members if each not in faults]
     _warn_of_unfit(await _ask_about_optional(hosts, answering, settings, binaries), report)
-    _warn_of_older(older, binaries, report)
 
 
 async def _ask(
@@ -117,21 +114,19 @@ async def _ask(
     settings: ServiceSettings,
     foreign: Commands,
     binaries: Binaries,
-) -> tuple[dict[Address, str], dict[Address, str], set[Address]]:
-    """Return the miners' refusals, the faults of those that do not answer, and those of release 0.4.0."""
+) -> tuple[dict[Address, str], dict[Address, str]]:
+    """Return the miners' refusals, and the faults of those that do not answer."""
     questions = [AskConsent(replace(settings, command=command)) for command in foreign]
     questions = questions or [AskConsent(settings, has_command=True)]
     questions[0] = replace(questions[0], binaries=tuple(each for each in binaries if not each.is_optional))
     refusals: dict[Address, str] = {}
     faults: dict[Address, str] = {}
-    older: set[Address] = set()
     for question in questions:
         left = [each for each in miners if each not in refusals and each not in faults]
         answers, failed = await hosts.ask_all(left, question, Consent)
         refusals |= {each: answer.refusal for each, answer in answers.items() if answer.refusal}
         faults |= failed
-        older |= {each for each, answer in answers.items() if not answer.keeps_attributes}
-    return refusals, faults, older
+    return refusals, faults
 
 
 async def _ask_about_optional(
@@ -149,15 +144,6 @@ async def _ask_about_optional(
 def _warn_of_unfit(reasons: Mapping[Address, str], report: Say) -> None:
     if reasons:
         report(f"warning: some miners cannot run a compiled file: {listed(reasons)}\n{CONTINUES_ANYWAY}")
-
-
-def _warn_of_older(miners: set[Address], binaries: Binaries, report: Say) -> None:
-    for miner in sorted(miners):
-        report(f"warning: {checksum_address(miner)} {LOSES_ATTRIBUTES}. Its owner can upgrade it")
-    if miners and binaries:
-        report(
-            f"warning: hosts of release 0.4.0 do not tell beforehand whether they can run {binaries[0].path}"
-        )
 
 
 def listed(reasons: Mapping[Address, str]) -> str:

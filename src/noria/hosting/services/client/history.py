@@ -1,9 +1,8 @@
 """Which of a service's earlier versions have failed, so that a rollback passes them over.
 
 The owner's machine keeps nothing, and a host forgets at its restart whether a server has answered. The owner
-therefore notes a failure in the version that replaces the failed one: its salt, which hosts of every release
-keep unread, ends with that number. The random part of a salt stays the same whenever a deployment's code is
-installed again.
+therefore notes a failure in the version that replaces the failed one: its salt, which hosts keep unread, ends
+with that number. The random part of a salt stays the same whenever a deployment's code is installed again.
 """
 
 from __future__ import annotations

@@ -449,9 +449,6 @@ class HostedService:
         if standing and status and has_failed(status, standing.app):
             previous = None  # It has never served either.
             replaces_failure = status.version == basis.number
-        # No head shows the stop of a leader of release 0.4.0.
-        if status and status.phase == "stopped" and not status.replicates_stops:
-            basis = dataclasses.replace(basis, is_stopped=True)
         owner = self._hosted.owner(await self._lease.read())
         # The logs' present ends let a failure show only the lines of the new version.
         marks = (await owner.ask_all(GetLogs(), Logs))[0] if previous or status else {}

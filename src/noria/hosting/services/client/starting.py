@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from noria.hosting.client.first_version import Say
@@ -13,7 +13,6 @@ from noria.hosting.client.owner import PAUSE_SECONDS
 from noria.hosting.http_messages import HttpError
 from noria.hosting.services.client.hosts import COPY_SECONDS_MAX, ServiceHosts, ServiceState
 from noria.hosting.services.messages import ServiceStatus
-from noria.hosting.services.probe import REQUESTS
 from noria.primitives.errors import Error
 from noria.primitives.times import format_duration
 
@@ -117,7 +116,7 @@ def judge(standing: ServiceState, number: int, earlier_ends: int = 0) -> Startup
 
 def answers_promptly(status: ServiceStatus | None) -> bool:
     """Return whether the running version has shown that this service answers soon after a start."""
-    return status is not None and status.awaits_answers and status.has_served and not status.is_slow
+    return status is not None and status.has_served and not status.is_slow
 
 
 async def judge_check(request: Request, path: str) -> StartupWait | None:
@@ -125,31 +124,16 @@ async def judge_check(request: Request, path: str) -> StartupWait | None:
     try:
         status = await request("GET", path)
     except HttpError as error:
-        return _unanswered(f"GET {path}", error)
+        is_own = error.status in UNANSWERED
+        problem = "gets no HTTP answer" if is_own else f"cannot be sent ({error})"
+        failure = StartupFailure(f"GET {path} {problem}", is_own)
+        return StartupWait("waiting for an answer", START_SECONDS, failure)
     if status < 400:
         return None
     failure = StartupFailure(f"GET {path} gets the status {status}", is_own=True, answers=True)
     if status in NOT_READY:
         return StartupWait(f"waiting for {path}", START_SECONDS, failure)
     return StartupWait(f"checking {path}", CHECK_SECONDS, failure)
-
-
-async def _judge_answer(request: Request) -> StartupWait | None:
-    """Probe the server in the place of a host that does not."""
-    for method, path in REQUESTS:
-        try:
-            await request(method, path)
-        except HttpError as error:
-            wait = _unanswered(f"{method} {path}", error)
-        else:
-            return None
-    return replace(wait, failure=replace(wait.failure, is_silent=True))
-
-
-def _unanswered(request: str, error: HttpError) -> StartupWait:
-    is_own = error.status in UNANSWERED
-    reason = f"{request} gets no HTTP answer" if is_own else f"{request} cannot be sent ({error})"
-    return StartupWait("waiting for an answer", START_SECONDS, StartupFailure(reason, is_own))
 
 
 async def await_serving(
@@ -169,8 +153,6 @@ async def await_serving(
             wait = judge(standing, number, earlier_ends)
             if check and (wait is None or wait.failure.is_silent):
                 wait = await judge_check(request, check)
-            elif wait is None and status and not status.awaits_answers:
-                wait = await _judge_answer(request)
         except Error as error:
             return StartupFailure(str(error), False)
         if wait is None:

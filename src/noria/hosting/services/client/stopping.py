@@ -25,11 +25,9 @@ from noria.hosting.services.client.set_aside import SetAsideSaver
 from noria.hosting.services.messages import RELEASE, ServiceStatus
 from noria.hosting.stops import STOP_SECONDS_MAX, ServerStop
 from noria.hosting.version import Update
-from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import stop_tasks
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.times import format_duration, format_time
-from noria.primitives.types import Address
 
 RENEWAL_SECONDS: Final = 30
 CERTAIN_SECONDS: Final = STOP_SECONDS_MAX // 2 - 60
@@ -64,12 +62,9 @@ class StopSession:
         self._force = force
         self._saver = SetAsideSaver(hosted, hosts, force=force)
         self._session = secrets.token_bytes(16)
-        self._obeying: set[Address] = set()
-        """The hosts that are known to obey a stop in the head."""
         self._has_ordered = False
         self._has_given_up = False
-        self._has_warned = False
-        """Whether the owner has been told that the last writes may be missing."""
+        """Whether it goes on without a fresh copy. The owner has then been told of the missing writes."""
         self._has_lapsed = False
         """Whether the hosts showed no stop after the last copy. A renewal would hide that a server ran."""
         self._ordered_at = 0.0
@@ -128,7 +123,8 @@ class StopSession:
     async def _stop(self) -> None:
         """Stop the server, and bring its data into a confirmed copy."""
         standing = await self._await_leader()
-        self._note(standing)
+        if standing.app.lease == self._app.lease:
+            self._app = standing.app
         if not (problem := standing.copy_blocking_reason or await self._order()):
             return
         if not self._force:
@@ -139,7 +135,7 @@ class StopSession:
             )
         if not self._has_given_up:
             await warn_of_age(self._hosted, standing, problem)
-        self._has_given_up = self._has_warned = True
+        self._has_given_up = True
 
     async def _await_leader(self) -> ServiceState:
         """Wait for a leader that can take a copy. A forced command waits only once."""
@@ -147,20 +143,6 @@ class StopSession:
         while (standing := await self._hosts.standing()).copy_blocking_reason and time.monotonic() < deadline:
             await asyncio.sleep(PAUSE_SECONDS)
         return standing
-
-    def _note(self, standing: ServiceState) -> None:
-        """Learn which hosts obey a stop in the head, and warn before a leader that does not gets an order."""
-        if standing.app.lease == self._app.lease:
-            self._app = standing.app
-        self._obeying.update(host for host, each in standing.answers.items() if each.replicates_stops)
-        leader = standing.leader
-        if leader and standing.running and leader not in self._obeying and not self._has_warned:
-            self._hosted.report(
-                f"warning: the running host {checksum_address(leader)} has release 0.4.0, and forgets the "
-                "stop if it restarts or is replaced. The backup then lacks the later writes: "
-                f"{self._recovery_advice}"
-            )
-            self._has_warned = True
 
     async def _order(self) -> str:
         """Have the leader stop the server or renew its stop. Return why it has not, or nothing."""
@@ -193,7 +175,7 @@ class StopSession:
     async def _warn_of_later_writes(self) -> None:
         survey = await self._hosted.owner(self._app).survey()
         self.update = survey.update or self.update
-        if not self._has_warned and (self._has_lapsed or not await self._has_held(survey)):
+        if not self._has_given_up and (self._has_lapsed or not await self._has_held(survey)):
             self._hosted.report(
                 "warning: the stop may have ended before the transaction, so the backup may lack the "
                 f"server's last writes: {self._recovery_advice}"
@@ -208,9 +190,6 @@ class StopSession:
         is_young = time.time() < self._ordered_at + CERTAIN_SECONDS
         if not (last and before.latest and last.head.counter >= before.latest.head.counter):
             return is_young
-        # A leader of release 0.4.0 ignores the stop in the head, so it may have run the server.
-        if last.head.members[0] not in self._obeying:
-            return False
         try:
             found = await self._hosted.owner(self._app).stop_of(survey)
         except HostsFailed:

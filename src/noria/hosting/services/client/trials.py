@@ -45,7 +45,7 @@ async def try_on_seated(hosts: ServiceHosts, app: App, settings: ServiceSettings
     """Let the running host install while the old server runs. Raise `NoHosts` if no host can take the update.
 
     A host that fails gives way to one that has not, so one success is enough. So is a host that answers but
-    does not try, as one of release 0.4.0, or the silence of the running host: their outcome is not known.
+    is too busy to try, or the silence of the running host: their outcome is not known.
     """
     if not settings.packages:
         return
@@ -99,9 +99,8 @@ class _PackageTrialPoller:
             try:
                 tried = await self._hosts.ask(miner, TryPackages(self._settings), PackagesTried)
             except FAULTS as error:
-                # Release 0.4.0 refuses the call as malformed.
                 if isinstance(error, RequestRefused):
-                    self.unknown[miner] = f"it is busy, or has release 0.4.0 ({error})"
+                    self.unknown[miner] = f"it declines to try now ({error})"
                     self.declined.add(miner)
                     return
                 if time.monotonic() > heard + SILENCE_SECONDS:

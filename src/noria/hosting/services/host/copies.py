@@ -239,8 +239,8 @@ class DataCopier:
     async def _stop_time(self, seconds: int) -> int:
         """Return when the stop of the next copy ends, or 0 for none.
 
-        Each renewal is a new state, of which an owner of release 0.4.0 saves another backup. So a stop is
-        renewed only when less than half of the time is left.
+        Each renewal is a new state, which all members must store. So a stop is renewed
+        only when less than half of the time is left.
         """
         await self.halt.load()
         entry = self._replica.record.entry

@@ -19,7 +19,7 @@ from noria.primitives.backoff import Backoff
 from noria.primitives.concurrency.background import loop_time
 
 SLOW_SECONDS: Final = 60.0
-"""After this time, an open port counts as running: an owner of release 0.4.0 waits only three minutes."""
+"""After this time, an open port counts as running, because a server may ignore the probe."""
 KILLED: Final = -9
 STARTING: Final = "the server is starting"
 

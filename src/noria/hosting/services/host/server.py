@@ -119,7 +119,7 @@ class ServiceServer:
             if isinstance(call.body, wire.AskConsent) and caller:
                 with self._open_requests.take(request.peer, None):
                     refusal = await self._refusal(app, caller, call.body)
-                    return encode(wire.Consent(refusal, keeps_attributes=True))
+                    return encode(wire.Consent(refusal))
             if isinstance(call.body, wire.TryPackages) and caller:
                 with self._open_requests.take(request.peer, None):
                     return encode(await self._try_packages(app, caller, call.body))
