@@ -15,6 +15,7 @@ from noria.client.files.hub.advice import LOOKUPS_MAX, SHOWN_MAX, model_advice
 from noria.client.files.hub.cache import LIBRARY_VARIABLES
 from noria.client.files.trees import amount_of, scan
 from noria.native.client import local
+from noria.work.capture.analysis.libraries import is_without_state
 from noria.work.functions import CannotTravel
 from tests.cli.command import noria
 from tests.native.hub_cache import FIRST, SECOND, SENT, TINY, download, empty_cache, load, write  # noqa: F401
@@ -46,6 +47,11 @@ def test_an_address_names_the_kind_of_its_repository(cache):
     for name in "hf://datasets/squad", "hf://datasets/lab/tiny":
         with pytest.raises(ValueError, match="only models, and no datasets"):
             models(name)
+
+
+def test_a_download_in_the_script_is_no_change_to_the_library():
+    assert is_without_state("huggingface_hub.snapshot_download")
+    assert not is_without_state("huggingface_hub.set_client_factory")
 
 
 def test_a_pinned_revision_needs_a_name_only_among_several(cache):
@@ -202,6 +208,7 @@ def test_the_hubs_library_loads_quietly_and_each_mistake_gets_one_hint(cache):
         assert "connect=" in hint(repo_type="dataset")
     with NativeExecutor.local(1, files=[TINY]) as executor:
         assert "without cache_dir=" in hint(cache_dir="models")
+        assert "without local_dir=" in hint(local_dir="models")
         assert f"'other.onnx' of {TINY}" in hint("other.onnx")
         files = {name: {"size": 1, "blob_id": FIRST} for name in ("README.md", "tf_model.h5", "config.json")}
         listing = json.dumps({"format_version": 1, "files": files})

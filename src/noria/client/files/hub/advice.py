@@ -22,6 +22,8 @@ _LOOKUP: Final = re.compile(
 )
 _ADDRESS: Final = re.compile(r"\A(hf:/*|(https?:/+)?(huggingface|hf)\.co/)")
 _ELSEWHERE: Final = re.compile(rf"(?!{re.escape(FOLDER)}/)(?:.*/)?({PREFIX}{_PART})/refs/.+", re.ASCII)
+_LOCAL_DIR: Final = "/.cache/huggingface/download/"
+"""The library keeps its records here, below the folder that ``local_dir=`` names."""
 
 
 def model_advice(
@@ -52,8 +54,10 @@ def model_advice(
         model = HubModel.of(other[1])
         sentences.append(
             f'a call looked for a model in a cache of its own, which files=["{model}"] does not fill: send '
-            "it that way, and load it without cache_dir= or local_dir=, here and in the calls"
+            "it that way, and load it without cache_dir= or the like, here and in the calls"
         )
+    if has_failed and sent and any(_LOCAL_DIR in f"/{pattern}" for pattern in patterns):
+        sentences.append("a call cannot download into a folder: load a sent model without local_dir=")
     return sentences
 
 
