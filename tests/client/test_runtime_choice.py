@@ -14,6 +14,7 @@ from noria.client.job import thread
 from noria.client.job.warnings import UnitsWithoutWeight
 from noria.client.receipt_files import verify_receipt_file
 from noria.client.runtime_choice import RuntimeChoice
+from noria.market.messages import encode_message
 from noria.market.requester.errors import NoMachine
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.functions import CannotTravel, capture
@@ -47,14 +48,14 @@ def scientific(science, monkeypatch, tmp_path):
 
 @pytest.fixture
 def received(monkeypatch):
-    """The bytes that each miner has received."""
-    counts, handle = {}, FakeMiner.handle
+    """The bytes that each miner has received, before any compression."""
+    counts, respond = {}, FakeMiner.respond
 
-    def counting(miner, data, *rest):
-        counts[miner] = counts.get(miner, 0) + len(data)
-        return handle(miner, data, *rest)
+    def counting(miner, request, *rest):
+        counts[miner] = counts.get(miner, 0) + len(encode_message(request))
+        return respond(miner, request, *rest)
 
-    monkeypatch.setattr(FakeMiner, "handle", counting)
+    monkeypatch.setattr(FakeMiner, "respond", counting)
     return counts
 
 

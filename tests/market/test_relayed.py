@@ -1,6 +1,7 @@
 """Requesters and miners that reach each other only through real relays."""
 
 import asyncio
+import random
 import socket
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -33,7 +34,7 @@ PROTOCOLS = (
     blobs.PROTOCOL,
     oracle_protocol(ROOT),
 )
-LARGE = bytes(RELAYED_BLOB_BYTES_MAX + 1)
+LARGE = random.Random(0).randbytes(RELAYED_BLOB_BYTES_MAX + 1)  # Compression cannot shorten it.
 
 
 @pytest.fixture
