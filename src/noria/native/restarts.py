@@ -23,6 +23,8 @@ The system may be shutting down, and systemd then creates no scope.
 """
 LOST_SECONDS_MAX: Final = 1800
 """A call that has lost more time needs a new order, because its client does not wait for two long runs."""
+INTERRUPTED: Final = "the system has ended the call's jail ("
+"""Begins the failure of a call that needs a new order. An agent's messages have no other sign for it."""
 RESTARTED: Final = b"\n[noria: the system has ended the call's jail, so the call starts again]\n"
 
 
@@ -63,7 +65,7 @@ class CallRestarts:
             ) from cause
         stopping.wait(PAUSES_SECONDS[self.count])
         if not self._is_local and time.monotonic() - self._began > LOST_SECONDS_MAX:
-            raise JailInterrupted(f"the system has ended the call's jail ({cause})") from cause
+            raise JailInterrupted(f"{INTERRUPTED}{cause})") from cause
         self.count += 1
         if self._log_end > self._log_start:
             self.log(self._log_end - self._log_start, RESTARTED)

@@ -140,7 +140,9 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
 
 
 @pytest.mark.long
-async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(world, monkeypatch):
+async def test_a_sigterm_for_the_jail_alone_repeats_the_call_on_its_only_agent_despite_status_0(
+    world, monkeypatch
+):
     monkeypatch.setattr(runner, "HOLD_SECONDS", 0)
     # After a long run, the agent gives the call back instead of restarting it.
     monkeypatch.setattr("noria.native.restarts.LOST_SECONDS_MAX", 0)
@@ -149,17 +151,23 @@ async def test_a_sigterm_for_the_jail_alone_loses_the_attempt_despite_status_0(w
     script = "trap 'echo partial; exit 0' TERM; echo begun >&2; sleep 100 & wait"
     run = world.start(script)
     await until(run.log)
-    await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))
-    workers = [each for bubblewrap in children_of(os.getpid()) for each in children_of(bubblewrap)]
-    ((worker, call),) = [
-        (worker, call)
-        for worker in workers
-        for call in children_of(worker)
-        if script.encode() in Path(f"/proc/{call}/cmdline").read_bytes()
-    ]
+
+    def processes():
+        workers = [each for bubblewrap in children_of(os.getpid()) for each in children_of(bubblewrap)]
+        return [
+            (worker, call)
+            for worker in workers
+            for call in children_of(worker)
+            if script.encode() in Path(f"/proc/{call}/cmdline").read_bytes()
+        ]
+
+    ((worker, call),) = processes()
     os.kill(worker, signal.SIGTERM)
     os.kill(call, signal.SIGTERM)
-    assert await returned(run) == (b"second", {})
+    await until(lambda: run.log().count(b"begun") == 2)
+    ((_, call),) = processes()
+    os.kill(call, signal.SIGTERM)
+    assert await returned(run) == (b"partial\n", {})
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from noria.cluster.miner.placement import PlacementQueue
 from noria.cluster.miner.places import Clock, FleetMember, WorkLease
 from noria.cluster.miner.snapshot import DroppedAgent, FleetStatus
 from noria.cluster.miner.spool import UploadSpool
-from noria.cluster.miner.work import AttemptFailed, FleetWork, MemberFaulty, ResourceNeed
+from noria.cluster.miner.work import AttemptFailed, FleetWork, MemberFaulty, ResourceNeed, WorkReturned
 from noria.market.miner.scheduling.cluster import WAIT_SECONDS
 from noria.primitives.text import mask_unprintable
 
@@ -37,10 +37,6 @@ DROPPED_KEPT: Final = 20
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
-
-
-class _WorkReturned(Exception):
-    """The attempt ended for a reason that has nothing to do with the work."""
 
 
 class _AgentLost(Exception):
@@ -126,7 +122,7 @@ class AttemptSupervisor:
                     lease.follow(earlier)
                 earlier = lease
                 result = await self._attempt(work, lease)
-            except _WorkReturned:
+            except WorkReturned:
                 pass
             except _AgentLost as lost:
                 losses.append(lost.loss)
@@ -183,7 +179,7 @@ class AttemptSupervisor:
         result = await work.accept(lease, reported)
         # The miner may have dropped the agent while `accept` ran, and then trusts none of its results.
         if lease.place.refusal:
-            raise _WorkReturned
+            raise WorkReturned
         return result
 
     def _close(self, lease: WorkLease) -> None:
@@ -227,7 +223,7 @@ class AttemptSupervisor:
             for lease in held:
                 lease.end(_AgentLost(loss))
         for lease in list(place.leases.values()):
-            lease.end(_WorkReturned())
+            lease.end(WorkReturned())
             self.placement.release(lease)
         place.news.set()
         if problem:

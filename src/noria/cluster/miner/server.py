@@ -40,9 +40,10 @@ from noria.cluster.messages import (
 )
 from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.places import FleetMember, WorkLease
-from noria.cluster.miner.work import AttemptFailed, MemberFaulty
+from noria.cluster.miner.work import AttemptFailed, MemberFaulty, WorkReturned
 from noria.cluster.tickets import TicketRefused, TicketStore, TicketsUnavailable, TicketUsed
 from noria.cluster.versions import objection_to
+from noria.native.restarts import INTERRUPTED
 from noria.primitives.text import mask_unprintable
 
 NOTE_CHARACTERS_MAX: Final = 150
@@ -215,6 +216,8 @@ def _apply(lease: WorkLease, event: Event) -> None:
     match event:
         case Ended():
             lease.end(event.data)
+        case Failed() if event.data.startswith(INTERRUPTED):
+            lease.end(WorkReturned())
         case Failed():
             failure = MemberFaulty if event.is_own_fault else AttemptFailed
             lease.end(failure(mask_unprintable(event.data)))

@@ -24,6 +24,10 @@ class AttemptFailed(Error):
     """One machine could not do some work, but another may."""
 
 
+class WorkReturned(Exception):
+    """The attempt ended for a reason that has nothing to do with the work, and the machine may try again."""
+
+
 class MemberFaulty(AttemptFailed):
     """The failure was the machine's own, such as a full disk, and says nothing about the work."""
 

@@ -15,13 +15,14 @@ import msgspec
 from noria._core import MachineFailure
 from noria.cluster.messages import PIECE_BYTES, BadReport
 from noria.cluster.miner.places import WorkLease
-from noria.cluster.miner.work import AttemptFailed, MemberFaulty, ResourceNeed, read_folder
+from noria.cluster.miner.work import AttemptFailed, MemberFaulty, ResourceNeed, WorkReturned, read_folder
 from noria.cluster.native.downloads import WheelDownloads
 from noria.cluster.native.messages import INLINE_BYTES_MAX, PAYLOAD, QUERY, WHEEL, AgentCallOrder
 from noria.cluster.native.outcomes import unpack
 from noria.cluster.native.runner import follow
 from noria.native.calls import Call
 from noria.native.connections.repeats import with_repeat
+from noria.native.jail.process import JailInterrupted
 from noria.native.machine import Ended, Machine
 from noria.native.miner.places import QueuedRun
 from noria.work.faults import NodeFault
@@ -128,6 +129,8 @@ class CallWork:
             return await follow(run, partial(setattr, lease, "note"))
         except ChunkUnavailable:
             raise
+        except JailInterrupted as error:
+            raise WorkReturned from error
         except NodeFault as error:
             raise MemberFaulty(str(error)) from error
         except MachineFailure as error:

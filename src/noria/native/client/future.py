@@ -408,7 +408,7 @@ def _report_of(files: UnitFiles, returned: Folder, report: FileReport) -> FileRe
 
 def _warn_of_miners_repeat(series: AttemptSeries, log: bytes) -> None:
     if series.call.connect and CallReport.parse(log).missed(REPEATED):
-        warn_of_repeat(series.call, f"a miner has lost an agent, and has run {series.label} again")
+        warn_of_repeat(series.call, f"a miner has lost an agent or a jail, and has run {series.label} again")
 
 
 def _is_own_fault(status: Status, late: float) -> bool:
