@@ -144,7 +144,7 @@ def test_a_user_gets_all_money_out_after_the_operator_is_killed(
 def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
     steps, wallet = [], Wallet(PrivateKey(dev_keys[5].private_key))
     with (
-        ChildChain.start("shop", courier_money="2 NOR") as owner,
+        ChildChain.start("shop", courier_money="2 NOR", block_every=0) as owner,
         ChildChain.connect(owner.url, wallet=wallet, progress=steps.append) as shop,
     ):
         assert NOR < balance(parent, checksum_address(relayer_key(owner._session.key, 1).address)) < 2 * NOR
@@ -167,6 +167,8 @@ def test_a_python_program_starts_and_uses_a_child(parent, dev_keys):
         ChildChain.connect(parent)
     with pytest.raises(OperatorFailed, match=r"did not start: .*bond"):
         ChildChain.start("till", bond=1, courier_money=None)
+    with pytest.raises(OperatorFailed, match=r"did not start: .*--block-every"):
+        ChildChain.start("till", block_every=3)
 
 
 @pytest.mark.usefixtures("no_node")

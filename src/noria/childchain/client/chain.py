@@ -103,6 +103,7 @@ class ChildChain:
         bond: Amount | None = None,
         rate: int | None = None,
         courier_money: Amount | None = "10 NOR",
+        block_every: float | None = None,
         port: int = 0,
         progress: Report | None = print_step,
     ) -> Self:
@@ -111,10 +112,13 @@ class ChildChain:
         The wallet pays the `bond`, by default the least that the hub accepts. It stays in the hub until
         ``noria child retire``. `rate` fixes the gas per second of a new child for good: 2 million, the
         default, to 20 million. On a child with `Portal`, the wallet gives the relayer `courier_money` once,
-        and None runs no message relayer. `port` 0 is any free port. See `connect` for the other parameters.
+        and None runs no message relayer. `block_every` gives the seconds between small blocks while several
+        senders are busy: 0.25 by default, at most 2, and 0 for parallel tests. `port` 0 is any free port. See
+        `connect` for the other parameters.
         """
         options = ["--port", str(port), *([] if bond is None else ["--bond", f"{_wei(bond)} wei"])]
         options += [] if rate is None else ["--rate", str(rate)]
+        options += [] if block_every is None else [f"--block-every={block_every}"]
         if courier_money is None:
             options.append("--no-message-relayer")
         else:
