@@ -1,7 +1,6 @@
 """The header with which a fetch tells a gateway which request it is for.
 
-The URL cannot say it, because it is part of the source, whose name contracts have stored. Besides, a gateway
-of release 0.5.0 refuses an unknown query parameter, but ignores an unknown header.
+The URL cannot say it, because it is part of the source, whose name contracts have stored.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ async def test_a_third_that_collects_first_in_all_tries_lets_no_request_expire(
 
 @virtual
 async def test_one_collector_that_pulls_suffices_and_undisturbed_rounds_need_none(tmp_path, monkeypatch):
-    """The other members behave like those of release 0.4.0, which hand on and serve but never pull."""
+    """The other members hand on and serve, but never pull."""
     async with panel_network(tmp_path, 7, oracle=MAIN) as net:
         cartel = Cartel(net, 2, 0, monkeypatch)
         monkeypatch.setattr(rounds, "POST_BLOCKS", 4)  # Two cheats then outlast a round, as five do usually.
@@ -206,11 +206,9 @@ async def test_a_cheat_that_collects_leaves_out_any_members_beyond_the_quorum(tm
         assert await unpaid(net) == (victims if count == 2 else set(net.chain.panel.signers))
 
 
-@pytest.mark.parametrize(("cause", "left_out"), [(None, 1), ("old reporter", 2), ("late report", 2)])
+@pytest.mark.parametrize(("cause", "left_out"), [(None, 1), ("late report", 2)])
 @virtual
-async def test_an_old_reporter_or_a_late_report_lets_a_cheat_leave_out_more(
-    tmp_path, monkeypatch, cause, left_out
-):
+async def test_a_late_report_lets_a_cheat_leave_out_more(tmp_path, monkeypatch, cause, left_out):
     async with panel_network(tmp_path, 7, oracle=MAIN) as net:
         if cause == "late report":
             monkeypatch.setattr(Poster, "post", lambda *_: None)
@@ -219,13 +217,6 @@ async def test_an_old_reporter_or_a_late_report_lets_a_cheat_leave_out_more(
         other, *victims = (member.key.address for member in cartel.honest[:3])
         # A fair collector does this when these two have earned most.
         leave_out(monkeypatch, {other, *cartel.signers})
-        if cause == "old reporter":
-            is_private = rounds.Rounds.is_private
-            monkeypatch.setattr(
-                rounds.Rounds,
-                "is_private",
-                lambda self, *fields: self._signer().address != other and is_private(self, *fields),
-            )
         request = await net.ask()
         if cause == "late report":
             await net.blocks(rounds.POST_BLOCKS)
