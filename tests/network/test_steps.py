@@ -224,7 +224,7 @@ def test_the_front_set_counts_only_while_the_verifiers_clock_calls_it_recent(ask
 
 
 @pytest.mark.parametrize(("now", "is_marked"), [(4, False), (5, True)])
-def test_requests_keep_their_released_form_until_the_fork_begins(ask, now, is_marked) -> None:
+def test_a_node_asks_for_the_forks_anchors_only_once_its_rules_can_read_them(ask, now, is_marked) -> None:
     asked = []
 
     async def answer(request):

@@ -45,6 +45,7 @@ from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import REQUEST
 from noria.network.messages import (
     BLOCKS_MAX,
+    ForkId,
     PeerStatus,
     RangeRequest,
     encode_range,
@@ -390,7 +391,7 @@ class Forge:
     def request(self, chance: random.Random, protocol: str) -> bytes:
         """A well-formed request, often for data that does not exist."""
         height = self._chain.head.node.height
-        if protocol == TOPICS.status:
+        if protocol == TOPICS.status_2:
             return encode_status(self.status(chance))
         if protocol == TOPICS.range:
             first = chance.choice((1, height, height + 1, 10**6, 2**63 - 1, 2**63, 2**64 - 1))
@@ -414,9 +415,8 @@ class Forge:
             said = chance.choice((0, height, height + 1, height + 2, height + 40, said))
         clock = chance.choice((0, self._chain.clock.milliseconds(), 2**64 - 1))
         root = self.root if ahead or chance.random() < 0.8 else Hash32(bytes(32))
-        return PeerStatus(
-            root, chance.choice((0, 2**64 - 1)), self.root, said, said, Hash32(chance.randbytes(32)), clock
-        )
+        final = chance.choice((0, 2**64 - 1))
+        return PeerStatus(root, final, self.root, said, said, Hash32(chance.randbytes(32)), clock, ForkId())
 
     def hello(self, job: int, k: int, peer: str) -> bytes:
         """The handshake in which a peer proves that it has a job's key."""

@@ -335,7 +335,7 @@ def test_a_miner_that_has_signed_for_the_future_names_the_time_and_then_resumes(
 # ---------------------------------------------------------------- a clock that is right
 
 
-@pytest.mark.parametrize("witnesses", ["off", "silent", "reset", "one hostile", "old release"])
+@pytest.mark.parametrize("witnesses", ["off", "silent", "reset", "one hostile"])
 def test_a_right_clock_signs_within_30_s_of_a_power_cut(tmp_path: Path, witnesses: str) -> None:
     async def story(network: Networked) -> None:
         *others, node = await started(network, 0, 1, 2, 3)
@@ -350,14 +350,11 @@ def test_a_right_clock_signs_within_30_s_of_a_power_cut(tmp_path: Path, witnesse
                 claim_time(network, other.peer, node, lambda: 0)
         elif witnesses == "one hostile":
             claim_time(network, "peer0", node, lambda: GENESIS_SECONDS + 20)
-        elif witnesses == "old release":
-            await others[0].start()
-            del others[0].transport._handlers[TOPICS.status_2]
         node.signed.clear()
         with capture_logs() as logs:
             await node.start()
             await network.run_until(lambda: node.miner.holds.allow(node.chain.slot), 30)
-            assert now() - 2_000 <= (2 if witnesses in ("reset", "old release") else WAIT_SECONDS + 1)
+            assert now() - 2_000 <= (2 if witnesses == "reset" else WAIT_SECONDS + 1)
             await network.run_until(lambda: node.signed, EPOCH)
         assert not [line for line in logs if line["event"] == "signing_held"]
 

@@ -171,3 +171,18 @@ def test_the_disk_is_that_of_the_users_data(tmp_path: Path, monkeypatch: pytest.
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     [disk] = [result for result in doctor.run_checks(ports=[]) if result.name == "disk"]
     assert disk.detail.startswith(f"{tmp_path}:")
+
+
+@pytest.mark.parametrize(
+    ("own", "agent", "old"),
+    [
+        ("noria/v0.7.0.dev0/linux", "", None),
+        ("noria/v0.7.0.dev0/linux", "noria/v0.6.0.dev0/linux", "/ip4/192.0.2.1/tcp/1"),
+        ("noria/v0.6.0.dev0/linux", "noria-requester", "the node itself"),
+    ],
+)
+def test_old_nodes_are_named_and_unknown_ones_are_not(own: str, agent: str, old: str | None) -> None:
+    peers = [{"agent": agent, "address": "/ip4/192.0.2.1/tcp/1/p2p/peer"}]
+    result = doctor.check_releases({"web3_clientVersion": own, "noria_peers": peers}.__getitem__)
+    assert result.status == ("warn" if old else "ok")
+    assert old is None or result.detail.endswith(f": {old}")

@@ -1,18 +1,15 @@
 """Peers compare their fork schedules, warn before a fork, and part at it without a ban."""
 
-import asyncio
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from structlog.testing import capture_logs
 
 from noria.execution.spec.upgrades import Upgrade, first_difference, upgrades_of
-from noria.network.errors import ProtocolUnsupported
 from noria.network.messages import ForkId, PeerStatus, decode_status, encode_status
-from noria.network.peers import PeerEventKind, PeerId
+from noria.network.peers import PeerId
 from noria.network.transport import Verdict
 from noria.node.fork_watch import FORGET_SECONDS, PEERS_MAX, ForkWatch, compare, fork_id
 from noria.node.sync.service import Sync
@@ -25,8 +22,8 @@ from tests.virtual_time import run_virtually
 PEER = PeerId("peer")
 
 
-def schedule(*times: int, name: str = "wages") -> list[Upgrade]:
-    return [Upgrade(time, (name,), blake3(repr(times[: n + 1]).encode())) for n, time in enumerate(times)]
+def schedule(*times: int) -> list[Upgrade]:
+    return [Upgrade(time, ("wages",), blake3(repr(times[: n + 1]).encode())) for n, time in enumerate(times)]
 
 
 schedules = st.sets(st.integers(1, 6), max_size=3).map(lambda times: schedule(*sorted(times)))
@@ -62,13 +59,6 @@ def test_a_difference_is_named_until_the_peer_agrees(own: tuple, other: tuple, w
     assert "noria network upgrade" in line
     watch.record(PEER, watch.own)
     assert watch.problems() == []
-
-
-@pytest.mark.parametrize(("name", "has_split"), [("court", False), ("wages", True)])
-def test_a_peer_with_the_first_status_knows_only_the_older_forks(name: str, has_split: bool) -> None:
-    watch = ForkWatch(schedule(5, name=name), lambda: 10)
-    watch.record(PEER, None)
-    assert watch.has_split(PEER) == bool(watch.problems()) == has_split
 
 
 def test_each_claim_of_another_schedule_excuses_only_its_peer_for_ten_minutes() -> None:
@@ -119,11 +109,12 @@ def test_a_node_without_a_fork_warns_parts_unpunished_and_keeps_signing(
         assert "this node lacks a fork that begins at" in late.sync.forks.problems()[0]
         assert f"{late.peer} must still schedule the fork wages" in first.sync.forks.problems()[0]
         assert (len(late.sync.peers), parted) == (3, [])
-        # A released node still gets its answer.
+        # The first status is still answered, but makes its sender no source of blocks.
         root = first.chain.rules.genesis_root
         old = network.memory.connect("old")
         request = encode_status(PeerStatus(root, 0, root, 0, 0, root))
         assert decode_status(await old.request(first.peer, TOPICS.status, request)).head_height > 0
+        assert "old" not in first.sync.peers
         await old.close()
 
         await network.run_to(27)
@@ -141,38 +132,5 @@ def test_a_node_without_a_fork_warns_parts_unpunished_and_keeps_signing(
             assert not node.transport.scores
             assert Verdict.REJECT not in [verdict for *_, verdict in node.transport.verdicts]
         await network.stop()
-
-    run_virtually(story())
-
-
-@pytest.mark.parametrize("is_old", [False, True])
-def test_a_peer_that_is_still_starting_is_not_taken_for_an_old_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
-) -> None:
-    def sync(transport, topics, chain) -> Sync:
-        return Sync(transport, topics, chain, schedule(GENESIS_SECONDS + 1_000))
-
-    monkeypatch.setattr(networked, "Sync", sync)
-
-    async def story() -> None:
-        network = Networked(tmp_path)
-        asker, starter = [await network.join(number, mines=False) for number in range(2)]
-        await asyncio.sleep(1)
-        request, refused = asker.transport.request, list[str]()
-
-        async def too_early(peer: PeerId, protocol: str, data: bytes) -> bytes:
-            # A node accepts connections before it serves any protocol.
-            if protocol == TOPICS.status_2 and (is_old or not refused):
-                refused.append(protocol)
-                raise ProtocolUnsupported(protocol)
-            return await request(peer, protocol, data)
-
-        monkeypatch.setattr(asker.transport, "request", too_early)
-        with capture_logs() as lines:
-            asker.transport.emit(PeerEventKind.IDENTIFIED, starter.peer)
-            await asyncio.sleep(1)
-        await network.stop()
-        assert refused
-        assert [line["peer"] for line in lines if line["event"] == "forks_differ"] == [starter.peer] * is_old
 
     run_virtually(story())

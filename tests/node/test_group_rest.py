@@ -125,18 +125,6 @@ def test_a_change_in_the_registrys_closed_quarter_succeeds_despite_an_open_head(
 
 
 @pytest.mark.long
-def test_a_member_of_an_earlier_release_keeps_its_pace(tmp_path, monkeypatch):
-    async def story(group):
-        await rest(group, monkeypatch)
-        group.nodes[0].miner._pace = None
-        assert await blocks_in_an_epoch(group) + await blocks_in_an_epoch(group) > 6
-        assert {node.final for node in group.nodes} == {group.epoch - 1}
-        assert await group.laptop_job() == "opened"
-
-    play(tmp_path, story, 3)
-
-
-@pytest.mark.long
 def test_a_group_with_reporters_or_children_does_not_rest(tmp_path, monkeypatch):
     monkeypatch.setattr(ConsensusState, "has_reporters_or_children", True)
 

@@ -143,7 +143,7 @@ def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_pa
         snapshots = check_snapshots(group.spec, chain.rules.genesis_root, final.rlp(), proof)
         assert len(snapshots[front].rows) == 3
 
-        # Release 0.6.0 sends the list of other networks.
+        # A node that has pruned those voters sends the list of other networks.
         chain.rules = replace(chain.rules, is_group=False)
         proof = prove_snapshots(chain, final.hash)
         fewer = check_snapshots(group.spec, chain.rules.genesis_root, final.rlp(), proof)

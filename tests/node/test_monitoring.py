@@ -20,7 +20,7 @@ from websockets.asyncio.client import connect
 from noria.chain.slashing_protection import SlashingProtection
 from noria.chain.validator_duties import MinerStatus
 from noria.network.config import TransportConfig
-from noria.network.messages import PeerStatus, encode_status
+from noria.network.messages import ForkId, PeerStatus, encode_status
 from noria.network.topics import chain_topics, protocol_specs, topic_specs
 from noria.network.transport import Request
 from noria.node.full import FullNode
@@ -161,7 +161,7 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
 
     def status() -> bytes:
         now = node.chain.clock.milliseconds()
-        return encode_status(PeerStatus(root, 0, root, height, height, Hash32(bytes(32)), now))
+        return encode_status(PeerStatus(root, 0, root, height, height, Hash32(bytes(32)), now, ForkId()))
 
     async def answer(request: Request) -> bytes:
         return status()
@@ -179,7 +179,7 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
         return await asyncio.get_running_loop().create_future()  # type: ignore[no-any-return]
 
     async with transport(7, config) as peer:
-        peer.serve(topics.status, answer)
+        peer.serve(topics.status_2, answer)
         peer.serve(topics.range, think)
         await eventually(lambda: any(info.agent for info in peer.peers()))
         # The answer to the node's first question could otherwise overwrite a later claim.
@@ -188,7 +188,7 @@ async def claimant(node: FullNode) -> AsyncIterator[Callable[[int], Awaitable[No
         async def claim(wanted: int) -> None:
             nonlocal height
             height = wanted
-            await peer.request(node.transport.peer_id, topics.status, status())
+            await peer.request(node.transport.peer_id, topics.status_2, status())
 
         yield claim
 

@@ -24,7 +24,7 @@ class GroupAccess(AccountAccess, Protocol):
 
 
 def is_in_group(access: object) -> TypeGuard[GroupAccess]:
-    """Return whether a client's chain is known to be a group's. A node of release 0.6.0 does not tell."""
+    """Return whether a client's chain is known to be a group's."""
     return bool(getattr(access, "is_group", False))
 
 

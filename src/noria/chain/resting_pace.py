@@ -2,7 +2,7 @@
 
 Even an empty block makes each node write over 100 kB to its disk. The three blocks have fixed places, so
 that the second one follows the votes, and finality comes as early as at the full pace. The head stays younger
-than the half epoch after which commands and nodes, also those of earlier releases, begin to suspect a halt.
+than the half epoch after which commands and nodes begin to suspect a halt.
 """
 
 from __future__ import annotations

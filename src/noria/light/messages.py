@@ -28,14 +28,11 @@ PENDING_MAX: Final = 64
 LOGS_MAX: Final = 10_000
 LOG_BLOCKS_MAX: Final = 100_000
 OUTDATED: Final = "this client lacks the chain's fork handover: update Noria"
-"""A node's refusal. Its words belong to the protocol: older clients show them, and newer ones ask again."""
+"""A node's refusal. Its words belong to the protocol, because clients of release 0.7.0 then ask again."""
 NOT_REACHED: Final = "this node has not reached the checkpoint"
 """The refusal of a node whose chain has none of the roots in `GetHeaders`."""
 HEAD_ONLY: Final = bytes(32)
-"""As the first root of `GetHeaders`, asks only for the head's header, if the last root is canonical.
-
-Nodes before release 0.7 skip it, as they do any unknown root.
-"""
+"""As the first root of `GetHeaders`, asks only for the head's header, if the last root is canonical."""
 
 _Hash = Annotated[bytes, Meta(min_length=32, max_length=32)]
 _Address = Annotated[bytes, Meta(min_length=20, max_length=20)]
@@ -56,7 +53,7 @@ class GetHeaders(Message, frozen=True):
 
 
 class GetHandoverHeaders(GetHeaders, frozen=True):
-    """Replaces `GetHeaders` from the fork ``handover`` on, so that a node recognises an outdated client."""
+    """A `GetHeaders` from a client that knows the fork ``handover``. After it, nodes refuse any other."""
 
 
 class Headers(Message, frozen=True):

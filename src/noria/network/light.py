@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from noria.light.messages import ANSWER_BYTES_MAX, OUTDATED, QUERY_BYTES_MAX
+from noria.light.messages import ANSWER_BYTES_MAX, QUERY_BYTES_MAX
 from noria.network.config import Budget, ProtocolSpec
-from noria.network.errors import RequestRefused
 from noria.network.topics import REQUEST_SECONDS
 from noria.primitives.types import Hash32
 
@@ -20,8 +19,3 @@ def light_protocol(genesis_root: Hash32) -> ProtocolSpec:
     """Return the protocol with which nodes serve light clients."""
     name = f"/noria/{genesis_root.hex()[:16]}/light/1"
     return ProtocolSpec(name, QUERY_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SECONDS, is_bulk=True)
-
-
-def demands_handover(refusal: RequestRefused) -> bool:
-    """Return whether a node has refused a request for not saying that it knows the fork ``handover``."""
-    return OUTDATED in str(refusal)

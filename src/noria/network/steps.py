@@ -27,8 +27,7 @@ from noria.light.errors import ConflictingFinality, FalseProof, Unproven, as_fal
 from noria.light.step_messages import LAST_EPOCH, Wanted, decode_answer, encode_wanted
 from noria.light.steps import Step, check_step, read_step
 from noria.network.config import ProtocolSpec
-from noria.network.errors import OverBudget, RequestRefused, TransportError
-from noria.network.light import demands_handover
+from noria.network.errors import OverBudget, TransportError
 from noria.network.peers import PeerId, penalise
 from noria.network.transport import TransportProtocol
 from noria.primitives.times import format_duration
@@ -287,7 +286,8 @@ class StepFollower:
             raise Unproven(f"epoch {epoch} cannot be final yet by this machine's clock")
 
     async def _ask(self, peer: PeerId, wanted: Wanted) -> tuple[bytes, bytes]:
-        wanted = replace(wanted, knows_handover=handover_has_begun(self.rules, self.wall()))
+        knows_handover = self.learns_fork or handover_has_begun(self.rules, self.wall())
+        wanted = replace(wanted, knows_handover=knows_handover)
         pauses = list(BUDGET_PAUSES_SECONDS)
         while True:
             try:
@@ -296,10 +296,6 @@ class StepFollower:
                 if not pauses:
                     raise
                 await asyncio.sleep(pauses.pop(0))
-            except RequestRefused as refusal:
-                if wanted.knows_handover or not (self.learns_fork and demands_handover(refusal)):
-                    raise
-                wanted = replace(wanted, knows_handover=True)
             else:
                 with as_false_proof():
                     return decode_answer(answer)

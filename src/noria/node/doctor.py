@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.primitives.checks import CheckResult
+from noria.primitives.releases import OLDEST_PEER, is_too_old
 from noria.primitives.system import is_linux
 from noria.primitives.system.limits import free_memory_bytes, total_memory_bytes
 from noria.primitives.system.storage import sync_descriptor
@@ -32,6 +33,7 @@ DISK_FAIL: Final = GIB // 2
 MEMORY_WARN: Final = GIB
 MEMORY_FAIL: Final = 256 * MIB
 FILES_WARN: Final = 1_024
+OLD_NODES_SHOWN: Final = 8
 LIBRARIES: Final = ("eth-account", "msgspec", "starlette", "structlog", "uvicorn", "uvloop", "websockets")
 
 
@@ -250,6 +252,21 @@ def check_gpus() -> CheckResult:
 def check_reachability(read_status: Callable[[], Any]) -> CheckResult:
     """Check how others reach a running node. `read_status` returns its ``noria_status``."""
     return _guarded("reachability", lambda: _reachability(read_status()))
+
+
+def check_releases(call: Callable[[str], Any]) -> CheckResult:
+    """Check that neither a running node nor one of its peers is too old. `call` asks the node by RPC."""
+    return _guarded("releases", lambda: _releases(call("web3_clientVersion"), call("noria_peers")))
+
+
+def _releases(own: str, peers: list[dict[str, Any]]) -> CheckResult:
+    old = [peer["address"].partition("/p2p/")[0] for peer in peers if is_too_old(peer["agent"])]
+    if is_too_old(own):
+        old.insert(0, "the node itself")
+    if not old:
+        return CheckResult("releases", "ok", f"no node is known to be older than {OLDEST_PEER}")
+    detail = f"older than {OLDEST_PEER}: {', '.join(old[:OLD_NODES_SHOWN])}"
+    return CheckResult("releases", "warn", mask_unprintable(detail), "update Noria there, and restart it")
 
 
 def _reachability(status: dict[str, Any]) -> CheckResult:

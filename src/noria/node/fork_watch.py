@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import takewhile
 from typing import Final
 
 import structlog
 
-from noria.execution.spec.forks import FORKS, WAGES
 from noria.execution.spec.upgrades import Upgrade
 from noria.network.messages import ForkId
 from noria.network.peers import PeerId
@@ -22,8 +20,6 @@ FORGET_SECONDS: Final = 600
 """Time without a status after which the node forgets that a peer differs."""
 LINES_MAX: Final = 3
 NAMED_MAX: Final = 8
-_WITHOUT_FORK_ID: Final = frozenset(takewhile(lambda name: name != WAGES, FORKS))
-"""The forks of the releases that speak only ``status/1``."""
 UPGRADE_COMMANDS: Final = "`noria network upgrade`, or `noria chain upgrade` outside a group"
 
 _log = structlog.get_logger(__name__)
@@ -115,13 +111,9 @@ class ForkWatch:
         """The summary that this node reports now."""
         return fork_id(self.upgrades, int(self._wall()))
 
-    def record(self, peer: PeerId, reported: ForkId | None) -> None:
-        """Compare a peer's summary, and log a new difference. `None` stands for a peer without one."""
+    def record(self, peer: PeerId, reported: ForkId) -> None:
+        """Compare a peer's summary, and log a new difference."""
         now = int(self._wall())
-        if reported is None:
-            # Such a release may share the older forks, but it cannot know the newer ones.
-            known = [each for each in self.upgrades if _WITHOUT_FORK_ID.issuperset(each.names)]
-            reported = fork_id(known, known[-1].seconds if known else now)
         before = self._peers.pop(peer, None)
         difference = compare(self.upgrades, reported)
         if difference is None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Protocol, runtime_checkable
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccess
 from noria.bindings.execution_access import ExecutionAccess
 from noria.bindings.portal.events import Asked, Written
 from noria.bindings.portal.letters import Letter
@@ -85,12 +85,7 @@ async def read_record(child: ChainAccess, id: Hash32) -> PortalRecord | None:
         return stored_record(child.replica, id)
     if not isinstance(child, _RemoteChild):
         return None
-    try:
-        found: PortalRecord | None = await child.ask(
-            "noria_portalRecord", format_data(id), kind=PortalRecord | None
-        )
-    except ChainAccessError as error:
-        if error.is_final:
-            return None  # A node of release 0.6.0 lacks the method, and has all logs.
-        raise
+    found: PortalRecord | None = await child.ask(
+        "noria_portalRecord", format_data(id), kind=PortalRecord | None
+    )
     return found

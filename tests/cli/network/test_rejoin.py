@@ -26,7 +26,7 @@ def test_old_and_unknown_releases_are_told_apart():
     announced = {str(number): (agent, "/ip4/192.0.2.1/tcp/1") for number, agent in enumerate(agents)}
     risks = split_risks(members, announced | {"stranger": announced["0"]}, {"handover": 0})
     [problem] = risks.problems
-    assert f"{checksum_address(members['0'])} at /ip4/192.0.2.1/tcp/1 runs Noria 0.6.0" in problem
+    assert f"{checksum_address(members['0'])} at /ip4/192.0.2.1/tcp/1 runs a Noria older than" in problem
     assert risks.unknown == [checksum_address(members[peer]) for peer in "345"]
     assert split_risks({}, {}, {}).problems == [LACKS_HANDOVER]
 

@@ -285,14 +285,13 @@ def test_a_killed_command_leaves_the_old_folder_or_the_new_one(node: Path, is_la
     assert seen == {chain.spec, wanted}
 
 
-def test_scheduling_warns_of_older_children_and_light_clients(node: Path) -> None:
+def test_scheduling_warns_to_update_the_other_machines(node: Path) -> None:
     def warnings(seconds: int | None) -> list[str]:
         lines = list[tuple[str, str]]()
         upgrade_folder(node, seconds, lambda *line: lines.append(line), confirm_resync)
         return [text for kind, text in lines if kind == "warning"]
 
     seconds = int(time.time()) + 3_600
-    children, clients = warnings(seconds)
-    assert "operator and watchers" in children
-    assert "older light clients" in clients
+    [warning] = warnings(seconds)
+    assert "laptops and child chains' nodes" in warning
     assert warnings(seconds) == warnings(None) == []

@@ -21,6 +21,7 @@ from noria.client.providers.node_url import DEFAULT_URL, socket_url
 from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, save_network
 from noria.client.wasm.registry import _published
+from noria.primitives.releases import PEER_TOO_OLD
 from tests.client.providers.scripted_node import FACTS, HEADER, ROOT, SILENT, Node, Refusal
 
 OTHER_CHAIN = {**FACTS, "genesisRoot": "0x" + "99" * 32}
@@ -242,3 +243,15 @@ def test_any_report_gives_a_usable_list(reported: list[str]) -> None:
     merged = merge_nodes([DEFAULT_URL], reported, DEFAULT_URL)
     assert merged[0] == DEFAULT_URL
     assert len([socket_url(url) for url in merged]) <= NODES_MAX
+
+
+@pytest.mark.parametrize(
+    ("version", "is_named"),
+    [("noria/v0.6.0.dev0/linux", True), ("noria/v0.7.0.dev0/linux", False), (Refusal(-32601, "no"), False)],
+)
+async def test_an_old_node_is_named_and_an_unknown_one_is_not(nodes, version, is_named) -> None:
+    nodes[0].answers["web3_clientVersion"] = version
+    warnings: list[str] = []
+    access = await network_access.open_access(nodes[0].url, warnings.append)
+    await access.close()
+    assert warnings == [f"the node at {nodes[0].url} {PEER_TOO_OLD}"] * is_named

@@ -230,16 +230,14 @@ def test_a_new_node_refuses_every_forgery_and_continues_with_an_honest_peer(made
     run_virtually(story())
 
 
-@pytest.mark.parametrize("case", ["archive", "older archive", "keeps more than its peer"])
+@pytest.mark.parametrize("case", ["archive", "keeps more than its peer"])
 def test_a_new_node_gets_the_same_logs_from_any_peer_that_has_them(made, tmp_path, case):
     async def story():
         async with resumed(made, tmp_path, "archive" if "archive" in case else "pruned") as (network, old):
-            if case == "older archive":
-                del old.transport._handlers[protocols(old.chain.rules.genesis_root).extracts]
-            elif case == "keeps more than its peer":
+            if case == "keeps more than its peer":
                 network.retention[9] = Retention(block_days=0)
             new = await joined(network, "new")
-            assert (new.engine.history_start == 1) == (case == "older archive")
+            assert new.engine.history_start != 1
             await network.run_until(lambda: new.engine.first_block > made.busy)
             assert logs_of(made, new) == made.logs
             assert not blamed(new, old.peer)

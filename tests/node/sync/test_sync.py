@@ -17,7 +17,7 @@ from noria.consensus.fork_choice import BlockNode
 from noria.consensus.validity import Accepted, Postponed, Rejected
 from noria.consensus.votes import Checkpoint
 from noria.network.errors import PeerNotConnected
-from noria.network.messages import PeerStatus, decode_range, encode_blocks, encode_status
+from noria.network.messages import ForkId, PeerStatus, decode_range, encode_blocks, encode_status
 from noria.network.outbound import OutboundPolicy
 from noria.network.peers import PeerEventKind, PeerId
 from noria.network.topics import protocol_specs, topic_specs
@@ -183,13 +183,13 @@ class Peer:
         ]
         self.delay = 0.0
         self.transport = network.connect(name)
-        self.transport.serve(TOPICS.status, self._status)
+        self.transport.serve(TOPICS.status_2, self._status)
         self.transport.serve(TOPICS.range, self._send)
 
     async def _status(self, request: Request) -> bytes:
         height = self.claim()
         head = root_of(self.chain[height - 1]) if 0 < height <= len(self.chain) else root_of(b"%d" % height)
-        return encode_status(PeerStatus(GENESIS, 1, GENESIS, height, height, head, 0))
+        return encode_status(PeerStatus(GENESIS, 1, GENESIS, height, height, head, 0, ForkId()))
 
     async def _send(self, request: Request) -> bytes:
         wanted = decode_range(request.data)

@@ -7,6 +7,7 @@ import pytest
 from noria.chain.group_consent import read_lost
 from noria.node.stall import GroupStall, SilentMiner
 from noria.operate.network.group import lost
+from noria.operate.version import client_version
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 
@@ -35,7 +36,8 @@ class StalledNode:
         silent = tuple(SilentMiner(each, None, each in self.declared) for each in self.silent)
         stall = GroupStall(600, 86_400, silent, all(each.is_lost for each in silent), False)
         miner = {"address": checksum_address(OWN), "held": ""}
-        return {"epoch": 7, "syncing": False, "miner": miner, "stall": stall.to_json()} | self.changes
+        status = {"version": client_version(), "epoch": 7, "syncing": False, "miner": miner}
+        return status | {"stall": stall.to_json()} | self.changes
 
 
 @pytest.fixture
@@ -54,6 +56,7 @@ def node(tmp_path, monkeypatch):
         ([AWAY, OTHER], {}, "still runs"),
         ([AWAY], {"stall": {"awaited": [{"miner": checksum_address(AWAY), "running": True}]}}, "still runs"),
         ([OWN], {}, "is this machine"),
+        ([AWAY], {"version": "noria/v0.6.0.dev0/linux"}, "older than .*network down"),
     ],
 )
 def test_a_refusal_declares_nothing(node, miners, changes, words):

@@ -65,8 +65,6 @@ async def rules(
     if dismiss_notice:
         with writing(folder.path):
             dismiss_notices(folder)
-    if new.person != old.person:
-        note("a service of release 0.4.0 or earlier ignores the person: if one is running, restart it")
     if new != old:
         note("the new rules also hold for stored results that no person has released")
     if unchecked := new.warning():

@@ -14,7 +14,7 @@ from noria.cli.shared.command import command
 from noria.cli.shared.errors import EXIT_FAILURE
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.local_network import miner_url
-from noria.node.doctor import check_reachability, run_checks
+from noria.node.doctor import check_reachability, check_releases, run_checks
 from noria.primitives.errors import Error
 
 app = typer.Typer()
@@ -53,7 +53,8 @@ def doctor(
     """Check that this machine can run a node.
 
     Checks the clock, ports, disk, memory, resource limits, versions and the jail for native calls, and
-    suggests a fix for each problem. If a miner runs, also shows how others reach it.
+    suggests a fix for each problem. If a miner runs, also shows how others reach it, and which peers
+    are too old.
     The exit code is 1 if a check fails.
     """
     node = Endpoint(url) if (url := rpc or miner_url()) else None
@@ -65,6 +66,7 @@ def doctor(
 
         results += desktop_checks(data_dir, is_requested=desktop)
     if node is not None:
+        results.append(check_releases(node.call))
         results.append(check_reachability(lambda: node.call("noria_status")))
     if json_output:
         print(msgspec.json.format(msgspec.json.encode(results), indent=2).decode())

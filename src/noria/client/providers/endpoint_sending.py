@@ -43,10 +43,7 @@ class Payment:
 def send_unlocked(node: Endpoint, sender: bytes, payment: Payment) -> str:
     """Have the node sign for an account that it holds; return the transaction's hash."""
     account = "0x" + sender.hex()
-    try:
-        held = node.call("eth_accounts")
-    except RpcRefused:
-        held = []  # Full nodes of earlier releases lack this method.
+    held = node.call("eth_accounts")
     if not isinstance(held, list) or account not in [str(each).lower() for each in held]:
         raise OperationError(
             f"{account} is neither in the keystore nor unlocked by the node: "

@@ -24,6 +24,7 @@ from noria.client.providers.local_network import (
 )
 from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
+from noria.primitives.releases import PEER_TOO_OLD, is_too_old
 
 if TYPE_CHECKING:
     from noria.client.providers.light.access import LightAccess
@@ -107,6 +108,7 @@ async def open_access(node: str | None, warn: Callable[[str], None]) -> RpcAcces
         access = RpcAccess(*network.urls, genesis_root=None if group is None else group.genesis_root)
         try:
             await access.start()
+            await warn_of_old_node(access, warn)
             if group is not None:
                 # On a public network, the nodes that one reports are strangers'.
                 if group.public is None:
@@ -169,6 +171,15 @@ def _is_local(url: str) -> bool:
         return host == "localhost"
 
 
+async def warn_of_old_node(access: RpcAccess, warn: Callable[[str], None]) -> None:
+    """Warn if a node says that its Noria is too old to work with this one."""
+    with suppress(ChainAccessError, TimeoutError):
+        async with asyncio.timeout(ADVISORY_SECONDS):
+            version = await access.ask("web3_clientVersion", kind=str)
+        if is_too_old(version):
+            warn(f"the node at {access.url} {PEER_TOO_OLD}")
+
+
 async def _warn_of_local_network(group: GroupNetwork, warn: Callable[[str], None]) -> None:
     for folder, urls in local_networks().items():
         with suppress(ChainAccessError, TimeoutError):
@@ -185,7 +196,7 @@ async def _warn_of_local_network(group: GroupNetwork, warn: Callable[[str], None
 
 
 async def _refresh_nodes(access: RpcAccess, group: GroupNetwork) -> None:
-    # An older node lacks the method, and the state folder may be read-only. The saved nodes still work then.
+    # The node may be slow, and the state folder may be read-only. The saved nodes still work then.
     with suppress(ChainAccessError, TimeoutError, SavedNetworkError):
         async with asyncio.timeout(ADVISORY_SECONDS):
             reported = await access.ask("noria_nodes", kind=list[str])

@@ -82,9 +82,9 @@ class ChainFacts:
     programs
         Ids of the pinned programs by name.
     input_limit
-        See `weight_bytes`; None if the node is too old to report it.
+        See `weight_bytes`; None on a chain without a market.
     is_group
-        Whether the chain is a group's; False if the node is too old to report it.
+        Whether the chain is a group's.
     """
 
     chain_id: int

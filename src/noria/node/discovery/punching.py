@@ -27,8 +27,7 @@ moment compete for one pair of ports."""
 PUNCH_SECONDS: Final = 15
 """Time for which a circuit stays open. It covers the second attempt, which follows a time-out of 10 s."""
 PAUSE_SECONDS: Final = (10.0, 3_600.0)
-"""First and longest pause between two calls to one member. Some routers never allow a hole, and a relay of
-release 0.6.0 grants only 96 circuits an hour."""
+"""First and longest pause between two calls to one member. Some routers never allow a hole."""
 
 _log = structlog.get_logger(__name__)
 

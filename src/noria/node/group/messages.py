@@ -89,7 +89,7 @@ class Admission(Struct, frozen=True):
     left_wei: sponsorship.Digits
     masked_key: Annotated[bytes, Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
     used_wei: sponsorship.Digits = "0"
-    """What the invitation has paid. Releases up to 0.6.0 do not say."""
+    """What the invitation has paid."""
 
 
 class Welcome(Struct, frozen=True, tag=True):

@@ -73,7 +73,7 @@ class NodeAccess(ExecutionAccess):
         terms = await read_miner_terms(self, miner) or await read_enclave(self, miner)
         if terms is None:
             return None
-        # A connected miner needs no card: it may run an earlier release.
+        # A connected miner needs no card, which may still be on its way.
         found = self._addresses(terms.peer)
         if self.directory is not None:
             found = await self.directory.addresses(miner, terms.peer, asks_peers=not found) + found

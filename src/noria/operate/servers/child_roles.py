@@ -41,6 +41,7 @@ from noria.childchain.operator.policy import Policy
 from noria.childchain.operator.succession import recover_bond, take_over
 from noria.childchain.replica.chain import Replica
 from noria.childchain.snapshots.download import try_snapshot
+from noria.client.providers.network_access import warn_of_old_node
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.wallet import FaucetsDecline, NoFaucet, request_funds
 from noria.execution.chain import TRANSACTION_GAS_CAP
@@ -222,6 +223,8 @@ async def follow(
             await check_keeper(access, child, key.address, server.report)
         deposit = challenge_deposit((await access.head()).base_fee)
         await _provide(access, key, deposit, "a challenge", server.report)
+    if upstream is not None:
+        await warn_of_old_node(upstream, lambda text: server.report(Step("warning", text)))
     config = ChildConfig(child=child.number, folder=folder, key=key, upstream=upstream, keeps=keeps)
     await server.serve(access, child, config)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from noria.client.providers.saved_network import load_network
 from noria.operate.network.group.activity import read_group_activity
 from noria.operate.network.group.folder import find_member
 from noria.operate.web.upstream import Visitor
@@ -21,10 +20,7 @@ async def activity(visitor: Visitor) -> list[dict[str, Any]] | None:
     """Return each machine's running and waiting work, or null outside a group."""
     try:
         async with visitor.upstream.connected() as access:
-            # A node of 0.6.0 does not say that it belongs to a group.
-            saved = load_network()
-            is_saved_group = saved and saved.public is None and saved.genesis_root == access.genesis_root
-            if not (access.facts.is_group or is_saved_group):
+            if not access.facts.is_group:
                 return None
             folder, member = find_member(None)
             return await read_group_activity(access, None if member is None else folder)

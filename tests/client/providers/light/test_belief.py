@@ -13,12 +13,10 @@ from noria.client.providers.light.folder import Memory
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.light import headers
-from noria.light.messages import HEAD_ONLY
 from noria.network.errors import Refusal
 from noria.network.steps import steps_protocol
 from noria.node.group.messages import Hello
 from noria.node.group.reception import Reception
-from noria.node.sync.light_server import LightServer
 from tests.node.virtual_group import HOUR, play
 
 SHORT = {"epoch_slots": 8}
@@ -195,23 +193,6 @@ def test_a_laptop_starts_at_a_head_that_is_hours_old(tmp_path):
         assert "newest block is 3 h" in group.warnings[-1]
 
     play(tmp_path, story, 2, **SHORT)
-
-
-def test_a_laptop_believes_a_member_that_does_not_know_the_query_for_its_head(tmp_path, monkeypatch):
-    answer = LightServer._headers
-
-    def as_released(server, query):
-        return answer(server, type(query)([root for root in query.roots if root != HEAD_ONLY], query.seen))
-
-    monkeypatch.setattr(LightServer, "_headers", as_released)
-    monkeypatch.setattr("noria.light.messages.PAGE_HEADERS", 4)
-
-    async def story(group):
-        await group.on(0)
-        await group.epochs(8)
-        assert await group.laptop_job() == "opened"
-
-    play(tmp_path, story, 3, **SHORT)
 
 
 @pytest.mark.parametrize("kind", [PUBLIC_KIND, pytest.param(b"", marks=pytest.mark.soak)])

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -12,7 +13,6 @@ from noria.bindings.market.views import read_job_count
 from noria.bindings.sending import send_transaction
 from noria.bindings.transactions import sign_transaction
 from noria.client.providers.light import nodes, tracker
-from noria.client.providers.light.nodes import NodesTooOld
 from noria.client.providers.network_access import FINALITY_POLL_SECONDS, finality_problem
 from noria.execution.system_contracts import JOB_MARKET
 from noria.hosting.client.gateways import address_of
@@ -27,6 +27,7 @@ from noria.network.transport import Request
 from noria.node.sync.light_server import ALL_QUERIES
 from noria.primitives import rlp
 from noria.primitives.hashes import keccak256
+from noria.primitives.releases import PEER_TOO_OLD
 from tests.chain.harness import PARAMETERS, PROGRAM, heads
 from tests.client.providers.light.world import PLAN, SESSION, USER, in_world, jobs
 from tests.rpc.evm import init_code
@@ -169,13 +170,31 @@ async def test_an_expired_checkpoint_is_renewed_by_named_nodes_only(world):
 
 
 @in_world()
+async def test_an_old_node_is_named_once(world, monkeypatch):
+    old, current = world.servers[:2]
+    agents = {old.peer: "noria/v0.6.0.dev0/linux", current.peer: "noria/v0.7.0.dev0/linux"}
+    peers = type(old.transport).peers
+    monkeypatch.setattr(
+        type(old.transport),
+        "peers",
+        lambda self: [replace(info, agent=agents.get(info.peer, "")) for info in peers(self)],
+    )
+    laptop = await world.laptop(*world.servers[:3])
+    await world.blocks(3)
+    assert await read_job_count(laptop) == 0
+    [warning] = world.warnings
+    assert warning.startswith(f"node {old.peer} at ")
+    assert warning.endswith(PEER_TOO_OLD)
+
+
+@in_world()
 async def test_failed_starts_give_their_cause(world):
     gone, old, good, _ = world.servers
     await gone.transport.close()
     with pytest.raises(ChainAccessError, match=r"127\.0\.0\.1 does not accept connections"):
         await world.laptop(gone)
     old.transport._handlers.clear()
-    with pytest.raises(NodesTooOld, match="older noria"):
+    with pytest.raises(ChainAccessError, match="still starting, or runs a Noria older"):
         await world.laptop(old)
     with pytest.raises(ChainAccessError, match="clock"):
         await world.laptop(good, clock_error=200)

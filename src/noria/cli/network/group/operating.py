@@ -164,6 +164,8 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
             f"final up to block {found['final_height']}."
         )
         yield "No saved node answers by RPC, so peers, releases and upgrades are unknown."
+    elif found["running"]:
+        yield f"{found['name']}: this machine's node runs, but its state is unknown."
     else:
         yield f"{found['name']}: no node answers on this machine."
     yield from found.get("invitations", ())

@@ -109,15 +109,7 @@ class Backfill:
             # Peers that keep fewer blocks than this node still have their extracts.
             await self._repeat(self._wants_extracts, self._extend_extracts)
             raise
-        try:
-            await self._repeat(self._wants_extracts, self._extend_extracts)
-        except StateUnavailable:
-            # Peers up to version 0.5.0 serve no extracts, but they may have the whole blocks.
-            if not self._has_pruned:
-                with suppress(StateUnavailable):
-                    await self._repeat(self._wants_extracts, self._extend)
-                    return
-            raise
+        await self._repeat(self._wants_extracts, self._extend_extracts)
 
     async def _repeat(self, is_wanted: Callable[[], bool], fetch: Callable[[], Awaitable[None]]) -> None:
         while await asyncio.to_thread(is_wanted):

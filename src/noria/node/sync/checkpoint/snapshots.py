@@ -43,7 +43,7 @@ def prove_snapshots(chain: ConsensusChain, payload_hash: Hash32) -> SnapshotProo
     """Return the proof for a final payload, or `None` if a snapshot is pruned. May raise `UnknownBlock`."""
     calls = _RecordedCalls(chain.execution.engine)
     state = ConsensusState(calls, payload_hash, chain.rules.parameters.leak_epochs)
-    # Releases up to 0.6.0 have neither kept nor sent a group's expired voters.
+    # A folder that releases up to 0.6.0 have pruned lacks a group's expired voters.
     for has_pairs in (chain.rules.is_group, False):
         epochs = needed_roots(state, has_pairs=has_pairs)
         snapshots = [encode_snapshot(each) for each in map(chain.snapshot, epochs) if each is not None]

@@ -38,6 +38,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
 
@@ -107,7 +108,7 @@ async def read_group_activity(access: ChainAccess, folder: Path | None = None) -
 
 
 async def read_names(access: ChainAccess, key: PrivateKey, folder: Path) -> dict[bytes, str]:
-    """Return the names of a group's accounts. A node of 0.6.0 tells none, so its folder is read too."""
+    """Return the names of a group's accounts. The own node may answer too late, so `folder` is read too."""
     answers = await ask_machines(access, key, NAMES_SECONDS)
     names = GroupNames(access.genesis_root, answers)
     found: dict[bytes, str] = {miner: names.machine(miner) for miner in answers}
@@ -156,7 +157,7 @@ async def _ask(
     except (TimeoutError, NotReachable):
         return "it does not answer"
     except MinerRefused as refusal:
-        return "it runs Noria 0.6 or older" if refusal.name == "malformed" else plain_text(str(refusal))
+        return f"it {PEER_TOO_OLD}" if refusal.name == "malformed" else plain_text(str(refusal))
     except (ChainAccessError, MalformedWorkMessage) as error:
         return plain_text(str(error))
 

@@ -15,15 +15,15 @@ from noria.bindings.members import read_retired
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.accounts import AccountError, Keystore
-from noria.node.group.errors import GroupError, InvalidInvitation, WrongCode
+from noria.node.group.errors import GroupError, InvalidInvitation
 from noria.node.group.invitation import GroupKeys, Invitation, new_code, parse_invitation
-from noria.node.group.inviter import POLL_SECONDS, Inviter
+from noria.node.group.inviter import POLL_SECONDS
 from noria.node.group.issued import OWN, Issued, IssuedInvitations, id_of
 from noria.node.group.old_fund import DUST
-from noria.node.group.ports import EVERYWHERE
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import ACCOUNT, NODE
 from noria.operate.network.group.folder import Member, command_for, has_chain, running_pid
+from noria.operate.network.group.process import refuse_old_node
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
@@ -43,7 +43,7 @@ def issue(
     issued = IssuedInvitations(folder).add(GroupKeys(invitation.code).key, seconds, wei, note)
     if running_pid(folder) is not None:
         with suppress(OperationError, AccountError, GroupError):
-            asyncio.run(_warn_of_old_node(folder, member, invitation.code, report))
+            _warn_of_old_node(folder, member, report)
             _warn_of_money(folder, member, wei, report)
     elif has_chain(folder):
         report(
@@ -158,17 +158,12 @@ def _has_retired(folder: Path, member: Member) -> bool:
     return any(account.address in retired for account in Keystore(folder / ACCOUNT).list())
 
 
-async def _warn_of_old_node(folder: Path, member: Member, code: str, report: Report) -> None:
-    own = Invitation("127.0.0.1" if member.host == EVERYWHERE else member.host, member.rpc_port, code)
+def _warn_of_old_node(folder: Path, member: Member, report: Report) -> None:
+    status = Endpoint(member.url).call("noria_status")
     try:
-        async with Inviter(own, GroupKeys(code)):
-            pass
-    except WrongCode:
-        report(
-            "warning",
-            "this machine's node still runs an older noria, which does not know the invitation: run "
-            f"{command_for('down', folder)} and {command_for('up', folder)}",
-        )
+        refuse_old_node(folder, status)
+    except OperationError as error:
+        report("warning", str(error))
 
 
 def _warn_of_money(folder: Path, member: Member, allowance: int, report: Report) -> None:

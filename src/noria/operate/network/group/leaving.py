@@ -149,7 +149,7 @@ def remove_member(
             ) from error
         absence = str(error)
     try:
-        # A node of 0.6.0 cannot rest, so it may have started calls meanwhile.
+        # If its rest could not be renewed, the miner may have started calls meanwhile.
         process.prepare_stop(folder, before_stop)
     except OperationError as error:
         raise OperationError(f"{error}. Nothing was deleted, but {HALF_LEFT}") from error

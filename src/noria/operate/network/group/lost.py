@@ -12,6 +12,7 @@ from noria.client.providers.endpoint import Endpoint
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.network.group.folder import Member, command_for, running_pid
+from noria.operate.network.group.process import refuse_old_node
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import OperationError
 from noria.primitives.types import Address
@@ -31,11 +32,7 @@ class LossDeclaration:
     def check(self) -> int:
         """Return the current epoch, or raise `OperationError` unless the declaration can have an effect."""
         status = self._status()
-        if "stall" not in status:
-            raise OperationError(
-                f"the running node has an older release: restart it with {command_for('down', self.folder)}"
-                f" and {command_for('up', self.folder)}"
-            )
+        refuse_old_node(self.folder, status)
         # A lone survivor with an old head calls itself syncing. A node that is far behind reports no stall.
         if (status["syncing"] and status["stall"] is None) or status["miner"] is None:
             raise OperationError("this node is still starting or catching up: repeat the command afterwards")

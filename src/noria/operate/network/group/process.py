@@ -42,6 +42,7 @@ from noria.operate.version import is_outdated
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
+from noria.primitives.releases import OLDEST_PEER, is_too_old
 from noria.primitives.system import require_linux
 from noria.primitives.types import Hash32
 
@@ -87,6 +88,7 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
         raise
     node = Endpoint(member.url)
     status = node.call("noria_status")
+    refuse_old_node(folder, status)
     root = parse_data(status["genesisRoot"])
     select_own_network(folder, member, root, report, node.call("noria_nodes"))
     if state.is_funded and is_ours:
@@ -98,7 +100,7 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
     _report_relays(node, report)
     _report_problems(node.call("noria_status"), report)
     miners = _report_start(folder, member, state, autostart, report)
-    if gateway := status.get("gateway"):
+    if gateway := status["gateway"]:
         report("info", f"Gateway: {gateway.replace('{name}', 'NAME')}")
     return RunningNode(running_pid(folder), autostart, miners)
 
@@ -140,6 +142,15 @@ def stop_if_outdated(folder: Path, member: Member, report: Report, before_stop: 
     report("info", "Restarting this machine's node with the installed version.")
     stop(folder)
     return True
+
+
+def refuse_old_node(folder: Path, status: dict[str, Any]) -> None:
+    """Raise `OperationError` if this machine's node, whose ``noria_status`` is given, is too old to use."""
+    if is_too_old(status["version"]):
+        raise OperationError(
+            f"this machine's node still runs a Noria older than {OLDEST_PEER}: restart it with "
+            f"{command_for('down', folder)} and {command_for('up', folder)}"
+        )
 
 
 def change_settings(
@@ -219,11 +230,11 @@ def _report_start(
 
 def _report_problems(status: dict[str, Any], report: Report) -> None:
     """Warn of a split, storage problems and a miner that earns nothing, because the node has no console."""
-    if (split := status.get("split")) and split["established"]:
+    if (split := status["split"]) and split["established"]:
         report("warning", split["text"])
-    for problem in status.get("storageProblems", ()):
+    for problem in status["storageProblems"]:
         report("warning", problem)
-    standing = (status.get("miner") or {}).get("standing")
+    standing = status["miner"] and status["miner"]["standing"]
     if standing and (standing["fault"] or standing["state"] in ("leaving", "left")):
         report("warning", f"{standing['summary']}: {standing['nextStep']}")
 
@@ -233,7 +244,7 @@ def _report_relays(node: Endpoint, report: Report) -> None:
     progress = Progress(report)
     end = time.monotonic() + RELAY_SECONDS
     while (found := node.call("noria_status")["reachability"])["state"] == "private":
-        if found.get("relays"):
+        if found["relays"]:
             report("info", f"This machine is {found['summary']}.")
             return
         if time.monotonic() > end:

@@ -1,4 +1,4 @@
-"""Finds the members whose release of Noria can split a group."""
+"""Finds the members whose Noria is too old, and whether a group lacks the fork that prevents splits."""
 
 from __future__ import annotations
 
@@ -7,16 +7,14 @@ from dataclasses import dataclass
 from typing import Final
 
 import msgspec
-from packaging.version import InvalidVersion, Version
 
 from noria.bindings.miner_list import read_miner_peers
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.forks import HANDOVER
 from noria.primitives.addresses import checksum_address
+from noria.primitives.releases import PEER_TOO_OLD, is_too_old, release_of
 from noria.primitives.types import Address
 
-FIRST_SAFE: Final = Version("0.7.0.dev0")
-"""The first release whose proposers keep the rules of `noria.chain.group_consent`."""
 LACKS_HANDOVER: Final = (
     f"this chain lacks the fork {HANDOVER}, so members that run apart can still split the group: run "
     "`noria network upgrade` on each member"
@@ -63,19 +61,9 @@ def split_risks(
     found = SplitRisks([] if HANDOVER in forks else [LACKS_HANDOVER], [])
     for peer, miner in members.items():
         agent, address = announced.get(peer, ("", ""))
-        if (release := _release(agent)) is None:
+        if release_of(agent) is None:
             found.unknown.append(checksum_address(miner))
-        elif release < FIRST_SAFE:
-            found.problems.append(
-                f"member {checksum_address(miner)} at {address.partition('/p2p/')[0]} runs Noria {release}, "
-                "which splits the group if it is cut off for a day: restart it with 0.7 or later"
-            )
+        elif is_too_old(agent):
+            place = address.partition("/p2p/")[0]
+            found.problems.append(f"member {checksum_address(miner)} at {place} {PEER_TOO_OLD}")
     return found
-
-
-def _release(agent: str) -> Version | None:
-    name, _, rest = agent.partition("/")
-    try:
-        return Version(rest.partition("/")[0]) if name == "noria" else None
-    except InvalidVersion:
-        return None

@@ -34,6 +34,7 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
 from noria.primitives.errors import Error, OperationError
 from noria.primitives.hexes import format_data
+from noria.primitives.releases import PEER_TOO_OLD, is_too_old
 
 
 def member_status(folder: Path, member: Member) -> dict[str, Any]:
@@ -54,6 +55,7 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
         found["problems"] += filter(None, [write_problem(folder)])
     else:
         try:
+            process.refuse_old_node(folder, Endpoint(member.url).call("noria_status"))
             found |= _ask(member.url)
             found["disk"] = disk_use(member.url)
             if member.is_public:
@@ -162,10 +164,12 @@ async def _light_status(network: GroupNetwork, report: Report) -> dict[str, Any]
 def _ask(url: str) -> dict[str, Any]:
     node = Endpoint(url)
     at = node.call("noria_status")
+    if is_too_old(at["version"]):
+        raise OperationError(f"the node at {url} {PEER_TOO_OLD}")
     miners = process.miner_count(url)
     peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     head = node.call("eth_getBlockByNumber", "latest", False)
-    private = at.get("reachability", {}).get("privateMembers")
+    private = at["reachability"].get("privateMembers")
     if private and asyncio.run(_has_one_reachable(url, private)):
         at["problems"].append(ONE_REACHABLE)
     return {
@@ -176,15 +180,15 @@ def _ask(url: str) -> dict[str, Any]:
         "head_height": at["headHeight"],
         "head_root": at["headRoot"],
         "head_seconds": None if at["syncing"] else int(head["timestamp"], 16),
-        "forks": at.get("forks", {}),
+        "forks": at["forks"],
         "epoch": at["epoch"],
         "finalized_epoch": at["finalised"]["epoch"],
         "bootstrap": at["addresses"],
-        "enclave": at.get("enclave"),
-        "oracle": at.get("oracle"),
-        "gateway": at.get("gateway"),
-        "reachability": at.get("reachability", {}),
-        "split": at.get("split"),
+        "enclave": at["enclave"],
+        "oracle": at["oracle"],
+        "gateway": at["gateway"],
+        "reachability": at["reachability"],
+        "split": at["split"],
         "problems": at["problems"],
     }
 

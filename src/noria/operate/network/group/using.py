@@ -16,7 +16,6 @@ from noria.client.estimates.quotes import ASKED_MAX, read_offers
 from noria.client.job.setup import Connected
 from noria.client.providers.light.access import LightAccess
 from noria.client.providers.light.folder import save_folder
-from noria.client.providers.light.nodes import NodesTooOld
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import (
     GroupNetwork,
@@ -168,17 +167,7 @@ async def use_network(invitation: Invitation, wait_seconds: float, report: Repor
     left = FAUCET_WEI if admission is None else int(admission.left_wei)
     refusal = None
     async with RpcAccess(url) as rpc, AsyncExitStack() as stack:
-        light = None
-        try:
-            light = await stack.enter_async_context(
-                await LightAccess.open(folder, partial(report, "warning"))
-            )
-        except NodesTooOld:
-            report(
-                "warning",
-                "the group's nodes cannot prove answers, so jobs trust them: upgrade them and repeat this",
-            )
-        access = light or rpc
+        access = await stack.enter_async_context(await LightAccess.open(folder, partial(report, "warning")))
         admitting = asyncio.create_task(seek_admission(access, wallet.key, network.sponsors))
         stack.callback(admitting.cancel)
         if (balance := await access.balance(wallet.address)) < FAUCET_WEI // 2:
@@ -202,7 +191,7 @@ async def use_network(invitation: Invitation, wait_seconds: float, report: Repor
         async with await Connected(access).transport() as transport:
             fit = await count_fitting(NativeSearch(access, transport, wallet.key), offers)
         nodes = await rpc.ask("noria_nodes", kind=list[str])
-    _save(replace(network, nodes=(*urls, *nodes), folder=light.url if light else ""))
+    _save(replace(network, nodes=(*urls, *nodes), folder=access.url))
     if refusal is not None:
         if not balance:
             raise OperationError(f"{name} is saved, but your wallet is empty, and {refusal}")

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.execution.spec.forks import DEFENCES, HANDOVER, MAX_TIMESTAMP_SECONDS
+from noria.execution.spec.forks import MAX_TIMESTAMP_SECONDS
 from noria.execution.spec.upgrades import cancelled, missing_forks, scheduled, upgrades_of
 from noria.operate.reports import Report
 from noria.primitives.errors import OperationError
@@ -80,19 +80,11 @@ def without_coming(own: ChainSpec, newest_seconds: int) -> ChainSpec:
 def report_outcome(before: ChainSpec, after: ChainSpec, report: Report, *, cancel: bool) -> None:
     """Report what a command has achieved, and what a newly scheduled fork asks of other programs."""
     report("info", _outcome(before, after, cancel=cancel))
-    added = set(missing_forks(before)) - set(missing_forks(after))
-    if DEFENCES in added:
+    if set(missing_forks(before)) - set(missing_forks(after)):
         report(
             "warning",
-            "if this chain has children, install this version of Noria for each child's operator and"
-            f" watchers: after the fork {DEFENCES}, a stranger can stop older ones and take the"
-            " operator's bond",
-        )
-    if HANDOVER in added:
-        report(
-            "warning",
-            f"tell the users of this chain to update Noria: after the fork {HANDOVER}, older light clients"
-            " cannot verify its finality",
+            "update Noria before that time on all laptops and child chains' nodes too: an operator that does"
+            " not know a fork can lose its bond",
         )
 
 

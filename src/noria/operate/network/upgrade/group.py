@@ -136,7 +136,7 @@ def _store(
 
     if chain.is_late_for(wanted):
         confirm()
-    # A node of 0.6.0 cannot rest, so it may have started calls during the questions.
+    # The miner's rest may have ended during the questions, so it may have started calls.
     process.prepare_stop(folder, before_stop)
     was_running = running_pid(folder) is not None
     report("waiting", "stopping this machine's node")

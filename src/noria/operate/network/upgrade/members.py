@@ -37,6 +37,7 @@ from noria.node.resolving import ResolvedAddress
 from noria.node.spec_exchange import ask_spec
 from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.hexes import format_data
+from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
 MEMBERS_MAX: Final = 128
@@ -101,35 +102,31 @@ async def _ask(transport: Transport, chain: StoredChain, contact: MinerContact) 
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             await dial_miner(transport, contact)
-            try:
-                answer = replace(
-                    answer, spec=await ask_spec(transport, chain_topics(chain.genesis_root), peer, chain.spec)
-                )
-            except ProtocolUnsupported:
-                answer = replace(answer, problem="runs an older Noria")
+            spec = await ask_spec(transport, chain_topics(chain.genesis_root), peer, chain.spec)
+            answer = replace(answer, spec=spec)
             with suppress(TransportError, InvalidMessage):
-                status = await ask_status(transport, chain, peer, answer.spec)
+                status = await ask_status(transport, chain, peer, spec)
                 seconds = slot_start_seconds(chain.spec.parameters, chain.spec.timestamp, status.head_slot)
                 answer = replace(answer, head_seconds=seconds)
+    except ProtocolUnsupported:
+        return replace(answer, problem=f"is still starting, or {PEER_TOO_OLD}")
     except (NotReachable, TransportError, TimeoutError):
-        return replace(answer, problem=answer.problem or "does not answer")
+        return replace(answer, problem="does not answer")
     except SpecError as error:
         return replace(answer, problem=f"has an unusable specification ({error})", is_unreadable=True)
     return answer
 
 
-async def ask_status(
-    transport: Transport, chain: StoredChain, peer: PeerId, spec: ChainSpec | None
-) -> PeerStatus:
-    """Return the status of a connected node whose specification is `spec`, if it has sent one."""
+async def ask_status(transport: Transport, chain: StoredChain, peer: PeerId, spec: ChainSpec) -> PeerStatus:
+    """Return the status of a connected node whose specification is `spec`."""
     root = chain.genesis_root
     topics = chain_topics(chain.genesis_root)
     now = int(time.time())
     # The member would warn of this short-lived peer if it reported any schedule but the member's own.
-    forks = None if spec is None else fork_id(upgrades_of(spec), now)
+    forks = fork_id(upgrades_of(spec), now)
     request = encode_status(PeerStatus(root, 0, root, 0, 0, root, 1000 * now, forks))
-    data = await transport.request(peer, topics.status if forks is None else topics.status_2, request)
-    return decode_status(data, has_forks=forks is not None)
+    data = await transport.request(peer, topics.status_2, request)
+    return decode_status(data, has_forks=True)
 
 
 async def miner_contacts(chain: StoredChain, url: str | None) -> list[MinerContact]:

@@ -37,7 +37,7 @@ async function ownMiner() {
   return { status, host };
 }
 
-/** `noria web` may show an older node, which reports no standing. */
+/** A node that has just started knows no standing yet. */
 const isActive = (status) => (status.miner.standing?.state ?? "active") === "active";
 const describe = ({ summary, nextStep }) => (nextStep ? `${summary}: ${nextStep}` : summary);
 const asSentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}. `;

@@ -29,7 +29,7 @@ export function network() {
 }
 
 function activity(miner) {
-  const { state = "active", fault } = miner.standing ?? {}; // `noria web` may show an older node.
+  const { state, fault } = miner.standing;
   if (!["active", "inactive"].includes(state)) return badge(state, fault ? "bad" : "");
   if (miner.jailed) return badge("jailed", "bad");
   if (miner.missedVotes >= MISSED_VOTES_WARNING) return badge(`missed ${count(miner.missedVotes)} votes`, "warn");
@@ -48,7 +48,7 @@ const TERMS = [
 export const minerFacts = (miner, ...more) =>
   facts(
     ...TERMS.map(([name, draw]) => [name, draw(miner)]),
-    miner.standing?.freeAt && [
+    miner.standing.freeAt && [
       "Unbonding",
       [amount(miner.standing.unbondingWei), `, free from ${localTime(new Date(1000 * miner.standing.freeAt))}`],
     ],
