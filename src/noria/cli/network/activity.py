@@ -38,15 +38,13 @@ def work_lines(jobs: Sequence[dict[str, Any]]) -> Iterator[str]:
     for job in jobs:
         if job["account"] != account:
             account = job["account"]
-            yield _label(account, job["name"]) if int(account, 16) else "an unknown account"
-        title = f"job {job['job']}" if job["job"] else "closed jobs"
+            yield _label(account, job["name"])
         for state in ("running", "waiting"):
-            tally = job[state]
-            text = f"  {title}: {count_of(tally['count'], 'call' if job['native'] else 'unit')} {state}"
-            if tally["cores"]:  # A node of 0.6.0 tells only the count.
-                text += f", {count_of(tally['cores'], 'core')}, oldest {format_duration(tally['seconds'])}"
-            if tally["count"]:
-                yield text
+            if (tally := job[state])["count"]:
+                count = count_of(tally["count"], "call" if job["native"] else "unit")
+                cores = count_of(tally["cores"], "core")
+                age = format_duration(tally["seconds"])
+                yield f"  job {job['job']}: {count} {state}, {cores}, oldest {age}"
 
 
 def _label(address: str, name: str) -> str:
