@@ -1,11 +1,14 @@
 """What a call prints stays text, however much it looks like a report of its jail."""
 
+import fcntl
 import os
 import random
 import subprocess
 import sys
-from itertools import pairwise
+from contextlib import ExitStack
+from itertools import chain, pairwise
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -15,7 +18,7 @@ from noria import NativeExecutor, ProgramFailed
 from noria.client.logs.lines import LineSplitter
 from noria.client.logs.publisher import LogPublisher
 from noria.native.client.reports import CallReport, shown_lines
-from noria.native.jail.worker import Quoter
+from noria.native.jail.worker import FRAME, Quoter, Worker, clip
 from noria.native.notes import SIGNALLED, miss_line
 from tests.native.jails import require_jail
 
@@ -105,3 +108,22 @@ def test_prints_of_functions_and_commands_are_shown_and_never_believed(tmp_path,
         assert failed.value.log == TEXT
     shown = [line.partition("] ")[2] for line in capsys.readouterr().err.splitlines()]
     assert shown[: 3 * len(LINES)] == 3 * LINES
+
+
+@pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="only Linux has jails")
+def test_a_report_follows_all_earlier_prints_so_that_a_long_log_keeps_it():
+    with ExitStack() as stack:
+        pipes = {name: os.pipe() for name in ("stdout", "log", "reports", "exits", "channel")}
+        for descriptor in chain(*pipes.values()):
+            stack.callback(os.close, descriptor)
+        # A pipe is this large by default where a page has 64 KiB.
+        fcntl.fcntl(pipes["log"][1], fcntl.F_SETPIPE_SZ, 1 << 20)
+        os.set_blocking(pipes["log"][0], False)
+        os.write(pipes["log"][1], b"x" * (1 << 19))
+        os.write(pipes["reports"][1], miss_line("hole", ["model"]))
+        os.write(pipes["exits"][1], b"\0")
+        worker = Mock(**{name: ends[0] for name, ends in pipes.items() if name != "channel"})
+        worker.channel.fileno.return_value = pipes["channel"][0]
+        Worker.follow(worker, "", None)
+    log = b"".join(sent.args[0][FRAME.size :] for sent in worker.node.sendall.call_args_list)
+    assert CallReport.parse(clip(log)).misses == (("hole", "model", ""),)

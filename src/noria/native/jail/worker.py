@@ -55,6 +55,8 @@ SHORT_BYTES = 16 << 10
 FILES_MAX = 16_384
 LOG_BYTES_MAX = 64 << 10
 LOG_SECONDS = 0.05
+PIPE_BYTES_MAX = 1 << 20
+"""A pipe holds this much if the machine's pages have 64 KiB, or if a call has enlarged it."""
 SUCCEEDED, RAISED = "succeeded", "raised"
 """ENDED holds one of these or an exit code. A runner that exits has failed, even with the code 0."""
 WORK, HOME, OWN, FILES = "/job", "/.home", "/noria", "/noria/files"
@@ -622,6 +624,7 @@ class Worker:
         """Start the command, or the runner if it is empty. Only that process gets the variables `env`."""
         self.pipes.close()
         (self.stdout, stdout), (self.log, log) = os.pipe(), os.pipe()
+        os.set_blocking(self.log, False)
         self.channel, channel = socket.socketpair()
         self.pipes.enter_context(self.channel)
         self.pipes.callback(os.close, self.stdout)
@@ -687,7 +690,6 @@ class Worker:
 
         The call's first process gets the signal, if there is one, when `time.monotonic` reaches `signal_at`.
         """
-        # The prints come before the reports, which a long log would otherwise lose with its middle.
         sources = [self.stdout, self.log, self.reports, self.exits, self.channel.fileno()]
         quoter = Quoter()
         code: int | str | None = None
@@ -713,8 +715,13 @@ class Worker:
                     sources.remove(source)
                 elif source == self.stdout:
                     self.forward(data)
-                elif source in (self.log, self.reports):
-                    log = clip(log + (quoter.quote(data) if source == self.log else data))
+                elif source == self.log:
+                    log = clip(log + quoter.quote(data))
+                elif source == self.reports:
+                    # All earlier prints go first. Otherwise a long log could lose the report with its middle.
+                    with suppress(BlockingIOError):
+                        log += quoter.quote(os.read(self.log, PIPE_BYTES_MAX))
+                    log = clip(log + data)
                 elif code is None:
                     code = self.reap() if source == self.exits else SUCCEEDED if data[0] & 1 else RAISED
                     if source != self.exits:
