@@ -211,3 +211,11 @@ def test_without_a_scope_the_peak_decides(tmp_path, monkeypatch, machine_kills, 
 def test_a_call_that_kills_its_own_processes_pays(new_bench, scope):
     ended = new_bench().run("kill -9 1 $$")
     assert (ended.status, ended.output) == (Status.FAILED, b"signal SIGKILL")
+
+
+@pytest.mark.skipif(not shutil.which("prlimit"), reason="util-linux is not installed")
+def test_a_call_cannot_end_its_worker_with_a_limit_and_so_run_for_free(new_bench, begun):
+    # The kernel kills even a jail's first process once that exceeds its limit of processor time.
+    ended = new_bench().run("prlimit --pid 1 --cpu=0:0; head -c 20000000 /dev/zero; prlimit --cpu=9 false")
+    assert (ended.status, ended.output) == (Status.FAILED, b"exit code 1")
+    assert ended.log.count(b"Operation not permitted") == 1

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from noria.native.jail.seccomp import ARCHITECTURES, DENIED, IOCTL, SOCKET, build_filter
+from noria.native.jail.seccomp import ARCHITECTURES, DENIED, IOCTL, PRLIMIT, SOCKET, build_filter
 from noria.native.jail.worker import SECCOMP
 from noria.native.machine import JailUnavailable, Machine, MachineSettings
 from tests.native.jails import Bench
@@ -129,7 +129,8 @@ def test_the_filter_denies_its_list_and_other_abis(column, processor):
     denied = {
         number: error for number in range(600) if (error := verdict(program, own, number, socket.AF_UNIX))
     }
-    assert denied == {row[column]: row[2] for row in DENIED.values()}
+    assert denied == {row[column]: row[2] for row in DENIED.values()} | {PRLIMIT[column]: errno.EPERM}
+    assert [pid for pid in range(64) if verdict(program, own, PRLIMIT[column], pid)] == [1]
     assert [family for family in range(64) if not verdict(program, own, SOCKET[column], family)] == [
         1,
         2,
@@ -148,7 +149,8 @@ def test_the_numbers_are_those_of_the_kernel(column, header):
         pytest.skip(f"{path} is not installed")
     lines = [line.split() for line in path.read_text().splitlines() if line.startswith("#define __NR_")]
     numbers = {words[1].removeprefix("__NR_"): words[2] for words in lines}
-    for name, row in (DENIED | {"socket": SOCKET, "ioctl": IOCTL, "seccomp": (*SECCOMP.values(),)}).items():
+    others = {"socket": SOCKET, "ioctl": IOCTL, "prlimit64": PRLIMIT, "seccomp": (*SECCOMP.values(),)}
+    for name, row in (DENIED | others).items():
         assert numbers[name] == str(row[column]), name
 
 

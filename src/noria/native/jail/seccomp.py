@@ -34,6 +34,9 @@ DENIED: Final = {
     "fallocate": (285, 47, errno.EOPNOTSUPP),
 }
 """The numbers of each denied system call, and the error that it returns."""
+PRLIMIT: Final = (302, 261)
+WORKER_PID: Final = 1
+"""No call may set this process's limits. The kernel would kill it, and that passes for an interruption."""
 SOCKET: Final = (41, 198)
 FAMILIES: Final = (socket.AF_UNIX, socket.AF_INET, socket.AF_INET6, 16)
 """A network namespace confines these; 16 is netlink. It does not confine all others, such as vsock."""
@@ -74,6 +77,8 @@ def build_filter(processor: str, *, leaves_fallocate: bool = False) -> bytes:
     for name, row in DENIED.items():
         if not (leaves_fallocate and name == "fallocate"):
             steps += (_IF_EQUAL, 0, 1, row[column]), (_RETURN, 0, 0, _ERROR | row[2])
+    steps += (_IF_EQUAL, 0, 4, PRLIMIT[column]), (_LOAD, 0, 0, _FIRST_ARGUMENT), (_IF_EQUAL, 0, 1, WORKER_PID)
+    steps += (_RETURN, 0, 0, _ERROR | errno.EPERM), (_RETURN, 0, 0, _ALLOW)
     count = len(PREALLOCATIONS)
     steps += (_IF_EQUAL, 0, count + 3, IOCTL[column]), (_LOAD, 0, 0, _SECOND_ARGUMENT)
     steps += [(_IF_EQUAL, count - index, 0, request) for index, request in enumerate(PREALLOCATIONS)]
