@@ -81,7 +81,7 @@ class OrderStage(IntEnum):
     """The miner has shown a result, so the call is paid."""
 
 
-class Withdrawal(IntEnum):
+class OrderWithdrawal(IntEnum):
     """How far the job has given an order up."""
 
     NONE = 0
@@ -123,7 +123,7 @@ class Attempt:
     is_kept: bool
     is_presumed_paid: bool = False
     stage: OrderStage = OrderStage.UNSENT
-    withdrawal: Withdrawal = Withdrawal.NONE
+    withdrawal: OrderWithdrawal = OrderWithdrawal.NONE
     is_ahead: bool = False
     inline_files: InlineFolder | None = None
     repeats: int = 0
@@ -144,9 +144,9 @@ class Attempt:
         """Record that the miner does not have the call, which also ends a recall."""
         self.stage = OrderStage.FAILED if may_have_run else OrderStage.UNSENT
         if self.is_recalled:
-            self.withdrawal = Withdrawal.NONE
+            self.withdrawal = OrderWithdrawal.NONE
 
-    def withdraw(self, withdrawal: Withdrawal) -> None:
+    def withdraw(self, withdrawal: OrderWithdrawal) -> None:
         """Record that the job wants the call back. A recall does not undo a cancellation."""
         self.withdrawal = max(self.withdrawal, withdrawal)
 
@@ -168,12 +168,12 @@ class Attempt:
     @property
     def is_recalled(self) -> bool:
         """Whether the job has recalled it, and not cancelled it since."""
-        return self.withdrawal is Withdrawal.RECALLED
+        return self.withdrawal is OrderWithdrawal.RECALLED
 
     @property
     def is_cancelled(self) -> bool:
         """Whether the job has cancelled it."""
-        return self.withdrawal is Withdrawal.CANCELLED
+        return self.withdrawal is OrderWithdrawal.CANCELLED
 
     @property
     def twins(self) -> list[Attempt]:

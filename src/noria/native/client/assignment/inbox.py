@@ -15,7 +15,7 @@ from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.market.requester.verification.verified_result import SignedReceipt
 from noria.native.client.assignment.ahead import HEAVY_BYTES
-from noria.native.client.assignment.attempts import Attempt, OrderStage, Withdrawal
+from noria.native.client.assignment.attempts import Attempt, OrderStage, OrderWithdrawal
 from noria.native.client.assignment.room import MinerReport
 from noria.native.client.result import NativeResult, masked_log, masked_output
 from noria.native.client.values.returned import appendix_of
@@ -278,7 +278,7 @@ class NativeInbox:
             # An earlier voucher has released it. The job uses it if it can, so that it pays no other.
             for other in [each for each in unit.attempts if each.assignment is self._assignment]:
                 self._assignment.cancel(other)
-            attempt.withdrawal = Withdrawal.NONE
+            attempt.withdrawal = OrderWithdrawal.NONE
             unit.attempts.append(attempt)
         self.on_progress(attempt)
 

@@ -29,7 +29,13 @@ from noria.market.requester.errors import plain_text
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.status import AssignmentView
 from noria.native.client.assignment.ahead import HEAVY_BYTES, may_go_ahead
-from noria.native.client.assignment.attempts import AWAY_SECONDS, Attempt, NativeUnit, OrderStage, Withdrawal
+from noria.native.client.assignment.attempts import (
+    AWAY_SECONDS,
+    Attempt,
+    NativeUnit,
+    OrderStage,
+    OrderWithdrawal,
+)
 from noria.native.client.assignment.inbox import NativeInbox
 from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.assignment.payment import NativePayment
@@ -109,7 +115,7 @@ class NativeAssignment:
     @property
     def pending(self) -> list[Attempt]:
         """The attempts that may still cost money, the oldest first."""
-        cancelled = Withdrawal.CANCELLED
+        cancelled = OrderWithdrawal.CANCELLED
         attempts = self.attempts.values()
         return [each for each in attempts if each.result is None and each.withdrawal is not cancelled]
 
@@ -216,7 +222,7 @@ class NativeAssignment:
     def recall(self, attempt: Attempt) -> None:
         """Ask for a waiting call back. It stays this miner's until that confirms that it has not begun."""
         self.inbox.is_brisk = False
-        attempt.withdraw(Withdrawal.RECALLED)
+        attempt.withdraw(OrderWithdrawal.RECALLED)
         attempt.queued_seconds = 0.0
         if attempt.may_have_begun:
             self.channel.has_news.set()
@@ -233,7 +239,7 @@ class NativeAssignment:
         if not attempt.unit.is_over and (attempt.may_have_begun or attempt.is_kept):
             self._lost_calls.warn(attempt.unit)
         attempt.unit.attempts.remove(attempt)
-        attempt.withdraw(Withdrawal.CANCELLED)
+        attempt.withdraw(OrderWithdrawal.CANCELLED)
         self.outbox.recount()
         if attempt.result is not None:
             self._writer.keep(dataclasses.replace(attempt.result, is_counted=False))
