@@ -1,6 +1,7 @@
 """Fixtures that the tests of several packages share."""
 
 import decimal
+import fcntl
 import gc
 import importlib
 import itertools
@@ -31,6 +32,7 @@ from noria.inference.models.builtin import BUILT_IN, resolve_model
 from noria.inference.models.machine import writing
 from noria.inference.models.store import InstalledModel, ModelStore
 from noria.pool import differences
+from noria.primitives.disk.file_lock import release_lock
 from noria.work.capture.analysis import changes
 from noria.work.runtimes import SCIENCE, Runtime, RuntimeProblem, installed
 from tests.cases import CASES
@@ -109,6 +111,22 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.freeze()
         gc.enable()
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_make_collect_report")
+def pytest_collect_in_turn(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let one worker at a time import a test file, so that the others find the bytecode that it caches.
+
+    The workers collect the same files at the same pace. In a new clone, each would compile all of them.
+    """
+    if not isinstance(collector, pytest.Module) or "PYTEST_XDIST_WORKER" not in os.environ:
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        try:
+            return (yield)
+        finally:
+            release_lock(file.fileno())
 
 
 def pytest_collection_finish() -> None:

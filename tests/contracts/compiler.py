@@ -1,8 +1,8 @@
 """The Vyper compiler with a cache on disk: the system contracts take a minute to compile."""
 
+import fcntl
 import hashlib
 import json
-import os
 from pathlib import Path
 from typing import Any
 
@@ -21,11 +21,14 @@ def compiled(path: Path, text: str) -> dict[str, Any]:
     """
     key = hashlib.sha256(json.dumps([__long_version__, FORMATS, str(path), text]).encode()).hexdigest()
     kept = CACHE / f"{key}.json"
-    if not kept.exists():
-        output = compile_from_file_input(FileInput(0, path, path, text), output_formats=FORMATS)
-        CACHE.mkdir(parents=True, exist_ok=True)
-        # Another pytest worker must not read half a file.
-        partial = kept.with_suffix(f".{os.getpid()}")
-        partial.write_text(json.dumps(output))
-        partial.replace(kept)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    # Another pytest worker that needs the same contract waits for it.
+    with kept.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not kept.exists():
+            output = compile_from_file_input(FileInput(0, path, path, text), output_formats=FORMATS)
+            # An interruption must not leave half a file.
+            partial = kept.with_suffix(".partial")
+            partial.write_text(json.dumps(output))
+            partial.replace(kept)
     return json.loads(kept.read_text())
