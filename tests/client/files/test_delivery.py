@@ -164,9 +164,22 @@ def test_clients_that_append_at_once_lose_no_row():
 
 def test_a_folder_that_stays_locked_fails_the_call(monkeypatch):
     monkeypatch.setattr(backups, "LOCK_SECONDS", 0)
-    with backups.locked(Path("data")), pytest.raises(TimeoutError, match="locked"):
+    with backups.guarded(Path("data").resolve()), pytest.raises(TimeoutError, match="locked"):
         run({"data/a.txt": b"new"})
     assert Path("data/a.txt").read_text() == "one"
+
+
+def test_the_users_own_lock_on_a_folder_delays_nothing(monkeypatch):
+    monkeypatch.setattr(backups, "LOCK_SECONDS", 0)
+    with backups.locked(Path("data")), backups.locked(Path()):
+        run({"data/a.txt": b"new"})
+    assert Path("data/a.txt").read_text() == "new"
+
+
+def test_files_arrive_without_a_usable_cache(monkeypatch):
+    monkeypatch.setenv("NORIA_CACHE", os.devnull)
+    run({"data/a.txt": b"new"})
+    assert Path("data/a.txt").read_text() == "new"
 
 
 @pytest.mark.parametrize(("mode", "word"), [(0o444, "read-only"), (0o755, "executable")])

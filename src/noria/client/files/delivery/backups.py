@@ -11,7 +11,7 @@ import os
 import stat
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from shutil import copyfileobj
@@ -25,6 +25,7 @@ from noria.primitives.disk.files import atomic_file, write_atomically
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import CHUNK_BYTES
 from noria.work.files.source import version_digest
+from noria.work.folders import cache_folder
 from noria.work.units.ids import BlobId, blob_id
 
 REPLACED: Final = ".noria-replaced"
@@ -33,6 +34,8 @@ JOURNAL: Final = f"{REPLACED}/.journal"
 KEPT_BYTES_MAX: Final = 1 << 30
 LOCK_SECONDS: Final = 600
 """Another client holds a lock while it keeps one file, which may mean copying gigabytes."""
+LOCK_FILES: Final = 1021
+"""All folders share so many locks, which are never removed. A prime spreads inodes with a common stride."""
 
 
 class JournalEntry(msgspec.Struct, omit_defaults=True):
@@ -198,14 +201,33 @@ def chunks_of(path: Path) -> tuple[BlobId, ...]:
         return tuple(map(blob_id, iter(partial(file.read, CHUNK_BYTES), b"")))
 
 
+def locked(folder: Path, *, waits: bool = True) -> AbstractContextManager[None]:
+    """Keep other clients out of one of Noria's own folders, if its disk has locks."""
+    return _holding(os.open(folder, DIRECTORY), folder, LOCK_SECONDS if waits else 0)
+
+
+def guarded(folder: Path) -> AbstractContextManager[None]:
+    """Keep the user's other clients out of one of the user's folders, if the cache can hold a lock.
+
+    The user's programs may lock the folder itself, as ``flock .`` does. Its inode chooses the lock, because
+    that is the same under each of its names, and on each machine that mounts it.
+    """
+    path = cache_folder() / "locks" / str(folder.stat().st_ino % LOCK_FILES)
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError:
+        # A read-only or full home folder must not cost a finished call its files.
+        return nullcontext()
+    return _holding(descriptor, folder, LOCK_SECONDS)
+
+
 @contextmanager
-def locked(folder: Path, *, waits: bool = True) -> Iterator[None]:
-    """Keep other clients out of a folder, if its disk has locks. This leaves no file in it."""
-    descriptor = os.open(folder, DIRECTORY)
+def _holding(descriptor: int, folder: Path, limit_seconds: float) -> Iterator[None]:
     try:
         with suppress(LocksUnsupported):
-            if not wait_for_lock(descriptor, LOCK_SECONDS if waits else 0, pause_seconds=0.005):
-                raise TimeoutError(errno.ETIMEDOUT, f"another program keeps {folder} locked: end it")
+            if not wait_for_lock(descriptor, limit_seconds, pause_seconds=0.005):
+                raise TimeoutError(errno.ETIMEDOUT, f"another client keeps {folder} locked: end it")
         yield
     finally:
         with suppress(OSError):

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of, locked
+from noria.client.files.delivery.backups import Backups, JournalEntry, digest_of, guarded
 from noria.client.files.delivery.differences import (
     CLASHED,
     EXECUTABLE,
@@ -148,7 +148,7 @@ class PlaceWriter:
                 _remove_abandoned(folder)
             # The transfer may be slow, so it comes before the locks.
             new = "" if has_content(folder, path.name, data) else stack.enter_context(staged(folder, data))
-            with self.steady, locked(path.parent):
+            with self.steady, guarded(path.parent):
                 old = digest_of(path)
                 # Equal contents clash too, because both calls may have appended the same row.
                 if self._writers.get(self._on_disk(name), writer) != writer and old and old != seen:
