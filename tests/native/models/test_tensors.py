@@ -140,6 +140,15 @@ def test_a_state_dictionary_can_be_saved_and_passed_on(executor, main):
     assert torch.cat([difference, difference[:1].load()]).tolist() == [0] * 513
 
 
+def test_what_a_result_gives_can_be_loaded_too(executor):
+    result = executor.submit(torch.eye, 2).result()
+    for part in result.shape, result.dtype, result.device, result.layout:
+        assert part.load() == part
+    largest = result.max(0).load()
+    assert (largest.values.tolist(), largest.indices.tolist()) == ([1, 1], [0, 1])
+    assert result.to_sparse().load().to_dense().equal(result)
+
+
 def test_other_objects_stay_closed_and_have_the_same_bytes_each_time(executor, main):
     first, second = (executor.submit(main.unusual).result() for _ in range(2))
     assert all(isinstance(one, Remote) for one in first)

@@ -6,9 +6,12 @@ Release 0.6.0 returned each as a `Remote`, so its programs call `load()` on them
 from __future__ import annotations
 
 import copy
+import ctypes
+import gc
 import pickle
 from collections import OrderedDict
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
 from noria.native.bootstrap.tensors import check_form, from_form
@@ -75,10 +78,7 @@ class HeldTensors:
     def hold(self, value: Any) -> Any:
         """Return what stands for a built value in the result."""
         torch = library("torch")
-        # A `Remote` gave further ones, as in ``result[0].load()``, so every tensor needs the method. An
-        # attribute or a subclass would also enter the files of `torch.save`.
-        if not hasattr(torch.Tensor, "load"):
-            torch.Tensor.load = _load
+        _allow_loading(torch)
         is_state = type(value) is OrderedDict
         with torch.inference_mode(False):
             for tensor in value.values() if is_state else [value]:
@@ -99,8 +99,30 @@ def _filled(empty: OrderedDict[str, Any], state: OrderedDict[str, Any]) -> Order
     return empty
 
 
+@cache
+def _allow_loading(torch: Any) -> None:
+    """Give `load` to tensors and to what their methods return.
+
+    A `Remote` gave further ones, as in ``result[0].load()`` and ``result.shape.load()``. A subclass or an
+    attribute would enter the files of `torch.save`, so the classes themselves get the method.
+    """
+    methods: dict[type, Any] = {torch.Tensor: _load}
+    methods |= dict.fromkeys((torch.Size, torch.dtype, torch.device, torch.layout), lambda constant: constant)
+    for kind in vars(torch.return_types).values():
+        if isinstance(kind, type) and issubclass(kind, tuple):
+            methods[kind] = lambda tensors: type(tensors)(list(map(_load, tensors)))
+    for kind, method in methods.items():
+        if not hasattr(kind, "load"):
+            # Compiled classes refuse `setattr`, so this does its two steps.
+            gc.get_referents(vars(kind))[0]["load"] = method
+            ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))
+
+
 def _load(tensor: Any) -> Any:
     """Return a copy of a tensor without its history."""
-    made = tensor.detach().clone().as_subclass(type(tensor))
+    made = tensor.detach().clone()
+    # A sparse tensor refuses this step.
+    if type(made) is not type(tensor):
+        made = made.as_subclass(type(tensor))
     vars(made).update(vars(tensor))
     return made.requires_grad_(tensor.requires_grad)
