@@ -67,7 +67,7 @@ def test_the_workers_of_replicas_agree_and_bring_a_warning(monkeypatch, read):
 
 @pytest.fixture
 def equal_ids(monkeypatch):
-    """Count process ids as a miner of release 0.4.0 does."""
+    """Give all jails the same process ids, as two miners may by chance."""
     monkeypatch.setattr(Jail, "move_process_ids", lambda *_: None)
 
 

@@ -20,8 +20,7 @@ GAP: Final = b".{0,6}"
 """What lies between two parts of a path: a slash, or the opcodes of a `Path` that is pickled in parts."""
 UNLINKED: Final = (
     "the call cannot use the absolute name of your current folder, because that name is not in its code, its "
-    "small values or the first MiB of a file, or leads through a link, or is taken where the call runs, or "
-    "the miner is too old; "
+    "small values or the first MiB of a file, or leads through a link, or is taken where the call runs; "
     'use the relative name, or show the name to the calls, as with env={"PROJECT": os.getcwd()}'
 )
 

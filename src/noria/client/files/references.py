@@ -79,8 +79,8 @@ class FileReferenceChecker:
                 yield posixpath.join(here, sidecar), [posixpath.join(folder, sidecar)]
         for reference in self._hdf5_references(file):
             # HDF5 tries an absolute name, and then its last part like a relative name: beside the file that
-            # refers to it, and in the current folder. The absolute name does not count here, because not
-            # every miner links the current folder, and a missing link would silently give zeros.
+            # refers to it, and in the current folder. The absolute name does not count here, because a
+            # miner may use that name itself, and a missing link would silently give zeros.
             for source, relative in _sources(reference, here):
                 yield source, [posixpath.normpath(posixpath.join(top, relative)) for top in (folder, "")]
 

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from noria.native.bootstrap.references import HINTS, SECTION
 
 MARK: Final = b"noria/builds\0"
-"""Begins the client's builds in a payload. Older miners would refuse a header's new field or variable."""
+"""Begins the client's builds in a payload."""
 TAIL_BYTES: Final = 24 << 10
 """This end of a payload has room for the builds of a header's 1,024 packages, and for the later hints."""
 REPACKAGERS: Final = ("conda", "debian", "dpkg", "rpm")

@@ -1,7 +1,7 @@
 """Let a call tell its process from the other workers, because programs for pools seed generators from that.
 
-A miner gives each jail other process ids. Those of two miners can still be equal, and on miners of 0.4.0
-they always are. So a call reports the id that its code reads, and the client warns if one repeats.
+A miner gives each jail other process ids. Those of two miners can still be equal. So a call reports the
+id that its code reads, and the client warns if one repeats.
 
 Replicas must agree on a result that includes an id, so all their workers have the same id, name and number.
 """

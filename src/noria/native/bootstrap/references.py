@@ -17,7 +17,7 @@ MODEL_LINKS_VARIABLE: Final = "NORIA_MODEL_LINKS"
 MODEL_LINK: Final = ".noria-models"
 """A jail's links lead only into the working folder, so this one leads on from there to the sent models."""
 OUTSIDE_VARIABLE: Final = "NORIA_OUTSIDE_LINKS"
-"""A client sets this to `OutsideNames.links`. Miners before release 0.7.0 overlook it."""
+"""A client sets this to `OutsideNames.links`."""
 FOLDER: Final = "/.home/.noria-modules"
 """Holds the bootstrap's own files, and below ``files`` the folders of packages that bring their data."""
 SECTION: Final = struct.Struct("<BI")

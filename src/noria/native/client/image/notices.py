@@ -50,9 +50,9 @@ class ImageWarnings:
             self._workers.setdefault(process, worker)
         if self._workers.get(process, worker) != worker:
             self.warn(
-                "calls have read the same process id in two workers, as they do with several replicas and on "
-                "miners of release 0.4.0, so seeds from it repeat: leave the seed out, and each call draws "
-                "its own numbers. Replicas also need the executor's option seed",
+                "calls have read the same process id in two workers, as they do with several replicas, so "
+                "seeds from it repeat: leave the seed out, and each call draws its own numbers. Replicas "
+                "also need the executor's option seed",
                 RepeatedRandomNumbers,
             )
 

@@ -1,7 +1,6 @@
 """Describe this process's time zone for `noria.native.bootstrap.zone`.
 
-It travels in the payload, because miners of release 0.3.0 refuse a header with variables. Images do not
-hold it, so fingerprints stay the same.
+It travels in the payload but outside the image, so fingerprints do not depend on it.
 """
 
 from __future__ import annotations
