@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from noria import NativeExecutor, RunChanged
+from noria.client.files import snapshot
 from noria.client.files.errors import FileNotSent, FileNotWritten
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.hub.advice import LOOKUPS_MAX, SHOWN_MAX, model_advice
@@ -245,6 +246,47 @@ def test_a_path_in_initargs_may_vanish():
     Path("lock").unlink()
     with pytest.warns(FileNotSent, match="only the name of 'lock'"):
         assert [one.path for one in files.call(None)[2].inputs.folder.entries] == ["model"]
+
+
+def test_a_path_in_initargs_may_be_written_during_a_submit(monkeypatch):
+    files = ExecutorFiles(keeps_tmp=True)
+    with pytest.warns(UserWarning, match="the miners get"):
+        files.add_initargs([write(Path(name), "text") for name in ("log", "model")])
+    hash_file = snapshot.hash_file
+
+    def hash_growing(path, *arguments):
+        with Path("log").open("a") as log:
+            log.write("more")
+        return hash_file(path, *arguments)
+
+    write(Path("log"), "other text")
+    monkeypatch.setattr(snapshot, "hash_file", hash_growing)
+    with pytest.warns(FileNotSent, match="only the name of 'log'"):
+        assert [one.path for one in files.call(None)[2].inputs.folder.entries] == ["model"]
+
+
+@pytest.mark.long
+def test_calls_write_the_large_files_of_initargs_anew_and_read_the_others(monkeypatch):
+    require_jail()
+    monkeypatch.setattr("noria.client.files.executor_files.COPIED_BYTES_MAX", 0)
+    for name in "log", "run/last", "run/weights", "data":
+        write(Path(name), "old")
+
+    def work():
+        Path("run/last").write_text(Path("run/weights").read_text() + " and new")
+        with Path("log").open("a") as log:
+            log.write("new")
+
+    paths = Path("log"), Path("run")
+    with pytest.warns(UserWarning, match="the miners get"):
+        executor = NativeExecutor.local(1, initializer=print, initargs=paths, files=["data"], output="out")
+    with executor:
+        for _ in range(2):
+            future = executor.submit(work)
+            future.result()
+            assert dict(future.files) == {"log": b"new", "run/last": b"old and new"}
+        assert "str(path)" in executor.submit(os.mkdir, "run").exception().__notes__[-1]
+        assert isinstance(executor.submit(open, "data", "w").exception(), OSError)
 
 
 @pytest.mark.long

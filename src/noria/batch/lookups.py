@@ -15,7 +15,7 @@ from noria.primitives.syntax import parse_quietly
 from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script
 from noria.work.files.source import FolderSource
-from noria.work.preludes.gaps import SIGNS
+from noria.work.preludes.gaps import may_look_for_files
 
 
 class ScriptLookups:
@@ -42,7 +42,7 @@ class ScriptLookups:
         self._calls = 0
         self._warned: set[type[Warning]] = set()
         texts = [text for _, text in script.sources.values()]
-        self.may_look = any(map(SIGNS["files"].search, texts))
+        self.may_look = may_look_for_files(texts)
         body = [each for text in texts for each in parse_quietly(text).body if not _is_main_block(each)]
         nodes = [node for statement in body for node in ast.walk(statement)]
         self._names = {getattr(node, "attr", getattr(node, "id", "")) for node in nodes}

@@ -53,6 +53,7 @@ LOOKS = [
     "try:\n return os.path.getsize(name)\nexcept:\n return 0",
     "return len(configparser.ConfigParser().read(name))",
     "return len(list(filter(os.path.exists, [name])))",
+    "return getattr(os.path, 'exists')(name)",
     "is_there = os.path.isfile\nreturn is_there(name)",
 ]
 SHAPES = [
@@ -144,6 +145,20 @@ def test_a_late_call_of_a_chunk_reports_its_miss(define, runtime, request):
     work = define("return int(os.path.exists(f'parts/part-{number}.txt'))")
     with LocalExecutor(1, runtime=runtime) as executor, pytest.warns(FileNotSent, match="part-1"):
         assert list(executor.map(work, range(count, 0, -1), chunksize=count)) == [0] * count
+
+
+@pytest.mark.long
+def test_watching_files_costs_little_fuel(define, sandbox):
+    def fuel(body, argument):
+        future = sandbox.submit(define(body), argument)
+        future.result()
+        return future.fuel
+
+    words = "ready = number['open']  # Read if it exists.\nreturn ready and number.open"
+    assert fuel(words, {"open": 0}) < fuel("return number['a']", {"a": 0}) + 1_000_000
+    probes = "return sum(os.path.exists(f'part-{each}') for each in range(number))"
+    # A probe that nothing watches needs about 41,000.
+    assert fuel(probes, 100) - fuel(probes, 0) < 100 * 82_000
 
 
 @pytest.mark.long

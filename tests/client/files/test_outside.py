@@ -100,12 +100,12 @@ def test_an_initializer_reads_outside_and_absolute_names_together(tier, project)
 
 
 @pytest.mark.long
-def test_a_miner_without_the_links_is_not_silent(monkeypatch, store):
+def test_a_link_that_the_miner_has_not_made_is_not_silent(monkeypatch, store):
     require_jail()
     monkeypatch.setattr("noria.native.jail.process.OUTSIDE_VARIABLE", "OVERLOOKED")
     with NativeExecutor.local(1, files=["../store/raw"]) as made:
         for work in lambda: Path("../store/raw/a").exists(), lambda: list(Path("../store/raw").glob("*")):
-            assert "older than release 0.7.0" in str(made.submit(work).exception())
+            assert "the miner uses the name" in str(made.submit(work).exception())
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from noria.client.files.outside import UNREACHED
 from noria.client.files.places import WrittenPlaces, paths_of, places_for, writes_option
 from noria.client.files.renaming import RENAMED, Renaming
 from noria.client.files.spellings import relative_name
+from noria.work.carried.lookup_guest import INITARGS, sent_name
 from noria.work.files.source import FolderSource
 from noria.work.results.decode import file_advice
 
@@ -22,6 +23,12 @@ NAME_LENGTH_MAX: Final = 1024
 QUOTED: Final = re.compile(r"'([^']+)'")
 STAYED_BEHIND: Final = (
     "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
+)
+IN_THE_WAY: Final = (errno.EEXIST, errno.EROFS, errno.EACCES)
+"""The errors of creating or changing a file that was sent."""
+FROM_INITARGS: Final = (
+    "The call gets your {!r}, because a Path in initargs sends its files since release 0.7.0: pass "
+    "str(path) to send only the name"
 )
 
 
@@ -33,6 +40,11 @@ def advise(
         return
     sent = paths_of(source.folder) if source else frozenset[str]()
     name = relative_name(base / given, base) or os.path.relpath(base / given, base)
+    if source and error.errno in IN_THE_WAY and _is_of_initargs(name, source):
+        _correct(error, FROM_INITARGS.format(given))
+        return
+    if error.errno in (errno.EEXIST, errno.EACCES):
+        return
     is_outside = name.startswith("../")
     folder = posixpath.dirname(name)
     is_here = os.path.lexists(base / given)
@@ -64,8 +76,6 @@ def advise(
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
         _correct(error, f"{name!r} was sent, but {cause}")
-    elif error.errno == errno.EROFS and name in sent and is_covered:
-        _correct(error, f"a miner of release 0.5.0 keeps {name!r} read-only: let the call remove it first")
     elif is_covered and given.startswith("/") and not is_here:
         _correct(error, f"{name!r} or its folder does not exist, or {UNLINKED}")
     elif is_missing and folder in sent and not is_here:
@@ -76,10 +86,15 @@ def advise(
         error.add_note(f"If the call writes to {name!r}, set {writes_option(needed, places)}")
 
 
+def _is_of_initargs(name: str, source: FolderSource) -> bool:
+    marked = f"{INITARGS}/{sent_name(name)}/"
+    return any(one.path.endswith("/") and marked.startswith(one.path) for one in source.folder.entries)
+
+
 def _path_in(error: OSError, base: Path) -> str:
     """Return the path that a call could not find or write, or nothing."""
     name = ""
-    if error.errno in (errno.ENOENT, errno.EROFS, errno.EISDIR) and isinstance(
+    if error.errno in (errno.ENOENT, errno.EISDIR, *IN_THE_WAY) and isinstance(
         error.filename, str | PurePosixPath
     ):
         name = str(error.filename)

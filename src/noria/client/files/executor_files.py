@@ -41,7 +41,7 @@ from noria.client.files.trees import Tree, amount_of
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.job.warnings import warn_of_job, warn_without_raising
 from noria.client.maps.call_kinds import kind_of
-from noria.work.carried.lookup_guest import sent_name
+from noria.work.carried.lookup_guest import INITARGS, sent_name
 from noria.work.files.manifest import EMPTY_FOLDER, FOLDER_BYTES_MAX
 from noria.work.files.source import FolderSource
 from noria.work.functions import Arguments, CannotTravel
@@ -186,11 +186,25 @@ class ExecutorFiles:
         """List the files of ``files=`` as they are now."""
         folders = self.places.folders() if self.places and not self._is_fixed else frozenset()
         try:
-            return Snapshot(self._names, self.outside, self._bytes_max, folders)
+            snapshot = Snapshot(self._names, self.outside, self._bytes_max, folders)
         except CannotTravel:
             if not self._drop_lost_initargs():
                 raise
-        return Snapshot(self._names, self.outside, self._bytes_max, folders)
+            return self.snapshot()
+        for tree in snapshot.shared.values() if self._initargs else ():
+            if tree.path in self._initargs and not self._holds_still(tree):
+                return self.snapshot()
+        return snapshot
+
+    def _holds_still(self, tree: Tree) -> bool:
+        """Hash a path of ``initargs``. Stop sending one that is being written, as a log may be."""
+        try:
+            hash_trees([tree], self.on_reading)
+        except FileChanged as error:
+            _warn_of_unsent(tree.path, error)
+            self._names = [name for name in self._names if name != tree.path]
+            return False
+        return True
 
     def add_initargs(self, initargs: Sequence[object]) -> None:
         """Add the paths in ``initargs`` to ``files=``. A refusal only warns, because the name may suffice."""
@@ -387,7 +401,7 @@ class ExecutorFiles:
         inputs = source
         source = source and self._with_places(source, snapshot, renaming)
         if source is not None and self._initargs:
-            source = with_folders(source, self._writable_initargs(snapshot))
+            source = with_folders(source, self._initargs_marks(snapshot))
         on_scratch = None if self.is_confidential else partial(self._scratch.add, kind)
         # A prebuilt input for the sandbox is a script's, whose command words the warnings itself.
         review = self.lookups.review_of("the command", kind, source, renaming) if self._is_native else None
@@ -408,13 +422,11 @@ class ExecutorFiles:
             place=partial(self.writer.write, object(), sent) if self.writer else None,
         )
 
-    def _writable_initargs(self, snapshot: Snapshot) -> frozenset[str]:
+    def _initargs_marks(self, snapshot: Snapshot) -> frozenset[str]:
         """Return the marks that let calls write to paths of ``initargs``, as they could without the files."""
-        return frozenset(
-            f"{WRITABLE}/{name}"
-            for name, tree in snapshot.shared.items()
-            if tree.path in self._initargs and tree.size <= COPIED_BYTES_MAX
-        )
+        sizes = {name: tree.size for name, tree in snapshot.shared.items() if tree.path in self._initargs}
+        copied = {f"{WRITABLE}/{name}" for name, size in sizes.items() if size <= COPIED_BYTES_MAX}
+        return frozenset(copied | {f"{INITARGS}/{name}" for name in sizes})
 
     def _with_places(self, source: FolderSource, snapshot: Snapshot, renaming: Renaming) -> FolderSource:
         """Add the folders of ``writes=`` to a call's files."""

@@ -14,7 +14,7 @@ from noria.client.files.spellings import real_path
 from noria.client.files.trees import Tree
 
 COPIED_BYTES_MAX: Final = 16 << 20
-"""Calls may write to a path up to this size, such as an old log. Copying a model would slow each call."""
+"""Calls get a writable copy of a path up to this size. Copying a model would slow each call."""
 
 
 def initializer_paths(initargs: Sequence[object], named: Sequence[Path]) -> Iterator[Path]:

@@ -9,13 +9,15 @@ import base64
 import glob
 import json
 import os
+import posix
 import re
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache, partial
 from itertools import chain
-from typing import Final
+from pathlib import PurePath
+from typing import Any, Final
 
 from noria.native.bootstrap.misses import write_report
 from noria.native.bootstrap.references import (
@@ -44,11 +46,13 @@ def reported() -> Iterator[None]:
     _install()
     _link_models()
     lookup_guest.notes.clear()
-    lookup_guest.hooks.update(opened=reporting, sought=partial(_write_early, os.getpid(), []))
+    lookup_guest.hooks.update(
+        opened=reporting, writing=_make_room, sought=partial(_write_early, os.getpid(), [])
+    )
     try:
         yield
     finally:
-        notes = lookup_guest.finished(WORK)
+        notes = list(filter(None, lookup_guest.finished(WORK).split(b"\0")))
         while len(line := base64.b64encode(zlib.compress(b"\0".join(notes)))) > REPORT_BYTES_MAX:
             notes[len(notes) // 2 :] = [lookup_guest.CUT.encode()]
         with suppress(OSError):
@@ -60,13 +64,13 @@ def reported() -> Iterator[None]:
 def check_links() -> None:
     """Fail if a path outside the current folder leads nowhere here. A listing would silently be empty."""
     links = dict(line.split("\t") for line in os.environ.get(OUTSIDE_VARIABLE, "").splitlines())
-    # A tokenizer holds the name of its cache without needing it, and must still run on an older miner.
+    # A tokenizer holds the name of its cache without needing it, and must also run where that name is taken.
     links = {name: target for name, target in links.items() if target != MODEL_LINK}
     for name in sorted(links.keys() - set(map(os.path.dirname, links))):
         if os.path.realpath(name) != os.path.realpath(f"{WORK}/{links[name]}"):
             raise RuntimeError(
-                f"the miner uses the name {name!r} itself, or is older than release 0.7.0: make a link to "
-                "that path in the current folder, and use the link's name"
+                f"the miner uses the name {name!r} itself: make a link to that path in the current folder, "
+                "and use the link's name"
             )
 
 
@@ -80,6 +84,19 @@ def note_failure() -> None:
                 if os.stat(WORK + path).st_mtime_ns == os.stat(FILES + path).st_mtime_ns:
                     continue
             lookup_guest.note(lookup_guest.FAILED, path[1:])
+
+
+def _make_room(file: Any) -> None:
+    """Let a call write a large file of ``initargs`` anew, as it could when such a path sent only its name."""
+    if not lookup_guest._exists(marks := f"{FILES}/{lookup_guest.INITARGS}"):
+        return
+    real = PurePath(os.path.realpath(os.fsdecode(file)))
+    # The small files are writable copies. Only the large ones are links to `FILES`.
+    if real.is_relative_to(FILES):
+        name = real.relative_to(FILES)
+        places = (f"{marks}/{one}" for one in (name, *name.parents))
+        if any(lookup_guest._exists(place) and not posix.listdir(place) for place in places):
+            posix.unlink(f"{WORK}/{name}")
 
 
 def _link_models() -> None:

@@ -9,6 +9,7 @@ import gc
 import io
 import os
 import pathlib
+import stat
 import sys
 from typing import Any
 
@@ -21,9 +22,11 @@ DREW, CUT = "dc"
 NOTES_MAX = 50_000
 """Enough to write each of a call's 16,384 files under a temporary name, and to rename it."""
 LOOKUPS_MAX = 2_000
-"""The limit for a unit in the sandbox that cannot write. Each note costs it about 400,000 fuel."""
+"""The limit for a unit in the sandbox that cannot write. A note costs it up to 300,000 fuel."""
 MARK = b"noria/files/1"
 """Begins the output of a unit in the sandbox that has a report. Its length and the report follow."""
+INITARGS = ".noria/initargs"
+"""Has an empty folder for each path that a native call gets only because ``initargs`` holds it."""
 
 _SYSTEM = ("usr", "bin", "sbin", "lib", "lib64", "etc", "opt", "var", "run", "proc", "sys", "dev", "packages")
 _LIBRARIES = ("<frozen", "<noria", "/packages/", "/noria/", "/usr/", f"{sys.base_prefix}/lib")
@@ -40,8 +43,13 @@ notes: dict[str, None] = {}
 roots: dict[str, str] = {"/": ""}
 """The script's name for each folder of the call. The first that fits counts."""
 hooks: dict[str, Any] = {}
-"""A jail's functions: ``sought`` gets each new pattern of the user's code, and ``opened`` each file."""
+"""A jail's functions. ``sought`` gets each new pattern of the user's code, ``opened`` each file, and
+``writing`` each path that is about to be overwritten or appended to."""
 _stat = os.stat
+_watchers: dict[Any, Any] = {}
+"""What stands for each replaced function."""
+_removed: set[str] = set()
+"""The paths that the call has removed. While there are none, no miss can be its own doing."""
 
 
 class Watched:
@@ -79,7 +87,6 @@ class Watched:
 
 def watch(*further: tuple[Any, str, Any, Any]) -> None:
     """Replace the functions that reach files. `further` has the arguments of `Watched` for other ones."""
-    watchers = {}
     for module, names, before, on_miss in (
         (os, "stat", _reading, missing),
         (os, "lstat access", None, missing),
@@ -94,15 +101,15 @@ def watch(*further: tuple[Any, str, Any, Any]) -> None:
     ):
         for name in names.split():
             plain = vars(module)[name]
-            watchers[plain] = vars(module)[name] = Watched(module, name, before, on_miss)
+            _watchers[plain] = vars(module)[name] = Watched(module, name, before, on_miss)
     vars(builtins)["open"] = io.open
     for able in os.supports_fd, os.supports_dir_fd, os.supports_follow_symlinks, os.supports_effective_ids:
-        able.update([watchers[plain] for plain in watchers if plain in able])
+        able.update([_watchers[plain] for plain in _watchers if plain in able])
     # Modules that are loaded already have their own names for these, as after ``from os import listdir``.
     # The collector does not know those of the runtime's snapshot.
     archivers = [vars(sys.modules[name]) for name in ("tarfile", "bz2") if name in sys.modules]
-    by_id = {id(plain): watcher for plain, watcher in watchers.items()}
-    for held in (*gc.get_referrers(*watchers), *archivers):
+    by_id = {id(plain): watcher for plain, watcher in _watchers.items()}
+    for held in (*gc.get_referrers(*_watchers), *archivers):
         if type(held) is dict and "__builtins__" in held and held is not globals():
             held.update({name: by_id[id(value)] for name, value in held.items() if id(value) in by_id})
     _watch_method("glob", "")
@@ -115,25 +122,62 @@ def install() -> None:
     write = harness.write_all
 
     def write_all(descriptor: int, output: bytes) -> None:
-        report = b"\0".join(finished())
+        report = finished()
         if report or "noria_files" in sys.modules:
             write(descriptor, MARK + len(report).to_bytes(4) + report)
         write(descriptor, output)
 
     harness.write_all = write_all
+    for name, accepts in ("exists", None), ("isfile", stat.S_ISREG), ("isdir", stat.S_ISDIR):
+        plain = vars(os.path)[name]
+        _watchers[plain] = _cheap_test(plain, accepts)
+        vars(os.path)[name] = vars(sys.modules["genericpath"])[name] = _watchers[plain]
     watch()
 
 
-def finished(folder: str = "/") -> list[bytes]:
-    """Return the notes that still hold, given the folder with the call's files."""
+def _cheap_test(plain: Any, accepts: Any) -> Any:
+    """Replace a function such as `os.path.exists`, with which programs probe names by the thousand.
+
+    `missing` costs several times the fuel of the test itself. So the usual case, a relative name without
+    wildcards in the user's code, is noted as it is, and the client normalises it.
+    """
+
+    def test(path: Any) -> Any:
+        try:
+            text = os.fspath(path)
+            if text[:1] not in "/":
+                status = _stat(text)
+                return accepts is None or accepts(status.st_mode)
+        except FileNotFoundError:
+            frame: Any = sys._getframe(1)
+            if text is not path and frame.f_globals is pathlib.__dict__:
+                frame = frame.f_back
+            is_usual = not (_removed or "*" in text or "?" in text or "[" in text)
+            if is_usual and len(notes) < LOOKUPS_MAX and roots.get(os.getcwd()) == "" and is_own(frame):
+                notes[SOUGHT + text] = None
+                return False
+        except (OSError, TypeError, ValueError):
+            return plain(path)
+        return plain(path)
+
+    test.__name__ = test.__qualname__ = plain.__name__
+    test.__module__ = plain.__module__
+    # `_seeker` reads this name from the stack.
+    test.__code__ = test.__code__.replace(co_name=plain.__name__)
+    return test
+
+
+def finished(folder: str = "") -> bytes:
+    """Return the notes that still hold, with zeros between them, given the folder with the call's files."""
 
     def holds(note: str) -> bool:
-        kind = note[0]
-        if kind not in (FRESH, MADE, REMOVED) or note.endswith("/"):
-            return True
-        return _exists(os.path.join(folder, sent_name(note[1:]))) != (kind == REMOVED)
+        name = note[1:]
+        path = name if name[:1] == "/" else f"{folder}/{sent_name(name) if '..' in name else name}"
+        return note[-1] == "/" or _exists(path) != (note[0] == REMOVED)
 
-    return [note.encode(errors="replace") for note in list(notes) if holds(note)]
+    changes = FRESH + MADE + REMOVED
+    valid = [note for note in list(notes) if note[0] not in changes or holds(note)]
+    return "\0".join(valid).encode(errors="replace")
 
 
 def sent_name(name: str) -> str:
@@ -195,6 +239,8 @@ def missing(path: Any = "", *_: object, file: Any = "", **__: object) -> None:
 def _opening(file: Any, mode: str = "r", *_: object, opener: object = None, **__: object) -> None:
     if opener is not None:
         return
+    if hooks and ("w" in mode or "a" in mode):
+        hooks["writing"](file)
     if "w" in mode:
         _overwriting(file)
     elif "r" not in mode:
@@ -216,12 +262,13 @@ def _creating(path: Any, flags: int, *_: object, **__: object) -> None:
 
 
 def _overwriting(path: Any) -> None:
-    if _exists(os.path.dirname(path) or ".") and not _exists(path):
+    if not _exists(path) and ("/" not in (name := os.fsdecode(path)) or _exists(os.path.dirname(name))):
         note(FRESH, _name(path))
 
 
 def _removing(path: Any, **_: object) -> None:
     if _exists(path):
+        _removed.add(os.fsdecode(path))
         note(REMOVED, _name(path) + "/" * os.path.isdir(path))
 
 
@@ -273,6 +320,8 @@ def _seek(kind: str, pattern: str, given: str) -> None:
 
 def _name(path: Any) -> str:
     path = os.fsdecode(path)
+    if path[:1] != "/" and roots.get(os.getcwd()) == "":
+        return str(os.path.normpath(path))
     # A relative path keeps its ``..``, which leads elsewhere in a call.
     whole = os.path.realpath(path) + "/" if os.path.isabs(path) else os.path.join(os.getcwd(), path)
     root = next(filter(whole.startswith, roots))

@@ -5,11 +5,13 @@ Code that cannot catch an error, read a clock, look for a file or sort is not ob
 
 from __future__ import annotations
 
+import ast
 import re
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
+from noria.primitives.syntax import parse_quietly
 from noria.work.functions import STANDARD, Call
 from noria.work.guest import container
 from noria.work.guest.container import ARGUMENTS_TAG, FUNCTION_TAG, Step
@@ -25,12 +27,14 @@ SIGNS: Final = {
     ),
     "files": re.compile(
         r"exists|is_?(file|dir)|glob\b|(list|scan|iter)dir|\bf?walk\b|\baccess\b|\bl?stat\b|get(size|.time)"
-        r"|open\b|\b(im)?read|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
+        r"|open\b|\b(im)?read(?!y)|\bload(txt|mat)?\b|from_?(file|txt)|\bconnect\b|\bshutil\b"
     ),
     "prints": re.compile("__stdout__"),
     "ties": re.compile(r"argsort|sort_values|sort_index"),
 }
 """The words without which code cannot do what is observed. A false alarm only costs some fuel."""
+INDIRECT: Final = re.compile(r"\b(getattr|eval|exec|attrgetter|methodcaller)\b")
+"""With these, a string may name a function."""
 SOURCE_FIELDS: Final = {container.FUNCTION: 7, container.CLASS: 5}
 
 
@@ -86,7 +90,39 @@ def _subjects(steps: Iterable[Step], helpers: set[int]) -> set[str]:
             texts.append(step[2])
         elif step[0] in SOURCE_FIELDS and step[1] not in helpers:
             texts.append(step[SOURCE_FIELDS[step[0]]])
-    return {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
+    subjects = {subject for subject, sign in SIGNS.items() if any(map(sign.search, texts))}
+    return subjects if may_look_for_files(texts) else subjects - {"files"}
+
+
+def may_look_for_files(texts: Iterable[str]) -> bool:
+    """Return whether the code in these sources has a sign of that.
+
+    Watching files doubles a short call's fuel, so words in strings, comments and variables do not count.
+    """
+    sign = SIGNS["files"].search
+    return any(sign(text) and (INDIRECT.search(text) or sign(_foreign_names(text))) for text in texts)
+
+
+@lru_cache(maxsize=256)
+def _foreign_names(text: str) -> str:
+    """Return the names that a source may take from elsewhere, or all its text if it does not parse alone."""
+    try:
+        nodes = list(ast.walk(parse_quietly(text)))
+    except (SyntaxError, ValueError, RecursionError):
+        return text
+    called = {id(node.func) for node in nodes if isinstance(node, ast.Call)}
+    variables = {node.arg for node in nodes if isinstance(node, ast.arg)}
+    variables |= {node.id for node in nodes if isinstance(node, ast.Name) and type(node.ctx) is ast.Store}
+    names = []
+    for node in nodes:
+        if isinstance(node, ast.Name) and (node.id not in variables or id(node) in called):
+            names.append(node.id)
+        # Tables of prices have a column of this name.
+        elif isinstance(node, ast.Attribute) and (node.attr != "open" or id(node) in called):
+            names.append(node.attr)
+        elif isinstance(node, ast.Import | ast.ImportFrom):
+            names.append(ast.unparse(node))
+    return " ".join(names)
 
 
 def installation(first: int, subjects: str) -> tuple[Step, ...]:
