@@ -13,7 +13,7 @@ from typing import Any, Final
 PORT: Final = 8786
 WITHOUT_DASHBOARD: Final = {"dashboard": False, "dashboard_address": "127.0.0.1:0"}
 MALLOC_THRESHOLDS: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
-"""Those of Noria's jails. Importing them would add Noria's imports to the time of a cluster's start."""
+"""Those of Noria's workers with a model. Importing them would add Noria's imports to a cluster's start."""
 
 
 def stay_local() -> None:

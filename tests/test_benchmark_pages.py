@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks import dask_peer, figures, report
 from benchmarks.targets import Row, alternate, stays_within, verdict
-from noria.native.jail.view import MALLOC_THRESHOLDS
+from noria.native.bootstrap.allocator import MALLOC_THRESHOLDS
 from tests.documents import CODE_SPAN, REPOSITORY, read, table_rows
 
 GROUPS = ("compute", "chain", "networks")

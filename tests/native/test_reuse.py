@@ -55,6 +55,49 @@ def test_a_cached_value_does_not_outlast_a_change_or_its_file(script):
     """)
 
 
+def test_a_cached_value_does_not_outlast_what_other_programs_have_written(script):
+    script("""
+        import sqlite3, subprocess
+        warnings.simplefilter("ignore")
+        @functools.cache
+        def made(path):
+            subprocess.run(["touch", path], check=True)
+            return path
+        @functools.cache
+        def derived(): return made("/tmp/a")
+        @functools.cache
+        def index():
+            sqlite3.connect("/tmp/index").execute("create table rows (a)").connection.close()
+            return "/tmp/index"
+        def is_there(path): return os.path.exists(made(path))
+        def later(is_first): return os.path.exists(made("/tmp/a") and derived() if is_first else derived())
+        run = runner()
+        for path in "/tmp/a", "/dev/shm/a", "a":
+            assert all(run(is_there, path) for _ in range(3)), path
+        assert all(run(lambda: os.path.exists(index())) for _ in range(3))
+        assert all(run(later, is_first) for is_first in (True, False, False))
+    """)
+
+
+def test_only_a_worker_with_a_model_keeps_freed_memory(script):
+    script("""
+        import resource
+        @functools.cache
+        def load():
+            import onnxruntime.datasets
+            return onnxruntime.InferenceSession(onnxruntime.datasets.get_example("mul_1.onnx"))
+        def faults(has_model):
+            if has_model: load()
+            for _ in range(3):
+                before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+                [b"x" * (1 << 20) for _ in range(32)]
+            return resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before
+        run = runner()
+        assert run(faults, False) > 1_000 > run(faults, True)
+        assert runner(env={"MALLOC_TRIM_THRESHOLD_": "0"})(faults, True) > 1_000
+    """)
+
+
 def test_a_change_to_an_array_is_undone_or_reported(script):
     text = """
         import time, numpy, lab

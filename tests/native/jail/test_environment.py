@@ -34,21 +34,6 @@ def test_python_has_the_variables_from_its_start_and_stays_warm(bench):
     assert bench.value(source)[1:] == (0, "1", False, 1)
 
 
-@pytest.mark.slow
-def test_a_step_reuses_the_memory_that_the_last_one_has_freed(bench):
-    source = """
-        import resource
-        counts = []
-        for _ in range(3):
-            before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
-            [b"x" * (1 << 20) for _ in range(32)]
-            counts.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
-        result = counts[-1]
-    """
-    assert bench.value(source) < 1_000
-    assert bench.value(source, env=(("MALLOC_TRIM_THRESHOLD_", "0"),)) > 1_000
-
-
 @pytest.mark.long
 def test_only_the_call_has_the_variables(bench):
     secret = os.urandom(8).hex()

@@ -50,6 +50,39 @@ def test_results_depend_on_the_callers_modes_and_not_on_earlier_calls(script):
 
 
 @pytest.mark.long
+def test_a_call_that_needs_gradients_runs_again_without_traces_of_its_first_run(script):
+    text = """
+        warnings.simplefilter("ignore")
+        import torch, lab
+        start = torch.zeros(1)
+        def train(target, how=""):
+            lab.calls += 1
+            lab.seen.append(how)
+            target += 1
+            start.add_(1)
+            os.makedirs("/tmp/a/b")
+            with open(f"out/{lab.calls}", "a") as log: log.write("begun")
+            if how == "open": lab.file = open("held", "w")
+            weight = start.clone().requires_grad_()
+            try: ((weight - target) ** 2).sum().backward()
+            except RuntimeError as error:
+                if how == "hidden": return None
+                raise ValueError("training failed") from error
+            return weight.grad.item(), lab.calls, len(lab.seen)
+        with NativeExecutor.local(1, writes=["out/"]) as executor:
+            with pytest.warns(SandboxWarning, match="train needs gradients.*ran again"), torch.no_grad():
+                assert executor.submit(train, torch.ones(1)).result() == (-2, 1, 1)
+                assert executor.submit(train, torch.ones(1), "hidden").result() == (-2, 2, 2)
+            assert pathlib.Path("out/1").read_text() == "begun"
+            with torch.inference_mode():
+                assert list(executor.map(train, [1.0] * 2)) == [(-2, 3, 3), (-2, 4, 4)]
+                (note,) = executor.submit(train, 1.0, "open").exception().__notes__
+            assert "under torch.no_grad()" in note and "'/job/held' open" in note
+    """
+    script(text, lab="calls = 0; seen = []; file = None")
+
+
+@pytest.mark.long
 def test_training_is_undone_or_reported_and_folders_outlast_modes(script):
     text = """
         warnings.simplefilter("ignore")

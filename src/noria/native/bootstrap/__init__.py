@@ -20,6 +20,7 @@ The flow of a call:
 - Large values arrive as files (`segments.py`), and return in one (`appendix.py`).
 - `storages.py` pickles the memory of tensors, and `tensors.py` returns them without a pickle.
 - `torch_state.py` adds what the pickles of models and tensors omit.
+- `torch_modes.py` applies `no_grad`, and `repeat.py` undoes a call that turns out to need gradients.
 - `misses.py` and `lookups.py` report the misses, so that the client can raise or warn.
 - `builds.py` compares the miner's wheels with the client's.
 

@@ -8,13 +8,18 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from fnmatch import filter as matching
 from functools import cache
-from typing import Any
+from typing import Any, Final
 
+from noria.native.bootstrap import scratch
 from noria.native.bootstrap.lookups import FILES, WORK
 from noria.work.carried import lookup_guest
-from noria.work.carried.lookup_guest import FRESH, MADE, PROBED, SOUGHT
+from noria.work.carried.lookup_guest import PROBED, SOUGHT
 
 Listing = dict[str, tuple[int, int, int]]
+TELEMETRY: Final = "/tmp/.ses"
+"""ONNX Runtime leaves this file when it is imported. No value depends on it."""
+_written: Final[set[str]] = set()
+"""What cached functions have written, and still exists. A later one may find it there, and rely on it."""
 
 
 @cache
@@ -80,19 +85,21 @@ class LoaderFiles:
                 self._note_opened(os.path.realpath(os.fsdecode(file.name)))
             return opened(file, *arguments)
 
-        count = len(lookup_guest.notes)
+        before = scratch.listing()
         lookup_guest.hooks["opened"] = note
         try:
             yield
         finally:
             lookup_guest.hooks["opened"] = opened
+            after = scratch.listing()
+            _written.update(path for path, _ in after.items() - before.items() if path != TELEMETRY)
+            _written.intersection_update(after)
+            self.uses_scratch |= bool(_written)
             # A lookup is noted only once, so the call's earlier ones count too.
-            for number, one in enumerate(list(lookup_guest.notes)):
+            for one in list(lookup_guest.notes):
                 if one[0] in (SOUGHT, PROBED):
                     name = lookup_guest.sent_name(one[1:]).replace("**/", "*")
                     self._patterns |= {name, f"{name}/*"}
-                elif one[0] in (FRESH, MADE) and number >= count and not one.startswith("~", 1):
-                    self.uses_scratch = True
 
     def have_changed(self) -> bool:
         """Compare the files at the start of a unit."""

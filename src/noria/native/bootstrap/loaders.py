@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.native.bootstrap import misses, settings
+from noria.native.bootstrap.allocator import keep_freed_memory
 from noria.native.bootstrap.loader_files import LoaderFiles
 from noria.native.bootstrap.object_state import ObjectState
 
@@ -115,6 +116,8 @@ class CachedLoader:
         self._has_effects |= _unit_state() != before
         if self.is_recorded:
             self.states.append(ObjectState([(self.name, value)]))
+            if self.states[-1].has_model:
+                keep_freed_memory()
         return value
 
 

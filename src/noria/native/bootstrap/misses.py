@@ -43,6 +43,8 @@ SHARED: Final = "shared"
 """A call has changed the numbers in this value, and later calls of the process see that."""
 STALE: Final = "stale"
 """The initializer has used this cached function. The reason is a file that has changed since then."""
+GRADIENTS: Final = "gradients"
+"""The call needed gradients under `no_grad`. The name says why it has not run again; empty if it has."""
 BUILD: Final = "build"
 """The miner has this package in the client's version, but with other files."""
 PLUGINS: Final = "plugins"
@@ -53,6 +55,7 @@ KINDS: Final = (
     ATTRIBUTE,
     RUN_AGAIN,
     RAN_EARLIER,
+    GRADIENTS,
     BUILD,
     STATEMENT,
     SHARED,

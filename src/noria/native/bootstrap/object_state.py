@@ -19,6 +19,7 @@ from noria.native.bootstrap import misses
 from noria.native.bootstrap.checksums import Checksums
 from noria.native.bootstrap.library_objects import MODEL_LIBRARIES, is_library_object
 from noria.native.bootstrap.references import global_name
+from noria.native.bootstrap.torch_state import is_model
 
 OBJECTS_MAX: Final = 50_000
 """Recording so many objects besides models takes tenths of a second, which is longer than loading them."""
@@ -56,6 +57,8 @@ class ObjectState:
     ----------
     is_complete
         Whether every change will show. A compiled object without a pickle, such as a cursor, prevents that.
+    has_model
+        Whether they hold a model of PyTorch or of ONNX Runtime.
     library_objects
         The outermost objects of other libraries, each with the name of its value.
     """
@@ -65,6 +68,7 @@ class ObjectState:
     ) -> None:
         self.is_complete = self._is_whole = is_whole
         self.has_tensors = False
+        self.has_model = False
         self.library_objects: list[tuple[str, Any]] = []
         self._versions: list[tuple[Any, int]] = []
         self.values = list(values)
@@ -171,6 +175,7 @@ class ObjectState:
             self._summarise(name, Mutation.OTHER, value, partial(_tokenizer_facts, change is Mutation.MODES))
             return change, []
         if "onnxruntime" in libraries and kind.__name__ == "InferenceSession":
+            self.has_model = True
             # Its compiled parts have no pickle, and inference does not change them.
             self._hold(name, Mutation.OTHER, vars(value), _items)
             return change, []
@@ -182,6 +187,7 @@ class ObjectState:
             object.__getattribute__(value, "__dict__")
         parts = self._hold(name, Mutation.OTHER, value, gc.get_referents)
         if not MODEL_LIBRARIES.isdisjoint(libraries):
+            self.has_model |= is_model(value)
             return Mutation.MODES, parts
         return Mutation.NUMBERS if "sklearn" in libraries and hasattr(kind, "fit") else Mutation.OTHER, parts
 

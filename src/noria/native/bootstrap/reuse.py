@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from noria.native.bootstrap import misses
+from noria.native.bootstrap.allocator import keep_freed_memory
 from noria.native.bootstrap.copies import SCRIPT, namespace
 from noria.native.bootstrap.layers import Layers
 from noria.native.bootstrap.library_objects import checksums_of
@@ -75,6 +76,8 @@ class ScriptValues:
             self._state = record(is_whole=False)
             if (has_loader or self._state.has_tensors) and self._loads.grant_attempt():
                 self._state = record(is_whole=True)
+            if self._state.has_model:
+                keep_freed_memory()
 
     def count(self, calls: int) -> None:
         """Note calls between which nothing can be compared."""
@@ -154,6 +157,8 @@ class WorkerValues:
         self._loaders = layers.loaders(is_kept=True)
         self._state: ObjectState | None = ObjectState(layers.values(is_kept=True), is_whole=False)
         self._due = 0.0
+        if self._state.has_model:
+            keep_freed_memory()
 
     def report(self) -> None:
         """After a unit, report once that calls have changed numbers which later calls will see."""

@@ -50,6 +50,7 @@ from noria.native.bootstrap.references import (
     Sections,
     split,
 )
+from noria.native.bootstrap.repeat import StartingPoint
 from noria.native.bootstrap.reuse import LoadHistory, ScriptValues, WorkerValues
 from noria.native.bootstrap.script_changes import ScriptChanges
 from noria.native.bootstrap.segments import open_pickles
@@ -89,17 +90,16 @@ class Runner:
         """Return a unit's stdout, and whether its function has returned."""
         process = os.getpid()
         try:
-            function, (calls, named, is_chunk), modes = self._open(split(rest))
-            _reseed()
-            self._changes.begin(self._pool)
-            if not self._pool:
-                self._watch_values(function, calls)
-            with torch_modes.applied(modes):
-                values = [function(*positional, **named) for positional in calls]
+            sections = split(rest)
+            function, arguments, modes = self._open(sections)
+            if "grad" in modes:
+                value = self._call_without_gradients(sections, function, arguments, modes)
+            else:
+                value = self._call(function, arguments, modes)
             if os.getpid() != process:
                 # A fork has returned from the function too, and must not write the result's appendix.
                 return b"", True
-            return results.returned(values if is_chunk else values[0], self._program()), True
+            return results.returned(value, self._program()), True
         except BaseException as error:
             return results.raised(error, self._program()), False
         finally:
@@ -107,6 +107,48 @@ class Runner:
             self._is_spoilt = has_changed and bool(self._pool) and chunk_failed.is_set()
             chunk_failed.clear()
             self._compare_values()
+
+    def _call(self, function: Any, arguments: Any, modes: dict[str, Any]) -> Any:
+        calls, named, is_chunk = arguments
+        _reseed()
+        self._changes.begin(self._pool)
+        if not self._pool:
+            self._watch_values(function, calls)
+        with torch_modes.applied(modes):
+            values = [function(*positional, **named) for positional in calls]
+        return values if is_chunk else values[0]
+
+    def _call_without_gradients(
+        self, sections: Sections, function: Any, arguments: Any, modes: dict[str, Any]
+    ) -> Any:
+        """Act like `_call`. If the calls turn out to need gradients, undo them and run them with those."""
+        start = StartingPoint()
+        with torch_modes.failed_backward_passes() as failures:
+            try:
+                value = self._call(function, arguments, modes)
+            except Exception as error:
+                if not (failures or torch_modes.lacks_gradients(error)):
+                    raise
+                if obstacle := start.obstacle(error):
+                    error.add_note(torch_modes.NOT_REPEATED.format(obstacle))
+                    raise
+            else:
+                if not failures:
+                    return value
+                if obstacle := start.obstacle(None):
+                    misses.note(misses.GRADIENTS, obstacle)
+                    return value
+        misses.note(misses.GRADIENTS, "")
+        start.restore()
+        chunk_failed.clear()
+        self._script_values = None
+        for loader in self._layers.loaders(is_kept=True):
+            # What `inference_mode` has made can never be trained.
+            if modes["inference"] and not loader.is_prepared:
+                loader.reset()
+        self._units -= 1
+        function, arguments, _ = self._open(sections)
+        return self._call(function, arguments, torch_modes.autocasting(modes))
 
     def load_image(self, sections: Sections) -> tuple[Facts, dict[str, Any]]:
         """Give this process the user's modules and the client's settings, and return the latter too."""
@@ -287,7 +329,7 @@ def _culprit(error: Exception) -> str | None:
 
 
 def _end_process_after_unit() -> None:
-    """Leave a thread running. The jail of every release then ends this process, as it would a script."""
+    """Leave a thread running. The jail then ends this process, as it would a script."""
     threading.Thread(target=threading.main_thread().join, name="noria-last-unit").start()
 
 

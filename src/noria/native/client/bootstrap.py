@@ -16,6 +16,7 @@ PACKAGES: Final = {
     "noria.native": "",
     "noria.native.bootstrap": (
         "checksums library_objects loader_files loaders object_state reuse torch_modes torch_state "
+        "allocator repeat scratch "
         "appendix builds calls chunks copies layers lookups misses modules processes rebuild references "
         "results runner saves script_changes segments settings storages systems tensors zone"
     ),

@@ -56,9 +56,6 @@ THREAD_COUNTS: Final = (
     *("ORT_INTRA_OP_NUM_THREADS", "ORT_INTER_OP_NUM_THREADS"),
     *("POLARS_MAX_THREADS", "LOKY_MAX_CPU_COUNT", "PYTHON_CPU_COUNT"),
 )
-MALLOC_THRESHOLDS: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
-"""The highest values that glibc chooses by itself. With lower ones, each step of a model gives its arrays'
-memory back to the kernel, and the next step pays a page fault for every page."""
 ETC: Final = {
     "passwd": f"noria:x:1000:1000::{HOME}:/bin/sh\n",
     "group": "noria:x:1000:\n",
@@ -253,7 +250,6 @@ class View:
         # keeps a random seed, which protects its dictionaries from the keys that visitors choose.
         if python is not None and data is None:
             variables["PYTHONHASHSEED"] = "0"
-            variables |= MALLOC_THRESHOLDS
         for name, value in (variables | dict.fromkeys(THREAD_COUNTS, str(cores))).items():
             words += "--setenv", name, value
         return [str(word) for word in words]

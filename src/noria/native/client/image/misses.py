@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from noria.client.files.errors import FileNotSent
-from noria.native.bootstrap import misses
+from noria.native.bootstrap import misses, torch_modes
 from noria.native.bootstrap.references import moved
 from noria.native.calls import SENT
 from noria.native.client.image.build import ImageBuilder
@@ -25,6 +25,11 @@ from noria.native.client.reports import Miss
 from noria.work.capture.origins import CannotTravel
 
 NOT_NAMED: Final = "no code of the call names it"
+REPEATED: Final = (
+    "{} needs gradients, but was submitted under torch.no_grad() or inference_mode(), so it ran again with "
+    "them. Until it first needed one, it has printed twice, and changed the objects that its worker keeps "
+    f"twice: {torch_modes.REMEDY}"
+)
 
 
 def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *, has_raised: bool) -> None:
@@ -77,6 +82,8 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 f'if it is plain Python, send yours with packages=["{name}{SENT}"]. Otherwise put it on the '
                 "miners' index under a new version, and install that"
             )
+        elif kind == misses.GRADIENTS:
+            builder.notices.warn(torch_modes.NOT_REPEATED.format(name) if name else REPEATED.format(function))
         elif kind == misses.PLUGINS:
             builder.notices.warn_of_plugins(name, reason)
         elif kind == misses.RESET:
