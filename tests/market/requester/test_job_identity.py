@@ -187,6 +187,13 @@ async def test_the_caps_of_a_copy_never_count_as_final(chain):
     assert [await finality.is_final(number, (5, 5)) for number in (1, 1, 2)] == [False, False, True]
 
 
+async def test_a_raised_cap_that_the_chain_lacks_never_counts_as_final(chain):
+    chain.open(share=5)
+    chain.final = chain.market.block
+    finality = CapFinality(chain.contract, SESSION.address)
+    assert [await finality.is_final(1, caps) for caps in ((5, 6), (5, 6), (5, 5))] == [False, False, True]
+
+
 async def test_a_reorganisation_during_a_search_does_not_hide_the_job(chain):
     before = chain.mark()
     for requester in (STRANGER, REQUESTER):

@@ -288,6 +288,24 @@ async def test_stopping_only_leaves_and_withdrawing_cancels(group):
     assert (await group.state(), await group.charged()) == ("CLOSING", 2)
 
 
+async def test_a_miner_that_ignores_a_cancellation_gets_no_higher_voucher(group, monkeypatch):
+    await group.start(1)
+    async with group.client([0]) as client:
+        await client.can_leave()
+        (side,) = group.sides()
+        (miner,) = client.runner.job._assignments
+        with monkeypatch.context() as patch:
+            patch.setattr(miners_assignment.Assignment, "cancel", lambda *_: [])
+            client.runner.stop(client.units[0])
+            client.runner.withdraw(b"0")
+            client.submit([1, 2])
+            await client.until(lambda: [each.is_accepted for each in miner.pending] == [True, True])
+            assert miner.inbox.next_poll().allow is None
+            assert miner.budget.allowed == side.record.voucher_total == LIMIT
+        await client.can_leave()
+    assert side.record.voucher_total == 2 * LIMIT
+
+
 async def test_a_cancelled_job_fails_its_program_and_collecting_restarts_nothing(group):
     await group.start(1)
     async with group.client(range(4)) as client:
@@ -373,6 +391,24 @@ async def test_an_old_copy_of_the_folder_neither_bans_nor_acknowledges(group, tm
     group.folder = original
     await group.collect([0, 1])
     assert await group.charged() == 2
+
+
+async def test_an_old_copy_acknowledges_no_result_that_the_greeting_left_out(group, tmp_path, monkeypatch):
+    await group.start(1)
+    await group.detach([0])
+    copy = shutil.copytree(group.folder, tmp_path / "copy")
+    await group.detach([0, 1])
+    group.finish()
+    await group.released(2)
+    (side,) = group.sides()
+    monkeypatch.setattr(miners_assignment.Assignment, "known", lambda _: [1])
+    group.folder = copy
+    async with group.client([0]) as client:
+        await client.until(lambda: client.runner.job and client.runner.lifecycle.roster.everyone)
+        (miner,) = client.runner.lifecycle.roster.everyone
+        await client.until(lambda: miner.channel.is_over or 2 not in side.results)
+        assert "old copy" in miner.channel.reason
+    assert 2 in side.results
 
 
 @pytest.mark.parametrize("lost", ["padding", "file"])

@@ -11,10 +11,10 @@ import pytest
 from noria._core import MachineFailure
 from noria.market.call_usage import without_usage
 from noria.native.bootstrap.segments import FOLDER
-from noria.native.calls import Call
+from noria.native.calls import STDOUT_BYTES_MAX, Call
 from noria.native.jail import worker
 from noria.native.jail.cores import claim_cores
-from noria.native.jail.exchange import Exchange
+from noria.native.jail.exchange import Exchange, LimitReached
 from noria.native.jail.inputs import Inputs
 from noria.native.jail.process import JailBroken
 from noria.native.outputs import pack_output, split_output
@@ -269,6 +269,19 @@ def test_a_jail_that_breaks_the_protocol_gives_no_result(frames, tmp_path):
     exchange = Exchange(ScriptedJail([(worker.STARTED, b""), *frames]), Call(1, 1 << 28, 100, b"", ("true",)))
     with pytest.raises(JailBroken):
         exchange.run(memoryview(b""), [0], tmp_path / "spool")
+
+
+def test_a_file_that_is_shorter_than_announced_gives_no_result(tmp_path):
+    file = [(worker.FILE, (2).to_bytes(8, "little") + b"a"), (worker.CHUNK, b"x")]
+    frames = [(worker.STARTED, b""), (worker.ENDED, b"succeeded"), *file, (worker.DONE, b"")]
+    exchange = Exchange(ScriptedJail(frames), Call(1, 1 << 28, 100, b"", ("true",)))
+    with pytest.raises(LimitReached, match="could not be read"):
+        exchange.run(memoryview(b""), [0], tmp_path / "spool")
+
+
+def test_a_well_formed_output_with_too_much_stdout_is_refused():
+    with pytest.raises(MalformedResult, match="stdout has at most"):
+        split_output(pack_output(bytes(STDOUT_BYTES_MAX + 1), EMPTY_FOLDER))
 
 
 @pytest.mark.parametrize(
