@@ -17,7 +17,9 @@ from noria.cluster.native.work import WAITING
 from noria.market.call_usage import usage_in
 from noria.native.client.functions import NativeFunction
 from noria.native.client.values.stored import with_values
+from noria.native.jail.process import JailInterrupted
 from noria.native.outputs import pack_output, split_output, spooled
+from noria.native.restarts import INTERRUPTED
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder
 from noria.work.units.ids import blob_id
 from noria.work.units.receipts import Status
@@ -137,6 +139,18 @@ async def test_a_call_that_dies_just_before_its_agent_counts_as_preempted(world,
     await world.add_agent(Scripted(pack_output(b"second", EMPTY_FOLDER)))
     await first.stop()
     assert await returned(run) == (b"second", {})
+
+
+async def test_a_call_that_ends_its_jail_each_time_gets_three_free_runs(world):
+    class Interrupted(Scripted):
+        async def run(self, task):
+            self.tasks.append(task)
+            raise JailInterrupted(f"{INTERRUPTED}the machine ran out of memory)")
+
+    await world.add_agent(agent := Interrupted())
+    with pytest.raises(MachineFailure, match=r"out of memory.*3 times"):
+        await returned(world.start("true"))
+    assert len(agent.tasks) == 3
 
 
 @pytest.mark.long

@@ -16,7 +16,7 @@ from noria.cluster.miner.placement import PlacementQueue
 from noria.cluster.miner.places import Clock, FleetMember, WorkLease
 from noria.cluster.miner.snapshot import DroppedAgent, FleetStatus
 from noria.cluster.miner.spool import UploadSpool
-from noria.cluster.miner.work import AttemptFailed, FleetWork, MemberFaulty, ResourceNeed, WorkReturned
+from noria.cluster.miner.work import AttemptFailed, AttemptInterrupted, FleetWork, MemberFaulty, ResourceNeed
 from noria.market.miner.scheduling.cluster import WAIT_SECONDS
 from noria.primitives.text import mask_unprintable
 
@@ -26,6 +26,8 @@ LIFETIMES_MAX: Final = 10
 """How many agents a unit may outlast. A sandbox unit states no time, and may be longer than every job."""
 FAILURES_MAX: Final = 3
 """On how many machines a unit may fail, apart from the machines' own faults."""
+INTERRUPTIONS_MAX: Final = 3
+"""How often the system may end a long call's jail. Each run is free, and the call may be the cause."""
 FAULTS_MAX: Final = 10
 """How many faulty machines a unit may meet. Several nodes of a cluster often have the same fault."""
 STRIKES_MAX: Final = 5
@@ -37,6 +39,10 @@ DROPPED_KEPT: Final = 20
 T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
+
+
+class _WorkReturned(Exception):
+    """The attempt ended for a reason that has nothing to do with the work."""
 
 
 class _AgentLost(Exception):
@@ -105,6 +111,7 @@ class AttemptSupervisor:
         failures: dict[FleetMember, str] = {}
         faults = 0
         lifetimes = 0
+        interruptions = 0
         earlier = None
         for _ in range(ATTEMPTS_MAX):
             lease = await self.placement.reserve(
@@ -122,8 +129,12 @@ class AttemptSupervisor:
                     lease.follow(earlier)
                 earlier = lease
                 result = await self._attempt(work, lease)
-            except WorkReturned:
+            except _WorkReturned:
                 pass
+            except AttemptInterrupted as error:
+                interruptions += 1
+                if interruptions == INTERRUPTIONS_MAX:
+                    raise MachineFailure(f"{error}, {interruptions} times in all") from error
             except _AgentLost as lost:
                 losses.append(lost.loss)
                 if lease.has_outlasted_place:
@@ -179,7 +190,7 @@ class AttemptSupervisor:
         result = await work.accept(lease, reported)
         # The miner may have dropped the agent while `accept` ran, and then trusts none of its results.
         if lease.place.refusal:
-            raise WorkReturned
+            raise _WorkReturned
         return result
 
     def _close(self, lease: WorkLease) -> None:
@@ -223,7 +234,7 @@ class AttemptSupervisor:
             for lease in held:
                 lease.end(_AgentLost(loss))
         for lease in list(place.leases.values()):
-            lease.end(WorkReturned())
+            lease.end(_WorkReturned())
             self.placement.release(lease)
         place.news.set()
         if problem:

@@ -40,7 +40,7 @@ from noria.cluster.messages import (
 )
 from noria.cluster.miner.attempts import AttemptSupervisor
 from noria.cluster.miner.places import FleetMember, WorkLease
-from noria.cluster.miner.work import AttemptFailed, MemberFaulty, WorkReturned
+from noria.cluster.miner.work import AttemptFailed, AttemptInterrupted, MemberFaulty
 from noria.cluster.tickets import TicketRefused, TicketStore, TicketsUnavailable, TicketUsed
 from noria.cluster.versions import objection_to
 from noria.native.restarts import INTERRUPTED
@@ -217,7 +217,7 @@ def _apply(lease: WorkLease, event: Event) -> None:
         case Ended():
             lease.end(event.data)
         case Failed() if event.data.startswith(INTERRUPTED):
-            lease.end(WorkReturned())
+            lease.end(AttemptInterrupted(mask_unprintable(event.data)))
         case Failed():
             failure = MemberFaulty if event.is_own_fault else AttemptFailed
             lease.end(failure(mask_unprintable(event.data)))

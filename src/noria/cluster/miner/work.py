@@ -24,8 +24,8 @@ class AttemptFailed(Error):
     """One machine could not do some work, but another may."""
 
 
-class WorkReturned(Exception):
-    """The attempt ended for a reason that has nothing to do with the work, and the machine may try again."""
+class AttemptInterrupted(Error):
+    """The system has ended a call's jail on a machine that is still there, and may get the call again."""
 
 
 class MemberFaulty(AttemptFailed):

@@ -15,7 +15,13 @@ import msgspec
 from noria._core import MachineFailure
 from noria.cluster.messages import PIECE_BYTES, BadReport
 from noria.cluster.miner.places import WorkLease
-from noria.cluster.miner.work import AttemptFailed, MemberFaulty, ResourceNeed, WorkReturned, read_folder
+from noria.cluster.miner.work import (
+    AttemptFailed,
+    AttemptInterrupted,
+    MemberFaulty,
+    ResourceNeed,
+    read_folder,
+)
 from noria.cluster.native.downloads import WheelDownloads
 from noria.cluster.native.messages import INLINE_BYTES_MAX, PAYLOAD, QUERY, WHEEL, AgentCallOrder
 from noria.cluster.native.outcomes import unpack
@@ -130,7 +136,7 @@ class CallWork:
         except ChunkUnavailable:
             raise
         except JailInterrupted as error:
-            raise WorkReturned from error
+            raise AttemptInterrupted(str(error)) from error
         except NodeFault as error:
             raise MemberFaulty(str(error)) from error
         except MachineFailure as error:

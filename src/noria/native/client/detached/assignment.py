@@ -208,6 +208,8 @@ class PrepaidAssignment(NativeAssignment):
         if attempt.is_kept and reason == "closing":
             self._closing_reason = f"{reason}: {message}"
             reason = "busy"  # Another miner would charge for it again.
+            if attempt.is_accepted:
+                self._lost_calls.warn(attempt.unit)
         super().on_not_taken(attempt, reason, message)
 
     def _leave_if_closing(self) -> None:
