@@ -25,7 +25,7 @@ _named: set[Address] = set()
 
 @dataclass(frozen=True, slots=True)
 class MinerAbilities:
-    """What a job may ask of one miner. Each greeting sets it anew.
+    """What a job may ask of one miner. Each greeting sets it anew, and a refusal lowers it.
 
     It rests on the miner's own word, so it must never relax a check or raise a payment.
 
@@ -33,9 +33,12 @@ class MinerAbilities:
     ----------
     is_too_old
         Whether the miner is more than one release behind, so that it gets no order and no voucher.
+    sends_logs
+        Whether the job may ask for live logs. A miner refuses them to strangers.
     """
 
     is_too_old: bool = False
+    sends_logs: bool = True
 
     @classmethod
     def of(cls, welcome: Welcome) -> MinerAbilities:

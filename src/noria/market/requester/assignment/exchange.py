@@ -15,7 +15,7 @@ async def exchange_messages(assignment: AssignmentState, session: MinerSession) 
     """Run the session until the assignment ends. Downloads and an unconfirmed key outlast a reconnection."""
     connection = session.connection
     assignment.check_relay = lambda: connection.is_relayed
-    logs = LogPoller(assignment.claimant, connection, assignment.ordered_units)
+    logs = LogPoller(assignment.channel, connection, assignment.ordered_units)
     poller = ResultPoller(assignment, connection, logs)
     loops = [OrderSender(assignment.orders, connection).run, poller.run, logs.run]
     if (custody := assignment.terms.custody) is not None:

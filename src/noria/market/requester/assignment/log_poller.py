@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
@@ -20,6 +20,7 @@ from noria.market.messages import (
     Tailed,
     TailLogs,
 )
+from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import (
     ANSWER_SECONDS,
     Connection,
@@ -27,7 +28,6 @@ from noria.market.requester.assignment.connection import (
     NotReachable,
 )
 from noria.market.requester.units import LiveLog, WorkUnit
-from noria.market.requester.verification.claim_checks import Claimant
 
 POLL_SECONDS: Final = 0.5
 FINISH_SECONDS: Final = 2.0
@@ -56,14 +56,13 @@ class LogPoller:
     """
 
     def __init__(
-        self, claimant: Claimant, connection: Connection, running: Callable[[], Mapping[int, WorkUnit]]
+        self, channel: MinerChannel, connection: Connection, running: Callable[[], Mapping[int, WorkUnit]]
     ) -> None:
-        self._claimant = claimant
+        self._channel = channel
         self._connection = connection
         self._running = running
         self._sources: dict[int, _PolledLog] = {}
         self._asking = asyncio.Lock()
-        self._is_refused = False
 
     async def run(self) -> None:
         """Poll until cancelled. The next run starts from the beginning, because the miner may restart."""
@@ -105,15 +104,16 @@ class LogPoller:
 
     async def _ask(self, sources: Mapping[int, _PolledLog]) -> int | None:
         """Feed the new bytes to their logs, and return their number; None without an answer."""
-        if self._is_refused or not sources:
+        channel = self._channel
+        if not (channel.abilities.sends_logs and sources):
             return None
         positions = [Position(number, source.position) for number, source in sources.items()]
-        request = TailLogs(self._claimant.job, self._claimant.index, positions)
+        request = TailLogs(channel.claimant.job, channel.claimant.index, positions)
         try:
             answer = await self._connection.ask(request, Tailed, timeout_seconds=ANSWER_SECONDS)
         except MinerRefused as refusal:
             if refusal.name == NOT_MEMBER:
-                self._is_refused = True
+                channel.abilities = replace(channel.abilities, sends_logs=False)
                 next(iter(sources.values())).log.explain_delay(ONLY_MEMBERS)
             return None
         except (NotReachable, MalformedWorkMessage):

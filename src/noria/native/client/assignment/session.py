@@ -53,7 +53,7 @@ class NativeSession:
         mover = Mover(connection, assignment.channel)
         self._uploader = Uploader(mover)
         self._downloader = Downloader(mover)
-        self._logs = LogPoller(self._claimant, connection, self._ordered_units)
+        self._logs = LogPoller(assignment.channel, connection, self._ordered_units)
 
     async def exchange(self) -> None:
         """Run until the assignment ends or a request fails."""
