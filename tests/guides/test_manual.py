@@ -19,7 +19,7 @@ def test_the_manual_stays_under_its_ceiling():
 
 
 def test_earlier_releases_appear_only_with_upgrades_and_forks():
-    release = re.compile(r"(?<![\d.@])(?<!Vyper )0\.[1-5]\.0(?!\.?\d)")
+    release = re.compile(r"(?<![\d.@])(?<!Vyper )0\.[1-7]\.0(?!\.?\d)")
     naming = {page for page in PAGES if page.parent.name != "protocol" and release.search(read(page))}
     assert naming == {DOCS / "operate/upgrades.md"}
 
