@@ -33,7 +33,7 @@ async def test_an_adopter_continues_the_receipts_and_the_row(world):
     await world.kind.close()
     former = world.kind.job.lifecycle
     (row,) = world.journal.jobs()
-    assert former.is_parked
+    assert former.state == "parked"
     assert (row.state, row.is_alive) == (DETACHED, False)
     assert not world.journal.leftovers(row.chain)
 
@@ -65,5 +65,5 @@ async def test_an_interrupted_job_parks(world):
     world.kind.running.cancel()
     world.kind.running = asyncio.gather(world.kind.running, return_exceptions=True)
     await world.kind.running
-    assert world.kind.job.lifecycle.is_parked
+    assert world.kind.job.lifecycle.state == "parked"
     assert (await world.contract.job(1)).state is JobState.ASSIGNED

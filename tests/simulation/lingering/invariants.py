@@ -64,7 +64,7 @@ def _turns_of(desk: Desk, key: bytes) -> list[Turn]:
 
 
 def _is_using(turn: Turn) -> bool:
-    return not turn.runner.lifecycle.is_parked
+    return turn.runner.lifecycle.state != "parked"
 
 
 def _check_early_closing(desk: Desk, turn: Turn) -> None:
@@ -86,7 +86,7 @@ def check_last_words(desk: Desk, turn: Turn) -> None:
     require(view.done == len(turn.results), TRUE_WORDS, f"{view.done} calls are done")
     if turn.runner is None:
         return
-    require((view.state == LINGERING) == turn.runner.lifecycle.is_parked, TRUE_WORDS, view.state)
+    require((view.state == LINGERING) == (not _is_using(turn)), TRUE_WORDS, view.state)
     # After a reorganisation, the receipts of a vanished assignment cost nothing.
     if not _has_reorganised(desk):
         signed = PRICE * sum(
@@ -142,7 +142,7 @@ async def check_guards(desk: Desk) -> None:
         turns = _turns_of(desk, job.session_key)
         last = max(turns, key=lambda each: each.runner.row)
         # A script that could not close its job says so, and leaves it to the next one.
-        is_given_up = last.has_shut_down and not last.runner.lifecycle.is_parked
+        is_given_up = last.has_shut_down and _is_using(last)
         is_excused = last.program.process in desk.unguarded or (is_given_up and desk.faults)
         # A guard believes a closed row. If a reorganisation reverts the ending, the next job repeats it.
         row = next(each for each in desk.rows() if each.id == last.runner.row)

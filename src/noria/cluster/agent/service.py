@@ -50,7 +50,7 @@ class Agent:
     runners
         One for each of the offer's kinds of work. The caller closes them.
     folder
-        Gets a private, temporary subfolder for at most `store_bytes` of fetched files.
+        Gets a private, temporary subfolder for at most `STORE_BYTES` of fetched files.
     lifetime_seconds
         The agent leaves after this time, and gets only calls that end before.
     idle_seconds
@@ -68,7 +68,6 @@ class Agent:
         runners: Mapping[str, AgentTaskRunner],
         folder: Path,
         *,
-        store_bytes: int = STORE_BYTES,
         lifetime_seconds: float | None = None,
         idle_seconds: float | None = IDLE_SECONDS,
         availability: Availability | None = None,
@@ -81,7 +80,6 @@ class Agent:
         self._offer = offer
         self._runners = runners
         self._folder = folder
-        self._store_bytes = store_bytes
         self._ends_at = math.inf if lifetime_seconds is None else clock() + lifetime_seconds
         self._idle_seconds = math.inf if idle_seconds is None else idle_seconds
         self._availability = availability or Availability()
@@ -111,7 +109,7 @@ class Agent:
         with private_folder(self._folder) as folder:
             async with await Transport.start(secrets.token_bytes(32), transport_config()) as transport:
                 link = MinerLink(transport, self._ticket, self._on_event)
-                store = AgentFileStore(folder, self._store_bytes)
+                store = AgentFileStore(folder, STORE_BYTES)
                 try:
                     return await race(self._until_stopped(), self._until_done(), self._serve(link, store))
                 finally:

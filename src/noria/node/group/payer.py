@@ -49,7 +49,6 @@ class Payer:
     def __init__(
         self, access: ChainAccess, issued: IssuedInvitations, accounts: Sequence[PrivateKey]
     ) -> None:
-        self._access = access
         self._issued = issued
         self._senders = [TransactionSender(access, key) for key in accounts]
         self.admissions = Admissions(access, issued, self._senders[-1])

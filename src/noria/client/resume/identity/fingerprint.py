@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from noria.client.random_streams import RandomStreams
@@ -77,13 +77,6 @@ class FunctionIdentity(Protocol):
 
     def refresh(self) -> None:
         """Let the next calls read the code among their arguments again, because the program has gone on."""
-
-
-class FunctionIdentities(Protocol):
-    """Identifies the functions of one executor. No identity depends on an earlier one."""
-
-    def of(self, fn: Callable[..., Any]) -> FunctionIdentity:
-        """Copy a function as it is now. It raises the errors of ``submit``."""
 
 
 class FingerprintBuilder(defaultdict[str, list[Any]]):

@@ -354,11 +354,6 @@ class JobLifecycle(Generic[A]):
         return self._keep is not None and not (self.writer.is_asked_to_close or self._is_over_on_chain)
 
     @property
-    def is_parked(self) -> bool:
-        """Whether `run` has left the job open."""
-        return self.state == "parked"
-
-    @property
     def is_at_rest(self) -> bool:
         """Whether the job has miners, and no error, hurry, reorganisation or pending transaction."""
         is_troubled = self._has_failed or self._hurry or self.problem or self.roster.superseded

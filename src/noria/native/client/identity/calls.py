@@ -45,7 +45,7 @@ OWN_WORKER_IDS: Final = Fingerprint({WORKER_IDS: b""})
 
 
 class NativeIdentities:
-    """The `FunctionIdentities` of a `NativeExecutor`: it identifies that executor's functions and commands.
+    """Identifies the functions and commands of one `NativeExecutor`. No identity depends on an earlier one.
 
     It holds the part of each fingerprint that comes from the executor's options, and caches those of images.
     """
