@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from noria.primitives.disk.files import write_atomically
+from noria.primitives.disk.files import delete_file, write_atomically
 from noria.primitives.errors import OperationError
 
 WORD_COMMAND: Final = "`noria miner resume-signing`"
@@ -39,7 +39,7 @@ async def give_word(journal: Path) -> None:
             await asyncio.sleep(_POLL_SECONDS)
     finally:
         # Only one side can delete the file, so both agree on whether the word was taken.
-        is_withdrawn = _delete(path)
+        is_withdrawn = delete_file(path)
     if is_withdrawn:
         raise WordNotTaken(
             f"no running miner in {journal.parent} waits for your word, so nothing has changed: start the"
@@ -53,7 +53,7 @@ def take_word(journal: Path, since_seconds: float, now_seconds: float) -> bool:
     try:
         given_seconds = float(path.read_bytes())
         is_valid = max(since_seconds, now_seconds - WORD_SECONDS) <= given_seconds <= now_seconds
-        return is_valid and _delete(path)
+        return is_valid and delete_file(path)
     except (OSError, ValueError):
         return False
 
@@ -61,11 +61,3 @@ def take_word(journal: Path, since_seconds: float, now_seconds: float) -> bool:
 def word_file(journal: Path) -> Path:
     """Return the file that carries the word for a signing record."""
     return journal.with_name(f"{journal.name}.word")
-
-
-def _delete(path: Path) -> bool:
-    try:
-        path.unlink()
-    except FileNotFoundError:
-        return False
-    return True

@@ -18,6 +18,7 @@ from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.miner.registration import with_reserve
 from noria.operate.reports import Report
 from noria.primitives.amounts import exact_amount
+from noria.primitives.disk.files import delete_file
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 
@@ -31,12 +32,9 @@ def end_pause(data_dir: Path) -> bool:
     """Let the miner of a node's folder take work again. Return whether it was paused."""
     file = data_dir / PAUSE_FILE
     try:
-        file.unlink()
-    except FileNotFoundError:
-        return False
+        return delete_file(file)
     except OSError as error:
         raise OperationError(f"{file} cannot be removed: {error.strerror}; delete it to resume") from error
-    return True
 
 
 async def restore_terms(access: RpcAccess, account: PrivateKey, miner: LocalMiner, report: Report) -> int:

@@ -19,6 +19,7 @@ from noria.childchain.replica.kept_blocks import SIGNED_FILE
 from noria.operate.servers.child_folders import folder_of, has_role
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.file_lock import is_held, try_lock
+from noria.primitives.disk.files import delete_file
 from noria.primitives.errors import BadArgument, OperationError
 
 STORE_LOCK: Final = "chain/noria.lock"
@@ -71,7 +72,7 @@ async def rotate(
                 await _await_outcome(access, plan, folder / FAILURE_FILE)
                 return
     finally:
-        is_withdrawn = _withdraw(folder / ORDER_FILE)
+        is_withdrawn = delete_file(folder / ORDER_FILE)
     if is_withdrawn:
         raise OperationError(
             f"no node has taken the order from {folder}, so nothing was sent: make sure that "
@@ -112,11 +113,3 @@ async def _await_outcome(access: ChainAccess, plan: RotationPlan, failure: Path)
                 f"the rotation is not confirmed: {reason}. Mend that, and repeat this command"
             )
         await asyncio.sleep(POLL_SECONDS)
-
-
-def _withdraw(order: Path) -> bool:
-    try:
-        order.unlink()
-    except FileNotFoundError:
-        return False
-    return True
