@@ -3,12 +3,13 @@
 The model assumes the worst case: a share p of the miners is dishonest, cheats on every unit and colludes on
 the same wrong result. The draw cannot identify them. The client returns a wrong result only if all r replicas
 are dishonest and the unit is not in the sample s: ``p^r · (1 - s)``. A local run decides disputes. If this
-machine cannot run units, further replicas decide, and these can be dishonest too, which the formula ignores.
+machine cannot run units, further replicas decide, and these can be dishonest too (`third_opinion`).
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import comb
 from typing import Final, SupportsFloat
 
 from noria.primitives.errors import Error, InvalidOption
@@ -62,7 +63,7 @@ def _share(name: str, value: float) -> float:
     return value
 
 
-def wrong_probability(replicas: int, sample: float, liars: float) -> float:
+def wrong_probability(replicas: int, sample: float, liars: float, *, third_opinion: bool = False) -> float:
     """Return an upper bound on the probability that a returned result is wrong.
 
     Parameters
@@ -73,6 +74,8 @@ def wrong_probability(replicas: int, sample: float, liars: float) -> float:
         Share of the units to re-execute locally, 0 to 1.
     liars
         Share of dishonest miners, 0 to 1.
+    third_opinion
+        Whether a majority with further miners decides disputes, instead of a local run.
 
     Raises
     ------
@@ -83,7 +86,33 @@ def wrong_probability(replicas: int, sample: float, liars: float) -> float:
         raise InvalidOption("replicas", f"must be 1 to {REPLICAS_MAX}, not {replicas}")
     p = _share("liars", liars)
     s = _share("sample", sample)
-    return p**replicas * (1.0 - s)
+    wrong = p**replicas
+    if third_opinion and replicas > 1:
+        # One further vote breaks a tie, and that vote can be dishonest.
+        wrong += _lost_majority(replicas, p)
+    return wrong * (1.0 - s)
+
+
+def _lost_majority(replicas: int, p: float) -> float:
+    """Return the probability that results differ and dishonest miners win the majority."""
+    lost = 0.0
+    pending = {
+        (invalid, replicas - invalid): comb(replicas, invalid)
+        * p**invalid
+        * (1.0 - p) ** (replicas - invalid)
+        for invalid in range(1, replicas)
+    }
+    for _ in range(REPLICAS_MAX):
+        following: dict[tuple[int, int], float] = {}
+        for (invalid, valid), probability in pending.items():
+            if invalid > valid:
+                lost += probability
+            elif invalid == valid:
+                for more, chance in ((1, p), (0, 1.0 - p)):
+                    key = (invalid + more, valid + 1 - more)
+                    following[key] = following.get(key, 0.0) + probability * chance
+        pending = following
+    return lost
 
 
 def evaluate(replicas: int, sample: float, liars: float = LIARS) -> VerificationPolicy:
