@@ -91,7 +91,8 @@ class UserTransport:
         self._machines = machines
 
     def peers(self) -> list:
-        return [SimpleNamespace(peer=name) for name, each in self._machines.items() if each.is_up.is_set()]
+        names = [name for name, each in self._machines.items() if each.is_up.is_set()]
+        return [SimpleNamespace(peer=name, agent="simulated") for name in names]
 
     async def dial(self, address: str) -> str:
         raise DialFailed(f"{address}: no route to host")
