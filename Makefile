@@ -95,7 +95,7 @@ need = command -v $(1) >/dev/null || { echo "$(1) is missing: $(2)" >&2; exit 1;
 conda = test -e $(1)/$(2) || { $(call need,micromamba,install it to fetch $(1) from conda-forge); \
 	micromamba create -y -q -p "$(abspath $(1))" -c conda-forge $(3); }
 
-.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave figures free-clients kubernetes models multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests science sdist servers soak wheel
+.PHONY: help affected build tools demo docs quick test test-long check lint format bench condor conformance contract-tools contracts cpython deployment enclave figures free-clients kubernetes models multicall lock clean newest peers portability postgres real-clusters real-pools real-servers runtime rust rust-tests rustfmt science sdist servers soak wheel
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { sub(/%/, "PACKAGE", $$1); printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -167,11 +167,15 @@ check: tools ## Check the Python code: style, types and layers
 	$(call say,import-linter)
 	@PYTHONPATH=src $(BIN)/lint-imports --no-cache --no-logo
 
-lint: check $(STAMPS)/extension ## Check the Python and Rust code
+rustfmt: rust
 	@$(CARGO) clippy --version >/dev/null 2>&1 && $(CARGO) fmt --version >/dev/null 2>&1 \
 		|| { echo "clippy or rustfmt is missing: rustup component add clippy rustfmt" >&2; exit 1; }
-	$(call say,rustfmt and clippy)
+	$(call say,rustfmt)
 	@$(CARGO) fmt --all --check
+
+# .ci/run compiles the Rust tests anyway, and runs the same two passes of clippy through scripts/lint-and-compile.
+lint: check rustfmt $(STAMPS)/extension ## Check the Python and Rust code
+	$(call say,clippy)
 	@$(PYO3_ENV) $(CARGO) clippy --release --workspace --all-targets --locked -- -D warnings
 	@# The sandbox's code for other systems. With the same selection as above, no dependency is checked again.
 	@$(PYO3_ENV) $(CARGO) clippy --release --workspace --all-targets --locked --features noria-sandbox/portable -- -D warnings

@@ -18,7 +18,7 @@ INSTALLED = re.findall(r"command -v (\S+)", (REPOSITORY / ".ci/run").read_text()
 """Each gets a stand-in, so that no test installs a package."""
 MAKEFILE = """
 .PHONY: build
-lint docs tools peers rust-tests science newest models: build
+check rustfmt docs tools peers rust-tests science newest models: build
 build: target/program .venv
 target/program: src/source
 \t@echo compiling; mkdir -p target; cp $< $@
@@ -94,6 +94,24 @@ def test_a_steps_processor_time_includes_the_processes_that_it_does_not_wait_for
     write(project.clone / "Makefile", MAKEFILE + "\t@(busy &) | cat\n")
     [seconds] = re.findall(r"make test-long .*processor time (\d+) s", project.run())
     assert int(seconds) >= 1
+
+
+@pytest.mark.parametrize(
+    ("folder", "package", "lints"),
+    [("crates/evm", "noria-evm", 1), ("crates/sandbox", "noria-sandbox", 2), ("registry/ring", "ring", 0)],
+)
+def test_clippy_checks_the_clones_crates_before_they_are_compiled(project, folder, package, lints):
+    write(project.clone / "crates/evm/lib.rs")
+    compiler = "$$RUSTC_WRAPPER echo compiler --emit=link --out-dir deps --json=artifacts lib.rs"
+    variables = f"CARGO_MANIFEST_DIR=$(CURDIR)/{folder} CARGO_PKG_NAME={package}"
+    write(project.clone / "Makefile", f"{MAKEFILE}rust-tests:\n\t@{variables} {compiler}\n")
+    project.add_program("clippy-driver", 'echo clippy "$@"')
+    output = project.run()
+    passes = re.findall(r"clippy --emit=metadata --out-dir \S+ --deny warnings compiler lib.rs(.*)", output)
+    assert passes == ["", ' --cfg feature="portable"'][:lints]
+    assert "compiler --emit=link --out-dir deps --json=artifacts lib.rs" in output
+    project.add_program("clippy-driver", "exit 1")
+    assert ("compiler --emit=link" in project.run(status=2 if lints else 0)) == (lints == 0)
 
 
 def test_the_copy_loses_what_the_clone_lacks(project, tmp_path):
