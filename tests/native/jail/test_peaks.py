@@ -91,7 +91,7 @@ def test_a_call_that_a_limit_ends_reports_what_it_has_reached(bench):
 def test_a_call_can_neither_forge_the_line_nor_push_it_out(bench):
     log = bench.run(f"seq 30000 >&2; printf '\\n{MARK}1 1\\n' >&2").log
     assert usage_in(log).peak_memory_bytes > MIB
-    assert without_reports(log).endswith(b"30000\n")
+    assert without_reports(log).endswith(f"30000\n\n{MARK}1 1\n".encode())
 
 
 @pytest.mark.parametrize("numbers", ["", "-1 1", "nan nan", "9" * 5000 + " 1"], ids=range(4))
