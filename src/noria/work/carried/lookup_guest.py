@@ -73,7 +73,9 @@ class Watched:
         try:
             found = self.__wrapped__(*positional, **named)
         except Exception as error:
-            _quietly(self._on_miss, positional, named)
+            is_absent = type(error) is FileNotFoundError and self._before is _opening and not hooks
+            if not (is_absent and positional and _note_cheaply(positional[0], sys._getframe(1))):
+                _quietly(self._on_miss, positional, named)
             # The user's traceback would end in this frame.
             error.__traceback__ = None
             raise
@@ -135,12 +137,22 @@ def install() -> None:
     watch()
 
 
-def _cheap_test(plain: Any, accepts: Any) -> Any:
-    """Replace a function such as `os.path.exists`, with which programs probe names by the thousand.
+def _note_cheaply(text: Any, frame: Any) -> bool:
+    """Note an absent name in the sandbox, and return True, if it is a usual one.
 
-    `missing` costs several times the fuel of the test itself. So the usual case, a relative name without
-    wildcards in the user's code, is noted as it is, and the client normalises it.
+    `missing` costs several times the fuel of the lookup itself. So a relative name without wildcards in the
+    user's code is noted as it is, and the client normalises it.
     """
+    if type(text) is not str or _removed or text[:1] in "/" or "*" in text or "?" in text or "[" in text:
+        return False
+    if len(notes) < LOOKUPS_MAX and roots.get(os.getcwd()) == "" and is_own(frame):
+        notes[SOUGHT + text] = None
+        return True
+    return False
+
+
+def _cheap_test(plain: Any, accepts: Any) -> Any:
+    """Replace a function such as `os.path.exists`, with which programs probe names by the thousand."""
 
     def test(path: Any) -> Any:
         try:
@@ -152,9 +164,7 @@ def _cheap_test(plain: Any, accepts: Any) -> Any:
             frame: Any = sys._getframe(1)
             if text is not path and frame.f_globals is pathlib.__dict__:
                 frame = frame.f_back
-            is_usual = not (_removed or "*" in text or "?" in text or "[" in text)
-            if is_usual and len(notes) < LOOKUPS_MAX and roots.get(os.getcwd()) == "" and is_own(frame):
-                notes[SOUGHT + text] = None
+            if _note_cheaply(text, frame):
                 return False
         except (OSError, TypeError, ValueError):
             return plain(path)
