@@ -79,6 +79,30 @@ def test_a_cached_value_does_not_outlast_what_other_programs_have_written(script
     """)
 
 
+def test_a_cached_value_does_not_outlast_what_its_call_has_prepared_for_it(script):
+    script("""
+        import decimal, subprocess
+        warnings.simplefilter("ignore")
+        @functools.cache
+        def variable(): return int(os.environ["ALPHA"])
+        def by_variable(number):
+            os.environ["ALPHA"] = str(number)
+            return variable()
+        @functools.cache
+        def content(): return int(subprocess.check_output(["cat", "input.txt"]))
+        def by_file(number):
+            pathlib.Path("input.txt").write_text(str(number))
+            return content()
+        @functools.cache
+        def third(): return decimal.Decimal(1) / 3
+        def by_precision(digits):
+            with decimal.localcontext(prec=digits): return len(str(third())) - 2
+        run = runner()
+        for function in by_variable, by_file, by_precision:
+            assert [run(function, number) for number in (1, 2, 3)] == [1, 2, 3], function
+    """)
+
+
 def test_only_a_worker_with_a_model_keeps_freed_memory(script):
     script("""
         import resource

@@ -86,6 +86,9 @@ class LoaderFiles:
             return opened(file, *arguments)
 
         before = scratch.listing()
+        # Another program or compiled code may read a file that the call has written, and nothing shows that.
+        own = (path for path, status in before.items() if len(status) > 1 and path != TELEMETRY)
+        self.uses_scratch |= any(path.removeprefix(f"{WORK}/") not in self._files for path in own)
         lookup_guest.hooks["opened"] = note
         try:
             yield
@@ -94,7 +97,7 @@ class LoaderFiles:
             after = scratch.listing()
             _written.update(path for path, _ in after.items() - before.items() if path != TELEMETRY)
             _written.intersection_update(after)
-            self.uses_scratch |= bool(_written)
+            self.uses_scratch |= bool(_written or before.keys() - after.keys())
             # A lookup is noted only once, so the call's earlier ones count too.
             for one in list(lookup_guest.notes):
                 if one[0] in (SOUGHT, PROBED):

@@ -47,6 +47,7 @@ class CachedLoader:
         self.files = LoaderFiles()
         self.is_prepared = False
         self._has_effects = False
+        self._start: list[object] | None = None
         self._is_loading = False
         self._function = function
         self._answers: list[Any] = []
@@ -73,6 +74,10 @@ class CachedLoader:
         if file := self.files.rewritten():
             misses.note(misses.STALE, self.name, file)
         return False
+
+    def note_start(self, surroundings: list[object]) -> None:
+        """Note the `surroundings` with which a unit's calls begin."""
+        self._start = surroundings
 
     def note_initializer(self) -> None:
         """Accept the values as the initializer has left them."""
@@ -106,6 +111,8 @@ class CachedLoader:
             # The states must not hold values that the cache has dropped.
             self.states.clear()
             self.is_recorded = False
+        # The value may depend on what the call has set, and the next call may set something else.
+        self._has_effects |= self._start is not None and surroundings() != self._start
         before = _unit_state()
         self._is_loading = True
         try:
@@ -136,12 +143,17 @@ def _variables() -> object:
     return getattr(os.environ, "_data", os.environ).copy()
 
 
-def _unit_state() -> list[object]:
-    """Return what each unit sets anew. A function that changes it must run again in the next one."""
+def surroundings() -> list[object]:
+    """Return the variables, the search path, the settings and the folder, which each unit sets anew."""
     states: list[object] = [_variables(), list(sys.path), settings.brought()]
     with suppress(OSError):
         states.append(Path.cwd())
-    states.append(random.getstate())
+    return states
+
+
+def _unit_state() -> list[object]:
+    """Return all that each unit sets anew. A function that changes it must run again in the next one."""
+    states = [*surroundings(), random.getstate()]
     # Another thread may be importing a library.
     if (numpy := sys.modules.get("numpy.random")) and hasattr(numpy, "get_state"):
         # `default_rng()` takes its seed from this source.

@@ -32,6 +32,7 @@ from noria.native.bootstrap.calls import call_isolated, chunk_failed
 from noria.native.bootstrap.chunks import call_some
 from noria.native.bootstrap.layers import Layers
 from noria.native.bootstrap.loader_files import sent_files
+from noria.native.bootstrap.loaders import surroundings
 from noria.native.bootstrap.modules import MODULES, show_lines
 from noria.native.bootstrap.references import (
     ARGUMENTS,
@@ -114,6 +115,10 @@ class Runner:
         self._changes.begin(self._pool)
         if not self._pool:
             self._watch_values(function, calls)
+            if loaders := self._layers.loaders(is_kept=True) + self._layers.loaders(is_kept=False):
+                start = surroundings()
+                for loader in loaders:
+                    loader.note_start(start)
         with torch_modes.applied(modes):
             values = [function(*positional, **named) for positional in calls]
         return values if is_chunk else values[0]
