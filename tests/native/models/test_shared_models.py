@@ -50,6 +50,21 @@ def test_results_depend_on_the_callers_modes_and_not_on_earlier_calls(script):
 
 
 @pytest.mark.long
+def test_a_call_that_would_skip_its_training_under_no_grad_draws_a_warning(script):
+    script("""
+        import torch
+        def step(start):
+            weight = torch.tensor(start, requires_grad=True)
+            if (loss := weight * weight).requires_grad:
+                loss.backward()
+            return weight.grad
+        with NativeExecutor.local(1) as executor, torch.no_grad():
+            with pytest.warns(SandboxWarning, match="uses `backward`.*outside that block"):
+                assert executor.submit(step, 2.0).result() is None
+    """)
+
+
+@pytest.mark.long
 def test_a_call_that_needs_gradients_runs_again_without_traces_of_its_first_run(script):
     text = """
         warnings.simplefilter("ignore")

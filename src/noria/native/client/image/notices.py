@@ -10,6 +10,7 @@ from typing import Final
 from noria.client.dispatch.dropped_globals import DroppedGlobals
 from noria.client.job.warnings import warn_of_job
 from noria.client.random_streams import RepeatedRandomNumbers
+from noria.native.bootstrap import torch_modes
 from noria.native.client import imports
 from noria.native.client.image.origins import namespace
 from noria.native.client.image.plan import ImageContents, ImagePlan
@@ -22,6 +23,7 @@ from noria.work.results.notices import SandboxWarning
 WARNINGS_MAX: Final = 4096
 PROCESS_IDS_MAX: Final = 1 << 16
 STANDARD_ON_MAC: Final = frozenset({"_scproxy"})
+TRAINING_NAMES: Final = frozenset({"backward", "enable_grad", "grad", "set_grad_enabled"})
 MLX_REMEDY: Final = 'name its build for Linux, with packages=["mlx==VERSION", "mlx-cpu==VERSION"]'
 
 
@@ -102,6 +104,12 @@ class ImageWarnings:
         for name in sorted(reach.numbered_sets):
             self.warn(
                 f"a call lists the set {name}, whose texts have another order there: use sorted({name})"
+            )
+        # Such code may skip its training or get half a gradient, and then raises nothing that would show it.
+        if "grad" in plan.modes and (training := TRAINING_NAMES & reach.names):
+            self.warn(
+                f"a call uses `{min(training)}`, but is submitted under torch.no_grad() or inference_mode(), "
+                f"which reach calls since release 0.7.0: if it should compute gradients, {torch_modes.REMEDY}"
             )
         if not reach.names.isdisjoint(("environ", "getenv")):
             for text in sorted(reach.texts):
