@@ -55,12 +55,10 @@ def _explain_wait(calls: Submissions, kind: type[Exception]) -> None:
 
 def awaited_result(self: ShownFuture[T], timeout: float | None = None) -> T:
     """Wait for the call's value, or raise its exception. An interrupt does not stop the call."""
-    if _INTERRUPTED and not self.done():
-        earlier = [one for one in _INTERRUPTED if one is not self and not one.done()]
-        _INTERRUPTED.clear()
-        if earlier:
-            _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
+    # An interrupt may come at any of these lines, and must not show this frame either.
     try:
+        if _INTERRUPTED and not self.done():
+            _warn_of_interrupted(self)
         return Future.result(self, timeout)
     except BaseException as error:
         if error is self._exception:
@@ -72,6 +70,13 @@ def awaited_result(self: ShownFuture[T], timeout: float | None = None) -> T:
         # This frame would not help the user, and would keep the future in a cycle.
         error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next
         raise
+
+
+def _warn_of_interrupted(awaited: Future[Any]) -> None:
+    earlier = [one for one in _INTERRUPTED if one is not awaited and not one.done()]
+    _INTERRUPTED.clear()
+    if earlier:
+        _say(f"the call that you interrupted still runs, and this one may wait behind it: its {REMEDY}")
 
 
 def _say(line: str) -> None:
