@@ -16,7 +16,6 @@ from noria.oracle.hub.views import read_credit, read_open_requests
 from noria.oracle.observation import Observation, build_report
 from noria.oracle.observer import observe
 from noria.oracle.observer_sandbox import FunctionSandbox
-from noria.oracle.request_names import RequestName
 from noria.primitives.hexes import parse_data
 from tests.childchain.parent import LocalParent
 from tests.client.runtime import python_runtime
@@ -57,17 +56,10 @@ async def test_a_contract_on_a_child_gets_a_tuple_for_one_call_and_the_owner_ear
         [request] = requests
 
         def fetch(url, headers):
-            return fetcher.fetch(
-                url.replace("https://data.test", f"http://127.0.0.1:{gateway.port}"), headers
-            )
-
-        name = RequestName(request.question, request.time)
+            return fetcher.fetch(url.replace("https://data.test", f"http://127.0.0.1:{gateway.port}"))
 
         readings = await asyncio.gather(
-            *(
-                observe(gateway.source, b"city=Leeds", request.time, fetch, sandbox, request=name)
-                for _ in chain.signers
-            )
+            *(observe(gateway.source, b"city=Leeds", request.time, fetch, sandbox) for _ in chain.signers)
         )
         signed = {
             key.address: Observation(request.question, request.time, each.value).sign(chain.genesis_root, key)

@@ -45,10 +45,6 @@ def request(number, time=1_000):
     return Request(number, OWNER, number.to_bytes(32), time, time, 0, 0)
 
 
-def name_of(number, time=1_000):
-    return RequestName(request(number).question, time)
-
-
 def test_the_source_holds_only_names_and_types_and_keeps_its_name():
     assert SOURCE.pages[0].url == URL + "?flight={flight}&row={row}&time={time}"
     assert KEY.encode() not in SOURCE.data
@@ -166,8 +162,7 @@ async def test_hung_calls_keep_their_turns_until_the_gateway_is_stuck(monkeypatc
         await asyncio.wait_for(results.stuck.wait(), 60)
         assert (results.calls, results.hung) == (CALLS_AT_ONCE, CALLS_AT_ONCE)
         released.set()
-        made = [results.find({"n": str(n)}, 1_000, name_of(n)) for n in range(10)]
-        await eventually(lambda: all(call.ended.is_set() for call in made))
+        await eventually(lambda: all(results.find({"n": str(n)}, 1_000).ended.is_set() for n in range(10)))
         assert (results.calls, results.hung) == (CALLS_AT_ONCE + 1, 0)
 
 
@@ -179,9 +174,9 @@ async def test_equal_requests_of_a_block_share_a_call_and_results_and_the_limit_
         results.add(request(number), {}, 0)
     await asyncio.sleep(KEEP_SECONDS - 1)
     assert (results.calls, results.calls_left()) == (1, 1)
-    assert results.find({}, 1_060, name_of(2)).result
+    assert results.find({}, 1_060).result
     await asyncio.sleep(2)
-    assert results.find({}, 1_060, name_of(2)) is None
+    assert results.find({}, 1_060) is None
     assert "nobody fetched its result" in log[-1]
     assert results.unfetched == 1
     await asyncio.sleep(HOUR_SECONDS - KEEP_SECONDS)
@@ -197,11 +192,10 @@ async def test_a_name_gets_only_the_result_that_its_own_request_paid_for():
     await asyncio.sleep(1)
 
     def fetch(number, asked=1_000, query=b"flight=A&row=1&time=1010"):
-        return app.fetch(query, "", str(name_of(number, asked)))
+        return app.fetch(query, "", str(RequestName(request(number).question, asked)))
 
     assert [each[-1] for each in (await fetch(1), await fetch(2), await fetch(3, 1_010))] == [1, 1, 2]
     assert await fetch(4) is None
-    assert await app.fetch(b"flight=A&row=1&time=1010", "", "") is None
     assert await fetch(1, asked=1_010) is None
     assert await fetch(1, asked="soon") is None
     assert await fetch(1, query=b"flight=B&row=1&time=1010") is None

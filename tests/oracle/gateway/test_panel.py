@@ -14,13 +14,13 @@ from noria.execution.system_contracts import ORACLE_HUB
 from noria.oracle.fetching.page import Page
 from noria.oracle.gateway.app import OracleGatewayApp
 from noria.oracle.gateway.follower import RequestFollower
-from noria.oracle.gateway.results import PaidResults
+from noria.oracle.gateway.results import KEEP_SECONDS, PaidResults
 from noria.oracle.gateway.waiting_room import WAITING_MAX
 from noria.oracle.hub import calls, views
 from noria.oracle.hub.events import Answered
 from noria.oracle.observer import observe
 from noria.oracle.observer_sandbox import FunctionSandbox
-from noria.oracle.request_names import REQUEST_HEADER, RequestName
+from noria.oracle.request_names import REQUEST_HEADER
 from noria.oracle.sources.document import build_source
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.concurrency.background import stop_tasks
@@ -38,11 +38,6 @@ SLOT_SECONDS, WINNERS_PER_SLOT = 2, 1 / 3
 
 
 SOURCE = SIGNATURE.source(URL, OWNER, FEE)
-
-
-def named(args, question, time):
-    """Return the query and the header of a request's first try."""
-    return b"%s&time=%d" % (args, time), str(RequestName(question, int(time)))
 
 
 class BlockingSandbox:
@@ -136,11 +131,13 @@ class Story:
 @pytest.fixture
 def story(tmp_path, monkeypatch, sandbox):
     @asynccontextmanager
-    async def started(calls_per_hour=600):
+    async def started(calls_per_hour=600, older_reporters=0):
         monkeypatch.setattr(network, "observe", lambda *given, **more: observe(*given[:4], sandbox, **more))
         async with panel_network(tmp_path, 4) as net:
             told = Story(net, calls_per_hour)
             monkeypatch.setattr(network.Member, "_fetch", lambda *given: told.fetch(*given))
+            for member in net.members[:older_reporters]:
+                member.names_requests = False
             await net.send(calls.publish_call(SOURCE.terms, SOURCE.data))
             told.start()
             try:
@@ -153,7 +150,7 @@ def story(tmp_path, monkeypatch, sandbox):
 
 @virtual
 async def test_a_request_causes_one_call_and_even_a_slow_api_gives_an_answer(story):
-    async with story() as it:
+    async with story(older_reporters=2) as it:
         request = await it.ask()
         assert await it.answer(request) == (1, 0)
         assert it.net.chain.chain.head.number == request.block + 1
@@ -185,8 +182,7 @@ async def test_whoever_does_not_pay_causes_no_call(story):
         for args in (FLIGHT + b"&seat=1", FLIGHT + b"&_pages=1", FLIGHT + b"&time=1", b"", b"flight=\xff"):
             requests.append(await it.ask(args))
         now = int(net.now())
-        fetches = (named(FLIGHT, requests[0].question, now - n % 100) for n in range(1_000))
-        unpaid = (it.app.fetch(query, "", name) for query, name in fetches)
+        unpaid = (it.app.fetch(b"flight=LH400&time=%d" % (now - n % 100), "") for n in range(1_000))
         assert set(await asyncio.gather(*unpaid)) == {None}
         assert [(await it.answer(request))[1] for request in requests] == [60] * 6
         assert it.fetches > 24
@@ -198,9 +194,11 @@ async def test_whoever_does_not_pay_causes_no_call(story):
 async def test_a_later_request_never_gets_the_value_of_an_earlier_one(story, gap, lags):
     """Attack: a bettor has a gateway repeat a known value.
 
-    A fetch names its request, and gets only that request's result.
+    A fetch names its request. One without the name waits for the head, and gets the newest equal request's
+    result.
     """
-    async with story() as it:
+    # A quorum needs both kinds of reporter, so both must get the right value.
+    async with story(older_reporters=2) as it:
         first = await it.ask()
         assert await it.answer(first) == (1, 0)
         if lags:
@@ -212,18 +210,24 @@ async def test_a_later_request_never_gets_the_value_of_an_earlier_one(story, gap
 
 
 @virtual
-async def test_equal_requests_do_not_spoil_the_later_tries_of_a_slow_call(story):
-    async with story() as it:
+async def test_equal_requests_spoil_the_later_tries_of_a_slow_call(story):
+    async with story(older_reporters=4) as it:
         it.api.seconds = 7
         first = await it.ask()
         await it.ask(at=first.time + 10)
-        assert await it.answer(first) == (1, 10)
+        await it.ask(at=first.time + 60)
+        assert await it.answer(first) == (b"the function failed", 60)
+        assert it.api.calls == 3
+        await it.net.blocks(6)
+        await asyncio.sleep(KEEP_SECONDS)
+        assert it.app.health()["unfetchedResults"] == 1
+        assert f"request {first.id}: fetches came only before its result" in it.log[-1]
 
 
 @pytest.mark.parametrize("count", [25, pytest.param(100, marks=pytest.mark.soak)])
 @virtual
 async def test_with_the_main_networks_block_times_a_slow_function_answers_all_equal_requests(story, count):
-    async with story() as it:
+    async with story(older_reporters=1) as it:
         net, lottery = it.net, random.Random(1)
         it.api.seconds = 7
 
@@ -246,16 +250,17 @@ async def test_with_the_main_networks_block_times_a_slow_function_answers_all_eq
 
 
 @virtual
-async def test_a_stranger_reads_the_values_of_a_function_that_misses_all_tries_and_pays_no_fee(story):
-    async with story(calls_per_hour=1) as it:
-        it.api.seconds = 70
-        request = await it.ask()
-        assert await it.answer(request) == (b"the function failed", 60)
-        await it.net.blocks(5)
-        query, name = named(FLIGHT, request.question, request.time)
-        assert await it.app.fetch(query, "", name) == SIGNATURE.result.encode((True, 1))
-        assert await it.answer(await it.ask(b"flight=BA1")) == (b"the function failed", 60)
-        assert (it.api.calls, await it.earned()) == (1, 0)
+async def test_a_stranger_reads_a_slow_functions_values_up_to_the_limit_and_pays_no_fee(story):
+    async with story(calls_per_hour=2, older_reporters=4) as it:
+        it.api.seconds = 7
+        requests = [await it.ask()]
+        for _ in range(7):
+            requests.append(await it.ask(at=requests[-1].time + 10))
+        read = [await it.app.fetch(FLIGHT + b"&time=%d" % each.time, "") for each in requests]
+        assert read == [SIGNATURE.result.encode((True, minutes)) for minutes in (1, 2)] + [None] * 6
+        requests.append(await it.ask(b"flight=BA1"))
+        assert {await it.answer(each) for each in requests} == {(b"the function failed", 60)}
+        assert (it.api.calls, await it.earned()) == (2, 0)
 
 
 @virtual
@@ -280,7 +285,7 @@ async def test_an_extra_argument_does_not_get_an_earlier_requests_value(story):
 
 @virtual
 async def test_the_limit_stops_the_sixth_call_which_does_not_get_the_fifths_value(story):
-    async with story(calls_per_hour=5) as it:
+    async with story(calls_per_hour=5, older_reporters=2) as it:
         requests = [await it.ask() for _ in range(5)]
         requests.append(await it.ask(at=requests[-1].time + 10))
         assert [(await it.answer(each))[0] for each in requests] == [1, 2, 3, 4, 5, b"the function failed"]
@@ -344,9 +349,9 @@ async def test_strangers_who_fill_the_waiting_room_do_not_displace_the_reporters
 
         async def flood():
             while True:
-                query, name = named(b"flight=X", bytes(32), it.net.now() + 100)
+                query = b"flight=X&time=%d" % (it.net.now() + 100)
                 await asyncio.gather(
-                    *(it.app.fetch(query, f"10.0.0.{n % 100}", name) for n in range(600)), measure()
+                    *(it.app.fetch(query, f"10.0.0.{n % 100}") for n in range(600)), measure()
                 )
 
         async def measure():
@@ -368,8 +373,8 @@ async def test_a_stranger_with_an_address_for_each_place_costs_a_request_its_fir
         it.api.seconds = 3
         request = await it.ask()
         await asyncio.sleep(1)
-        query, name = named(b"flight=X", bytes(32), it.net.now() + 100)
-        await asyncio.gather(*(it.app.fetch(query, f"stranger {n}", name) for n in range(WAITING_MAX)))
+        query = b"flight=X&time=%d" % (it.net.now() + 100)
+        await asyncio.gather(*(it.app.fetch(query, f"stranger {n}") for n in range(WAITING_MAX)))
         assert await it.answer(request) == (1, 10)
 
 

@@ -15,9 +15,6 @@ from noria.operate.servers.oracle_gateway import GatewayStuck
 from noria.oracle.client.explanation import GATEWAY_NOTE, explain_request
 from noria.oracle.gateway import rehearsal, results, waiting_room
 from noria.oracle.hub.views import read_credit
-from noria.oracle.request_names import REQUEST_HEADER, RequestName
-from noria.oracle.terms import request_question
-from noria.primitives.addresses import parse_address
 from tests.cli.command import assert_one_line_error, noria_here
 from tests.network.settings import eventually
 from tests.node.dev.oracle_developer import CLIENT, DAY, client_code
@@ -27,10 +24,6 @@ from tests.oracle.https import HttpsServer
 
 pytestmark = pytest.mark.long
 FAILED = (b"", b"the function failed")
-
-
-def naming(question, time):
-    return f"{REQUEST_HEADER}: {RequestName(question, time)}"
 
 
 @pytest.fixture
@@ -56,8 +49,7 @@ async def test_each_request_gets_a_new_value_however_the_chain_jumps_or_goes_bac
         assert (await http_get(gateway.port, "/health"))[0] == 200
 
         await dev("anvil_reset")
-        # This waits until the gateway has noticed.
-        await http_get(gateway.port, "/delay?flight=LH400&time=1", naming(bytes(32), 1))
+        await http_get(gateway.port, "/delay?flight=LH400&time=1")  # It waits until the gateway has noticed.
         await dev("anvil_setCode", CLIENT, client_code())
         assert await dev.request(source) == minutes(4)
         assert len(api.calls) == 4
@@ -87,8 +79,7 @@ async def test_a_request_survives_a_restart_but_does_not_wait_for_a_gateway_that
     async with running_gateway(dev.node_url, dev.owner, api.delay) as gateway:
         asking = asyncio.create_task(dev.request(gateway.source))
         await eventually(lambda: api.calls and len(gateway.app.room))
-        # This waits until the node has heard the port.
-        await http_get(gateway.port, "/delay?flight=X&time=1", naming(bytes(32), 1))
+        await http_get(gateway.port, "/delay?flight=X&time=1")  # It waits until the node has heard the port.
     api.released.set()
     async with running_gateway(dev.node_url, dev.owner, api.delay):
         assert await asking == minutes(2)
@@ -179,19 +170,14 @@ async def test_a_response_is_a_result_or_an_empty_404_and_no_fetch_causes_a_call
             (await dev("eth_getBlockByNumber", hex(dev.chain.head.number - 1), False))["timestamp"], 16
         )
         paid = f"/delay?flight=LH400&time={time}"
-        question = request_question(
-            dev.chain.engine.chain_id, 1, parse_address(CLIENT), gateway.source.name, b"flight=LH400"
-        )
-        name = naming(question, time)
-        responses = [await http_get(gateway.port, paid, name, method=method) for method in ("GET", "POST")]
-        responses.append(await http_get(gateway.port, paid))
+        responses = [await http_get(gateway.port, paid), await http_get(gateway.port, paid, method="POST")]
         for target in ("/", paid.replace("delay", "other"), paid + "&x=1", paid + "9" * 5_000, "/delay?%ff"):
-            responses.append(await http_get(gateway.port, target, name, "x-forwarded-for: nonsense"))
+            responses.append(await http_get(gateway.port, target, "x-forwarded-for: nonsense"))
         for batch in range(10):
             unpaid = (f"/delay?flight=X{n}&time={time + batch}" for n in range(100))
-            responses += await asyncio.gather(*(http_get(gateway.port, target, name) for target in unpaid))
+            responses += await asyncio.gather(*(http_get(gateway.port, target) for target in unpaid))
         found = [(status, content) for status, _, content in responses]
-        assert found == [(200, minutes(1)[0].hex().encode())] + [(404, b"")] * 1_007
+        assert found == [(200, minutes(1)[0].hex().encode())] + [(404, b"")] * 1_006
         assert all("cache-control: no-store" in head and "date: " in head for _, head, _ in responses)
         assert api.calls == ["LH400"]
 

@@ -72,6 +72,7 @@ class Member:
         self.folder = net.folder / self.peer
         self.value, self.delay, self.clock_offset, self.fetches = 3_000, 0.05, 0, 0
         self.task = self.lacks = None
+        self.names_requests = True
 
     def clock(self):
         return self.net.now() + self.clock_offset
@@ -124,6 +125,7 @@ class Member:
         return self.reporter.status()
 
     async def _observe(self, source, args, time, priority, rank, request):
+        request = request if self.names_requests else None
         return await observe(source, args, time, self._fetch, None, request=request)
 
     async def _fetch(self, url, headers):

@@ -13,7 +13,7 @@ Terms:
   An answer needs the signatures of more than two thirds of the panel's *members*.
 - The panel makes up to three *tries* at a request: 0, 10 and 60 seconds after its block. In each, a member
   fetches the page with the try's time in the query, and the members then have to agree within 50 seconds.
-  A header names the request (`noria.oracle.request_names`).
+  A header names the request (`noria.oracle.request_names`), unless the proxy drops it.
 
 The files:
 

@@ -55,19 +55,22 @@ class OracleGatewayApp:
             result = await self.fetch(scope["query_string"], client, header)
         await _respond(send, 404 if result is None else 200, (result or b"").hex(), "text/plain")
 
-    async def fetch(self, query: bytes, client: str, header: str) -> bytes | None:
+    async def fetch(self, query: bytes, client: str, header: str = "") -> bytes | None:
         """Return the result that a stranger's query and `REQUEST_HEADER` refer to, if it comes in time."""
         parsed = self._parse(query)
         name = RequestName.parse(header)
-        if parsed is None or name is None:
+        if parsed is None or (header and name is None):
             return None
         texts, time = parsed
-        is_known = self._follower.has_reached(name.time)
+        # A named request needs only its own block. Any other fetch could be for a request as new as its try,
+        # and only a block of that time or later rules this out.
+        block_time = time if name is None else name.time
+        is_known = self._follower.has_reached(block_time)
         call = self._results.find(texts, time, name) if is_known else None
         if not is_known or (call is not None and not call.ended.is_set()):
             with suppress(TimeoutError):
                 async with self.room.place(client):
-                    await self._follower.reach(name.time)
+                    await self._follower.reach(block_time)
                     if (call := self._results.find(texts, time, name)) is not None:
                         call.is_wanted = True
                         await call.ended.wait()

@@ -13,7 +13,6 @@ from noria.oracle.hub.state import Request
 from noria.oracle.request_names import REQUEST_HEADER, RequestName
 from noria.oracle.terms import TRY_DELAYS_SECONDS
 from noria.primitives.concurrency.background import BackgroundTasks, loop_time
-from noria.primitives.releases import OLDEST_PEER
 
 CALLS_AT_ONCE: Final = 8
 AGE_SECONDS_MAX: Final = 55
@@ -27,7 +26,7 @@ although each single fetch lasts at most five. The rest allows for clocks that d
 HOUR_SECONDS: Final = 3_600
 
 _Key: TypeAlias = tuple[frozenset[tuple[str, str]], RequestName | int]
-"""A request's arguments with its name, or with its time, by which equal requests share a call."""
+"""A request's arguments with its name, or with its time for the fetches that give no name."""
 
 
 @dataclass(slots=True)
@@ -87,11 +86,17 @@ class PaidResults:
             self._tasks.spawn(self._fill(call, texts, loop_time() + AGE_SECONDS_MAX - age_seconds))
         self._keep((arguments, RequestName(request.question, request.time)), call)
 
-    def find(self, texts: Mapping[str, str], time: int, name: RequestName) -> PaidCall | None:
-        """Return the call of the named request, if that has these arguments and a try at this time."""
-        if time - name.time not in TRY_DELAYS_SECONDS:
-            return None
-        return self._kept.get((frozenset(texts.items()), name))
+    def find(self, texts: Mapping[str, str], time: int, name: RequestName | None = None) -> PaidCall | None:
+        """Return the call of a request that has these arguments and a try at this time.
+
+        Without a `name`, it is the newest such request, even if that has no result. An older request's result
+        may be public, and somebody who knows it must not get it for a later request.
+        """
+        arguments = frozenset(texts.items())
+        if name is not None:
+            return self._kept.get((arguments, name)) if time - name.time in TRY_DELAYS_SECONDS else None
+        found = (self._kept.get((arguments, time - delay)) for delay in TRY_DELAYS_SECONDS)
+        return next((call for call in found if call is not None), None)
 
     def calls_left(self) -> int:
         """Return how many calls the limit allows now."""
@@ -168,10 +173,10 @@ class PaidResults:
         self.unfetched += 1
         number = call.request.id
         if call.is_wanted:
-            problem = "fetches came only before its result: make the function faster"
-        else:
             problem = (
-                "nobody fetched its result: check that the proxy leads here and keeps the header "
-                f"{REQUEST_HEADER}, that the node keeps up and the reporters run Noria {OLDEST_PEER} or later"
+                "fetches came only before its result: make the function faster, check that the proxy "
+                f"keeps the header {REQUEST_HEADER}"
             )
+        else:
+            problem = "nobody fetched its result: check that the proxy leads here and the node keeps up"
         self._report(f"request {number}: {problem}, and see `noria oracle explain {number}`")
