@@ -224,7 +224,8 @@ async def test_a_miner_that_is_alone_in_a_live_pair_takes_later_miners_as_witnes
     chain = Mock(slot=10 * PARAMETERS.epoch_slots, rules=Mock(parameters=PARAMETERS, is_group=is_group))
     chain.importer.thread = asyncio.to_thread
     view = Mock(snapshot=lambda _: final_set, voting_set=lambda _: VotingSet([Snapshot(2, (founder,))]))
-    guard = AbsenceGuard(chain, founder.miner, Mock(first_vote_epoch=0, record=SigningRecord()), lambda: True)
+    protection = Mock(first_vote_epoch=0, record=SigningRecord(), is_new=False)
+    guard = AbsenceGuard(chain, founder.miner, protection, lambda: True)
     guard.start()
     tally = Tally(Checkpoint(10, b""), Checkpoint(5, b""), 10 if has_expired else 2, pair=Pair(2, 2))
     assert not await guard.allows(tally, view)

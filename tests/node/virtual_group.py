@@ -41,6 +41,8 @@ from noria.node.full import FullNode
 from noria.node.group.genesis import PARAMETERS
 from noria.node.services.market_access import NodeAccess
 from noria.node.services.registry_duty import RegistryDuty
+from noria.node.sync.block_server import BlockServer
+from noria.node.sync.checkpoint.service import checkpoint_protocols, share_history
 from noria.node.sync.light_server import LightServer
 from noria.node.sync.step_service import StepService
 from noria.operate.miner.registration import register_call
@@ -50,7 +52,7 @@ from tests.chain.harness import GENESIS_SECONDS, address, key
 from tests.client.providers.light.world import PLAN, SESSION, jobs
 from tests.consensus.world import FAKE
 from tests.network.memory import MemoryNetwork
-from tests.node.networked import Networked, NetworkedNode
+from tests.node.networked import TOPICS, Networked, NetworkedNode
 from tests.virtual_time import run_virtually
 
 HOUR = 3_600
@@ -93,6 +95,15 @@ class Member(NetworkedNode):
         if self.running:
             await self.door.close()
         await super().stop()
+
+    def serve_newcomers(self) -> None:
+        """Serve checkpoints and states to other members, and fetch this one's old blocks."""
+        rules = self.chain.rules
+        steps = steps_protocol(rules.genesis_root)
+        for protocol in (steps, *checkpoint_protocols(rules.genesis_root, rules.parameters)):
+            self.network.memory.protocols[protocol.name] = protocol
+        self.transport.serve(steps.name, self.steps.answer)
+        share_history(self.transport, TOPICS, self.chain, self.sync)
 
     def _start_miner(self) -> None:
         group = self.network
@@ -143,6 +154,7 @@ class Member(NetworkedNode):
             group.light.protocols[protocol.name] = protocol
         self.door = group.light.connect(self.light_id)
         LightServer(self.chain, self.access).serve(self.door)
+        self.door.serve(chain_topics(root).range, BlockServer(self.chain).by_range)
         self.steps = StepService(self.chain, self.door)
         self.steps.start()
 

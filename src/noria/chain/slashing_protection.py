@@ -97,8 +97,18 @@ class SlashingProtection:
 
     @property
     def is_new(self) -> bool:
-        """Whether the record has no vote and was created after the miner could already have voted."""
-        return self.last_vote is None and self.first_vote_epoch > 0
+        """Whether the record has had no vote since it was created late or found to be a copy."""
+        return self.first_vote_epoch > self._voted_epoch
+
+    @property
+    def _voted_epoch(self) -> int:
+        return 0 if self.last_vote is None else self.last_vote.vote.target.epoch
+
+    def doubt_last_vote(self) -> None:
+        """Make the record new until its next vote. It forgets nothing. Raises `SlashingProtectionError`."""
+        with self._lock:
+            self.first_vote_epoch = max(self.first_vote_epoch, self._voted_epoch + 1)
+            self._write(self.record, self.last_vote)
 
     def propose(self, slot: int) -> None:
         """Record a slot before signing its block.

@@ -11,6 +11,10 @@ snapshot. After a start or a gap in its slots, the key may thus have signed mess
 Half is the right share for a miner with up to a third of the weight. Its witnesses then hold more than a
 third, so one of them took part in every justification. And if they are away, its vote could justify nothing.
 A forgotten justification may share just one snapshot with the voting set, so each snapshot needs witnesses.
+
+In a group, a mere majority can finalise after ``LEAK`` (`noria.chain.group_consent`), and those witnesses may
+all lie outside it. A miner that has certainly lost votes therefore also needs `rules_out_majority`. Others
+do not, or no majority could resume after a restart.
 """
 
 from __future__ import annotations
@@ -91,14 +95,27 @@ class MinerAbsence:
         """Return whether a source is recent, or witnesses or the owner say that no higher one was used."""
         if source_epoch >= latest_source(self.first_epoch) or self.is_vouched_for:
             return True
-        agreeing = {miner for miner, justified in self._witnesses.items() if justified <= source_epoch}
         # A snapshot in which the miner is alone has no witness to wait for.
         shared = [snapshot for snapshot in snapshots if self.weight_of_others(snapshot)]
         for snapshot in shared:
-            weight = sum(row.weight for row in snapshot.rows if row.miner in agreeing)
-            if 2 * weight <= self.weight_of_others(snapshot):
+            if 2 * self._agreeing_weight(source_epoch, snapshot) <= self.weight_of_others(snapshot):
                 return False
         return bool(shared)
+
+    def rules_out_majority(self, source_epoch: int, snapshot: Snapshot) -> bool:
+        """Return whether each majority that includes the miner and another one also includes a witness.
+
+        Witnesses with half of the whole weight meet every majority. If the miner itself has more than half,
+        only all the others do.
+        """
+        if snapshot.row(self._miner) is None:
+            return True
+        weight = self._agreeing_weight(source_epoch, snapshot)
+        return 2 * weight >= snapshot.total_weight or weight == self.weight_of_others(snapshot)
+
+    def _agreeing_weight(self, source_epoch: int, snapshot: Snapshot) -> int:
+        agreeing = {miner for miner, justified in self._witnesses.items() if justified <= source_epoch}
+        return sum(row.weight for row in snapshot.rows if row.miner in agreeing)
 
     def weight_of_others(self, snapshot: Snapshot) -> int:
         """Return the weight of all possible witnesses in a snapshot."""

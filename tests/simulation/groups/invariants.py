@@ -40,6 +40,10 @@ class FinalityAuditor:
                 group.world.require(False, ONE_CHAIN, f"{first} and {node.peer} at height {block.height}")
                 break
         self._height = final.node.height
+        if (voters := node.chain.tree.snapshot(final.root, node.final)) is not None:
+            group.majority_holders |= {
+                row.miner for row in voters.rows if 2 * row.weight > voters.total_weight
+            }
 
     def imported(self, block: Block, known: KnownBlock) -> None:
         """Only final blocks matter."""
@@ -52,7 +56,7 @@ async def check_recovery(group: SimulatedGroup) -> None:
     """Check a group whose machines have just met again. Nobody gives a word or repairs anything."""
     world = group.world
     epoch = group.epoch
-    await _check_finality(group)
+    await check_finality(group)
     await world.until(lambda: not _silent(group, epoch), PATIENCE_SECONDS, pause=1)
     for node in group.nodes:
         _check_bond(node)
@@ -64,10 +68,10 @@ async def check_recovery(group: SimulatedGroup) -> None:
         world.require(is_free, FINALITY, f"it still needs a member that has left, {group}")
         for node in leavers:
             await node.stop()
-        await _check_finality(group)
+        await check_finality(group)
 
 
-async def _check_finality(group: SimulatedGroup) -> None:
+async def check_finality(group: SimulatedGroup) -> None:
     seconds = await group.finality(PATIENCE_SECONDS // group.epoch_slots)
     group.world.require(seconds is not None, FINALITY, group)
     say("finality has taken", seconds, "s")

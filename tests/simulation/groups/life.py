@@ -4,7 +4,9 @@ import random
 
 from tests.simulation.groups.machines import DAY, MEMBERS_MAX
 from tests.simulation.groups.steps import (
+    BackUp,
     Founders,
+    GuidedRestore,
     Join,
     Laptop,
     Leave,
@@ -41,7 +43,9 @@ class _Calendar:
     def fill(self) -> list:
         self._spend(self._dice.uniform(2, 4), self._members)
         events = self._night, self._weekend, self._partition, self._partition, self._power_cut
-        for event in self._dice.choices(events, k=self._dice.choice((2, 2, 3))):
+        chosen = self._dice.choices(events, k=self._dice.choice((1, 1, 2)))
+        chosen.insert(self._dice.randint(0, len(chosen)), self._lost_disk)
+        for event in chosen:
             event()
         while len(self._members) < self._size:
             self._join()
@@ -82,6 +86,32 @@ class _Calendar:
         self._spend(self._dice.uniform(0, DAY if spared else 3 * DAY), spared)
         self._arrive()
         self._spend(self._dice.uniform(0, 3), self._members)
+
+    def _lost_disk(self) -> None:
+        """A member is restored after some others were away. Mostly, it then meets just those."""
+        dice = self._dice
+        member = dice.choice(self._members)
+        others = [number for number in self._members if number != member]
+        count = dice.randint(1, len(self._members) // 2) if others else 0
+        away = tuple(sorted(dice.sample(others, count)))
+        stayed = tuple(number for number in others if number not in away)
+        from_keys = dice.random() < 0.5
+        if not from_keys:
+            self._steps += [BackUp(member), Start((member,))]
+            self._wait(dice.choice((0, 0, 3)) + dice.random())
+        self._steps.append(dice.choice((Sleep, ShutDown, Partition))(away))
+        self._spend(dice.choice((3, LONG, LONG + 3, LONG + 3)), (member, *stayed))
+        if dice.random() < 0.8:
+            self._steps += [
+                ShutDown((member,)),
+                dice.choice((Sleep, ShutDown))(stayed),
+                Partition(),
+                Start(away),
+            ]
+        self._steps.append(GuidedRestore(member, from_keys, at_checkpoint=dice.random() < 0.5))
+        self._wait(dice.choice((2, LONG, LONG + 3, LONG + 3)))
+        self._arrive()
+        self._wait(dice.uniform(0, 3))
 
     # ------------------------------------------------------------ their parts
 

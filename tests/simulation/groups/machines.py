@@ -9,13 +9,10 @@ from unittest import mock
 from noria.chain.pruning import Retention
 from noria.consensus.state import MinerRecord
 from noria.execution.spec.chain_spec import GenesisAccount
-from noria.network.steps import steps_protocol
-from noria.node.sync.checkpoint.service import checkpoint_protocols, share_history
 from noria.node.sync.checkpoint.start import StartOptions
 from noria.primitives.types import NOR
 from tests.chain import harness
 from tests.node.joining import JoiningNode
-from tests.node.networked import TOPICS
 from tests.node.virtual_group import GRANT, Group, Member
 from tests.simulation.cartel.genesis import Engines
 from tests.simulation.groups import errands
@@ -48,6 +45,8 @@ class Machine(Member):
         self.wants_to_leave = False
         self.options = StartOptions(replays=True)
         self.lines: list[str] = []
+        self.backup = self.folder.with_suffix(".backup")
+        self.restored_epoch: int | None = None
 
     def __str__(self) -> str:
         if not self.is_awake:
@@ -64,6 +63,14 @@ class Machine(Member):
     def has_left(self) -> bool:
         record = self.record()
         return self.wants_to_leave and record is not None and not record.bond_wei
+
+    @property
+    def awaits_first_vote(self) -> bool:
+        """Whether it has been restored, and has not voted since."""
+        if self.restored_epoch is None:
+            return False
+        vote = self.journal.record.vote
+        return vote is None or vote.target.epoch <= self.restored_epoch
 
     def wall(self) -> float:
         return self.network.genesis_seconds + trace.now()
@@ -114,17 +121,9 @@ class Machine(Member):
             await JoiningNode.prepare(self)
         await super().start()
         self.chain.listeners.append(FinalityAuditor(self))
-        self._serve_newcomers()
+        self.serve_newcomers()
         if not self.is_founder:
             self.chain.spawn(errands.stay_registered(self))
-
-    def _serve_newcomers(self) -> None:
-        rules = self.chain.rules
-        steps = steps_protocol(rules.genesis_root)
-        for protocol in (steps, *checkpoint_protocols(rules.genesis_root, rules.parameters)):
-            self.network.memory.protocols[protocol.name] = protocol
-        self.transport.serve(steps.name, self.steps.answer)
-        share_history(self.transport, TOPICS, self.chain, self.sync)
 
 
 class SimulatedGroup(Group):
@@ -152,6 +151,8 @@ class SimulatedGroup(Group):
         self.sides: tuple[tuple[int, ...], ...] = ()
         self.final_blocks: dict[int, tuple[bytes, str]] = {}
         """For each height, the root that became final first, and on which machine."""
+        self.majority_holders: set[bytes] = set()
+        """The members that have ever had more than half of a final epoch's weight."""
 
     def __str__(self) -> str:
         return f"in epoch {self.epoch}, {', '.join(map(str, self.nodes))}"

@@ -1,7 +1,7 @@
 """A group of two to six members lives through nights, weekends, power cuts and partitions.
 
-Meanwhile members join, leave and earn weight, and laptops open jobs. At the end all machines meet again, and
-must recover without anybody's help.
+Meanwhile members join, leave and earn weight, and laptops open jobs. One member is restored from its keys or
+from a copy of its folder. At the end all machines meet again, and must recover without anybody's help.
 """
 
 from noria.chain import idle_pace, pruning

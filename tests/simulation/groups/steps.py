@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from noria.node.sync.checkpoint.start import StartOptions
 from tests.node.virtual_group import COVERED_FUEL
 from tests.simulation.groups import errands
-from tests.simulation.groups.invariants import LAPTOP
+from tests.simulation.groups.invariants import LAPTOP, check_finality
 from tests.simulation.groups.machines import Machine, SimulatedGroup
 from tests.simulation.kernel.trace import say
 
@@ -166,18 +166,51 @@ class BackUp:
     async def play(self, group: SimulatedGroup) -> None:
         for node in group.machines(self.member):
             await node.stop()
-            shutil.copytree(node.folder, node.folder.with_suffix(".backup"))
+            shutil.rmtree(node.backup, ignore_errors=True)
+            shutil.copytree(node.folder, node.backup)
 
 
 @dataclass(frozen=True)
 class Restore:
-    """Replace a machine's folder with its backup. No seed draws this, as safety needs intact records."""
+    """Shut a machine down, and replace its folder with its backup. Without one, only its keys remain."""
 
     member: int
+    from_keys: bool = False
+    at_checkpoint: bool = False
+    """How a machine without a folder gets the chain."""
 
     async def play(self, group: SimulatedGroup) -> None:
         for node in group.machines(self.member):
             await node.stop()
-            if (backup := node.folder.with_suffix(".backup")).exists():
-                shutil.rmtree(node.folder)
-                backup.rename(node.folder)
+            shutil.rmtree(node.folder)
+            if node.backup.exists() and not self.from_keys:
+                shutil.copytree(node.backup, node.folder)
+            else:
+                node.options = StartOptions(replays=not self.at_checkpoint)
+            node.restored_epoch = group.epoch
+
+
+@dataclass(frozen=True)
+class GuidedRestore(Restore):
+    """Restore a machine and start it, within the two limits that the guide sets."""
+
+    async def play(self, group: SimulatedGroup) -> None:
+        for node in group.machines(self.member):
+            if waiting := [each.peer for each in group.nodes if each is not node and each.awaits_first_vote]:
+                say("one at a time:", waiting, "has not voted since its restore")
+                return
+            needs_everybody = node.address in group.majority_holders
+            if needs_everybody:
+                say("it may have finalised alone, so all machines meet")
+                await _gather(group)
+            await super().play(group)
+            await node.start()
+            say(node.peer, "is restored")
+            if needs_everybody:
+                await _gather(group)
+
+
+async def _gather(group: SimulatedGroup) -> None:
+    await Partition().play(group)
+    await Start(tuple(node.number for node in group.nodes)).play(group)
+    await check_finality(group)

@@ -27,7 +27,29 @@ from tests.simulation.kernel.client import simulate
 pytestmark = pytest.mark.long
 
 FOUR = Founders((10, 10, 10, 10), pruning=EVERYBODY)
+
+
+def forgotten_majority(grants, *, from_keys):
+    """The first two finalise without the third. The first is then restored, and meets only the third."""
+    return [
+        Founders(grants, pruning=EVERYBODY),
+        Wait(3),
+        BackUp(0),
+        Start((0,)),
+        ShutDown((2,)),
+        Wait(DAY + 8),
+        ShutDown((1,)),
+        Restore(0, from_keys),
+        Start((2,)),
+        Start((0,)),
+        Wait(2 * DAY + 4),
+    ]
+
+
 STORIES = {
+    # The third founder has most of the others' weight, but the first two are a majority without it.
+    "keys": forgotten_majority((14, 10, 13), from_keys=True),
+    "folder": forgotten_majority((10, 10, 10), from_keys=False),
     # The first founder has a majority of what remains without the third, but not of the whole group.
     "shrink": [
         Founders((11, 10, 14), pruning=EVERYBODY),
@@ -95,6 +117,8 @@ def soak(*values):
         "shrink",
         "halves",
         "restore",
+        "keys",
+        "folder",
         "exit in a stall",
         *map(soak, ("idle weeks", "restore apart", "holiday", "stall")),
     ],
@@ -114,6 +138,8 @@ def test_the_group_ends_with_one_chain_all_voters_and_whole_bonds(story):
         soak("shrink", "time_replaces_voters", invariants.ONE_CHAIN),
         soak("restore", "records_are_trusted", invariants.ONE_CHAIN),
         soak("restore apart", "records_are_trusted", invariants.BONDS),
+        soak("keys", "restores_are_restarts", invariants.ONE_CHAIN),
+        soak("folder", "copies_pass_unnoticed", invariants.ONE_CHAIN),
         soak("holiday", "nobody_wakes", invariants.VOTERS),
         soak("stall", "nobody_is_a_witness", invariants.FINALITY),
         ("stall", "laptops_need_finality", invariants.LAPTOP),

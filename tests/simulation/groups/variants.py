@@ -35,6 +35,16 @@ def records_are_trusted() -> None:
     MinerAbsence.may_hide_votes = lambda *_: False
 
 
+def restores_are_restarts() -> None:
+    """A restored miner needs no more witnesses than one that was only off."""
+    MinerAbsence.rules_out_majority = lambda *_: True
+
+
+def copies_pass_unnoticed() -> None:
+    """As after the rollback of a whole disk, which the guide forbids while members are away."""
+    validator_duties.notice_copy = lambda _: None
+
+
 VARIANTS = {
     each.__name__: each
     for each in (
@@ -43,5 +53,7 @@ VARIANTS = {
         nobody_is_a_witness,
         laptops_need_finality,
         records_are_trusted,
+        restores_are_restarts,
+        copies_pass_unnoticed,
     )
 }
