@@ -17,7 +17,7 @@ misbehaves, until it is banned. An *outbound* peer is one that this node has dia
   ``pacing.py`` fits long transfers to slow lines. ``state/`` transfers the state of a block.
 - Joining a chain: ``network_file.py`` and ``file_sources.py`` read a public network's signed file.
   ``first_checkpoint.py`` chooses a checkpoint to trust, and ``steps.py`` advances it. Each *step* is a later
-  checkpoint with the votes that finalise it.
+  checkpoint with the votes that finalise it. ``block_roots.py`` compares a peer's chain with a known block.
 
 Invariants:
 

@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from dataclasses import dataclass
 
 from noria.chain.blocks.store import BlockStore, StoredBlock
-from noria.consensus.blocks import decode_block
-from noria.consensus.sent_block import decode_sent_block
 from noria.consensus.slots import first_slot
 from noria.consensus.validity import ChainRules
 from noria.consensus.votes import Checkpoint
-from noria.consensus.wire import InvalidMessage
-from noria.network.errors import TransportError
-from noria.network.messages import PeerStatus, RangeRequest, decode_blocks, encode_range
+from noria.network.block_roots import root_at
+from noria.network.messages import PeerStatus
 from noria.network.peers import PeerId
-from noria.network.retry import request_with_retry
-from noria.network.topics import REQUEST_SECONDS, Topics
+from noria.network.topics import Topics
 from noria.network.transport import TransportProtocol
 
 
@@ -76,12 +71,5 @@ class FinalChains:
 
     async def _lacks(self, peer: PeerId, block: StoredBlock) -> bool | None:
         """Return whether a peer has another block at this one's height."""
-        parameters = self.rules.parameters
-        request = encode_range(RangeRequest(block.height, 1))
-        with suppress(TransportError, InvalidMessage, TimeoutError):
-            async with asyncio.timeout(REQUEST_SECONDS):
-                answer = await request_with_retry(self.transport, peer, self.topics.range, request)
-            if blocks := decode_blocks(answer, parameters):
-                other = decode_block(decode_sent_block(blocks[0], parameters).block)
-                return other.root(self.rules.genesis_root) != block.root
-        return None
+        other = await root_at(self.transport, self.topics, self.rules, peer, block.height)
+        return None if other is None else other != block.root

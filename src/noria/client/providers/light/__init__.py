@@ -10,7 +10,8 @@ trails the nodes' heads.
 `nodes.py` keeps a few nodes connected. `tracker.py` follows steps to the last anchor, and then the headers
 after it. `reads.py` checks state, calls and receipts against these headers, and `preimages.py` keeps the
 parts of their proofs. `transactions.py` sends transactions and proves their fate, `sender.py` explains slow
-confirmation, and `contacts.py` finds miners.
+confirmation, and `contacts.py` finds miners. `splits.py` notices that a group has left the last anchor's
+chain.
 
 Invariants:
 
