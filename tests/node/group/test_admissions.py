@@ -126,6 +126,61 @@ async def test_a_revocation_expels_its_accounts_once_the_node_runs(issuer: Issue
     assert await is_member(issuer.group, OTHER.address)
 
 
+class OtherBranch(Group):
+    """The same group after a split. It counts the reads of contracts."""
+
+    calls = 0
+
+    async def block(self, number):
+        self.market.block = (await self.head()).number
+        return await super().block(number)
+
+    async def call(self, *arguments, **options):
+        self.calls += 1
+        return await super().call(*arguments, **options)
+
+
+async def expel_all(issuer: Issuer, *accounts: PrivateKey) -> None:
+    """Run the issuer's node until its chain has its votes against some accounts, and it knows that."""
+    expelling = asyncio.create_task(issuer.payer().admissions.keep_expelling())
+    async with asyncio.timeout(60):
+        for account in accounts:
+            while not await read_objectors(issuer.group, account.address) or issuer.issued.accounts():
+                await asyncio.sleep(0.01)
+    expelling.cancel()
+
+
+async def test_a_chain_that_lacks_an_expulsion_gets_it_again(
+    issuer: Issuer, tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(admissions, "POLL_SECONDS", 0.01)
+    rejoined = Issuer(OtherBranch(tmp_path / "other"), IssuedInvitations(tmp_path))
+    for account in (OTHER, GUEST):
+        assert await issuer.redeem(account) == await rejoined.redeem(account) == Admitted()
+    issuer.issued.revoke(id_of(KEY))
+    await expel_all(issuer, OTHER, GUEST)
+    issuer.issued.drop_expulsion(OTHER.address)  # As `noria network admit` does.
+    assert "has expelled" in (await rejoined.redeem(GUEST, SECOND_KEY)).reason
+    await expel_all(rejoined, GUEST)
+    assert not await is_member(rejoined.group, GUEST.address)
+    assert await is_member(rejoined.group, OTHER.address)
+
+
+async def test_expulsions_are_read_again_only_after_a_lost_branch(issuer: Issuer, tmp_path: Path) -> None:
+    chain = OtherBranch(tmp_path / "first")
+    chain.vote(0, "vouch", GUEST.address, False)
+    issuer.issued.note_expelled(GUEST.address)
+    watching = Issuer(chain, issuer.issued).payer().admissions
+    await watching._find_lost_expulsions()
+    calls = chain.calls
+    chain.vote(0, "vouch", OTHER.address, True)
+    await watching._find_lost_expulsions()
+    assert (chain.calls, issuer.issued.accounts()) == (calls, [])
+    chain.market = OtherBranch(tmp_path / "second").market
+    await watching._find_lost_expulsions()
+    assert issuer.issued.accounts() == [GUEST.address]
+
+
 async def test_a_retired_founder_is_not_admitted_admits_nobody_and_sends_no_vote(issuer: Issuer) -> None:
     assert await issuer.redeem(GUEST) == Admitted()
     retired = PrivateKey(accounts()[0].private_key)

@@ -7,7 +7,7 @@ from typing import Final
 
 import structlog
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError, Head, HistoryAccess
 from noria.bindings.members import is_member, read_founders, read_objectors, read_retired, vouch
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
@@ -26,10 +26,12 @@ _log = structlog.get_logger(__name__)
 class Admissions:
     """Admits the holders of a member's invitations, and expels those of the revoked ones."""
 
-    def __init__(self, access: ChainAccess, issued: IssuedInvitations, sender: TransactionSender) -> None:
+    def __init__(self, access: HistoryAccess, issued: IssuedInvitations, sender: TransactionSender) -> None:
         self._access = access
         self._issued = issued
         self._sender = sender
+        self._checked: tuple[Head, list[Address]] | None = None
+        """A block, and the expelled accounts for which it has this founder's vote."""
 
     async def admit(self, issued: Issued, request: Admit) -> Admitted | Declined:
         """Make an account a member, unless a founder has expelled it."""
@@ -68,6 +70,7 @@ class Admissions:
         reported = ""
         while True:
             try:
+                await self._find_lost_expulsions()
                 if accounts := await asyncio.to_thread(self._issued.poll_expulsions):
                     # Each vote would revert and cost gas. The accounts wait, in case of a reorganisation.
                     if self._sender.address in (await read_retired(self._access) or ()):
@@ -81,7 +84,37 @@ class Admissions:
                 reported = str(error)
             await asyncio.sleep(POLL_SECONDS)
 
+    async def _find_lost_expulsions(self) -> None:
+        """Repeat the expulsions that the chain lacks. After `rejoin`, it can lack even a final one."""
+        accounts = await asyncio.to_thread(self._issued.poll_expelled)
+        if not accounts or await self._is_checked(accounts):
+            return
+        own = self._sender.address
+        before = await self._access.head()
+        # The contract hides the votes of a retired founder.
+        if own in (await read_founders(self._access) or ()):
+            for account in accounts:
+                if own not in await read_objectors(self._access, account):
+                    _log.warning("expulsion_lost", account=checksum_address(account))
+                    await asyncio.to_thread(self._issued.repeat_expulsion, account)
+        # The reads may have seen any block up to this head, unless the branch has changed meanwhile.
+        after = await self._access.head()
+        if await self._is_canonical(before):
+            self._checked = after, accounts
+
+    async def _is_checked(self, accounts: list[Address]) -> bool:
+        if self._checked is None:
+            return False
+        block, checked = self._checked
+        return checked == accounts and await self._is_canonical(block)
+
+    async def _is_canonical(self, block: Head) -> bool:
+        found = await self._access.block(block.number)
+        return found is not None and found.hash == block.hash
+
     async def _expel(self, account: Address) -> None:
+        # The list of expelled accounts may end up as it was, but this vote lies after the checked block.
+        self._checked = None
         await vouch(self._sender, account, False)
-        await asyncio.to_thread(self._issued.drop_expulsion, account)
+        await asyncio.to_thread(self._issued.finish_expulsion, account)
         _log.info("account_expelled", account=checksum_address(account))

@@ -46,6 +46,8 @@ _FILE_TIME_SECONDS: Final = 2.0
 """The coarsest step of a file system's times. Two changes within it may get the same time."""
 _REVOKED: Final = ""
 """The invitation of the accounts that the node has yet to expel."""
+_EXPELLED: Final = "expelled"
+"""That of the accounts that it has expelled. They stay, because the chain can lose the vote."""
 OWN: Final = "own"
 """The id of the invitation that fills the member's own wallet. It has no limits."""
 FIRST_NOTE: Final = "printed by `create`"
@@ -135,7 +137,7 @@ class IssuedInvitations:
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / FILE
-        self._version_without_expulsions: tuple[int, int] | None = None
+        self._polled: dict[str, tuple[tuple[int, int] | None, list[Address]]] = {}
 
     def all(self) -> list[Issued]:
         """Return the invitations, oldest first."""
@@ -217,11 +219,12 @@ class IssuedInvitations:
     def revoke(self, name: str) -> Issued | None:
         """Delete an invitation and return it, or None if the id is unknown. Its accounts await expulsion."""
         with self._connection() as database, transaction(database):
-            found = _read(database, name)
+            if not (found := _read(database, name)):
+                return None
             query = "UPDATE OR REPLACE accounts SET invitation = ? WHERE invitation = ?"
             database.execute(query, (_REVOKED, name))
             _delete(database, name)
-        return found[0] if found else None
+        return found[0]
 
     # ------------------------------------------------------------ accounts
 
@@ -229,6 +232,8 @@ class IssuedInvitations:
         """Record that an account has used an invitation to become a member, or raise `GroupError`."""
         with self._connection() as database, transaction(database):
             _still_stored(database, issued)
+            if account in _accounts(database, _EXPELLED):
+                raise GroupError("a founder has expelled the account")
             if account in _accounts(database, _REVOKED):
                 raise GroupError("an invitation of the account was revoked")
             if len({account, *_accounts(database, issued.id)}) > ACCOUNTS_MAX:
@@ -242,12 +247,17 @@ class IssuedInvitations:
 
     def poll_expulsions(self) -> list[Address]:
         """Like `accounts`, but leave an unchanged file closed. SQLite writes 32 kB whenever it opens one."""
+        return self._poll(_REVOKED)
+
+    def poll_expelled(self) -> list[Address]:
+        """Return the accounts that this member has expelled, as cheaply as `poll_expulsions`."""
+        return self._poll(_EXPELLED)
+
+    def _poll(self, name: str) -> list[Address]:
         version = self._version()
-        if version is not None and version == self._version_without_expulsions:
-            return []
-        accounts = self.accounts()
-        self._version_without_expulsions = None if accounts else version
-        return accounts
+        if version is None or name not in self._polled or self._polled[name][0] != version:
+            self._polled[name] = version, self.accounts(name)
+        return self._polled[name][1]
 
     def _version(self) -> tuple[int, int] | None:
         """Return the file's inode and time, or None if they might not show a change."""
@@ -275,10 +285,29 @@ class IssuedInvitations:
         notes[OWN] = owner
         return {Address(account): notes[name] for account, name in rows if notes.get(name)}
 
-    def drop_expulsion(self, account: Address) -> None:
-        """Stop an account from awaiting expulsion."""
+    def note_expelled(self, account: Address) -> None:
+        """Record an expulsion that the member's owner has sent."""
         with self._connection() as database:
-            database.execute("DELETE FROM accounts WHERE invitation = ? AND account = ?", (_REVOKED, account))
+            database.execute("INSERT OR IGNORE INTO accounts VALUES (?, ?)", (_EXPELLED, account))
+
+    def finish_expulsion(self, account: Address) -> None:
+        """Count an account as expelled, if it still awaits that."""
+        self._move(account, _REVOKED, _EXPELLED)
+
+    def repeat_expulsion(self, account: Address) -> None:
+        """Let an account await expulsion again, unless `drop_expulsion` has come first."""
+        self._move(account, _EXPELLED, _REVOKED)
+
+    def drop_expulsion(self, account: Address) -> None:
+        """Forget that an account is expelled or awaits expulsion."""
+        with self._connection() as database:
+            query = "DELETE FROM accounts WHERE invitation IN (?, ?) AND account = ?"
+            database.execute(query, (_REVOKED, _EXPELLED, account))
+
+    def _move(self, account: Address, old: str, new: str) -> None:
+        with self._connection() as database:
+            query = "UPDATE OR REPLACE accounts SET invitation = ? WHERE invitation = ? AND account = ?"
+            database.execute(query, (new, old, account))
 
     # ------------------------------------------------------------ payments
 

@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 import structlog
 
-from noria.bindings.access import ChainAccess, ChainAccessError, InsufficientFunds
+from noria.bindings.access import ChainAccessError, HistoryAccess, InsufficientFunds
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
 from noria.market.sponsorship import Admit, Declined, Outcome, Paid, Pay, Pending, Unconfirmed
@@ -47,7 +47,7 @@ class Payer:
     """
 
     def __init__(
-        self, access: ChainAccess, issued: IssuedInvitations, accounts: Sequence[PrivateKey]
+        self, access: HistoryAccess, issued: IssuedInvitations, accounts: Sequence[PrivateKey]
     ) -> None:
         self._issued = issued
         self._senders = [TransactionSender(access, key) for key in accounts]

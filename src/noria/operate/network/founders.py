@@ -115,6 +115,10 @@ class FounderMachine:
                 IssuedInvitations(self.folder).drop_expulsion(account)
         async with RpcAccess(self.url) as access:
             await _send_votes(access, await self.founder_key(access), accounts, yes=yes)
+        if not yes and self.network is None:
+            # The node repeats the vote if the chain loses it.
+            for account in accounts:
+                IssuedInvitations(self.folder).note_expelled(account)
 
     async def preview_retirement(
         self, access: ChainAccess, voter: Address, target: Address
