@@ -276,8 +276,14 @@ class FullNode:
         """
         await self.discovery.require_reachable()
 
+    def stop_for(self, problem: NodeError) -> None:
+        """End `fatal_problem` with a problem, unless the node is already stopping for another one."""
+        if self._problem is None:
+            self._problem = problem
+            self._has_problem.set()
+
     async def fatal_problem(self) -> NodeError:
-        """Wait until the node must stop, and return the reason. The miner has stopped signing by then."""
+        """Wait until the node must stop, and return the reason. The miner no longer signs by then."""
         await self._has_problem.wait()
         assert self._problem is not None
         return self._problem

@@ -1,6 +1,7 @@
 """What the commands say about a split and its causes, and how they heal it."""
 
 import os
+import shutil
 import signal
 import sys
 
@@ -91,3 +92,53 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
     job = noria("job", "run", script, environment=laptop.environment)
     assert "7777" in job.stdout, job
+
+
+DELETING = """
+import pathlib, sys
+if "serve" in sys.orig_argv:
+    from noria.chain.blocks.store import BlockStore
+    from noria.node.sync import long_absence, peer_heads
+    long_absence.ABSENCE_SECONDS = peer_heads.BLOCKHASH_DEPTH = 8
+    stored = BlockStore.first_signed.fget
+    oldest = pathlib.Path.home() / "oldest"
+    BlockStore.first_signed = property(lambda it: int(oldest.read_text()) if oldest.exists() else stored(it))
+"""
+"""A node for which seconds are a long absence, and which serves no block below the height in a file."""
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+@pytest.mark.usefixtures("runtime")
+def test_up_starts_at_a_checkpoint_after_a_long_absence(computer, tmp_path, monkeypatch):
+    file_with(tmp_path / "sitecustomize.py", DELETING)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    founder, member = map(computer, ("founder", "member"))
+    founder.found_alone()
+    # A group of one survives the restore of its folder without anybody's word.
+    founder.output("down")
+    founder.folder.rename(tmp_path / "backup")
+    shutil.copytree(tmp_path / "backup", founder.folder)
+    assert founder.start("up").wait(SPLIT_SECONDS) == 0
+    joining = member.start("join", founder.output("invite").split()[-1], *LOCAL)
+    assert joining.wait(SPLIT_SECONDS) == 0, joining.communicate()
+    wait_for("its votes", lambda: node_of(member)["miner"]["votes"], SPLIT_SECONDS)
+    before = node_of(member)
+    member.output("down")
+
+    oldest = before["headHeight"] + 20
+    wait_for(
+        "later blocks", lambda: node_of(founder)["finalised"]["epoch"] > before["epoch"] + 4, SPLIT_SECONDS
+    )
+    (founder.home / "oldest").write_text(str(oldest))
+    returning = member.start("up")
+    output, _ = returning.communicate(timeout=SPLIT_SECONDS)
+    assert returning.returncode == 0, output
+    assert f"starts at the checkpoint of {node_of(founder)['peerId']}" in output
+    after = node_of(member)
+    assert after["finalised"]["epoch"] > before["epoch"] + 4
+    assert (after["peerId"], after["miner"]["address"]) == (before["peerId"], before["miner"]["address"])
+    old = member.folder / "node" / "old-chain-1"
+    assert (old / "blocks.sqlite").exists()
+    assert not list(old.glob("journal*"))
+    wait_for("its votes", lambda: node_of(member)["miner"]["votes"], SPLIT_SECONDS)

@@ -15,6 +15,7 @@ A new node does not replay the whole chain. ``checkpoint/`` proves a recent fina
 transfers its state and the history of child chains. ``block_server.py``, ``step_service.py`` and
 ``light_server.py`` answer other nodes and light clients. ``peer_clocks.py`` compares the clocks in the
 statuses with the local one, and ``splits.py`` their final checkpoints, through ``final_chains.py``.
+``long_absence.py`` notices that a group's member must start at a checkpoint again.
 
 Invariants:
 

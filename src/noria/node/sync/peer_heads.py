@@ -208,6 +208,11 @@ class PeerHeads:
             return None
         return range(self.final_height + 1, min(peer.first_height for peer in ahead))
 
+    def has_pruned_next(self) -> dict[PeerId, bool]:
+        """Return for each peer with an unknown head whether it has pruned the final block's child."""
+        ahead = {peer: known for peer, known in self._peers.items() if self._has_unknown_head(known.status)}
+        return {peer: self._has_pruned_next(known) for peer, known in ahead.items()}
+
     def _has_pruned_next(self, peer: _PeerSyncState) -> bool:
         """Return whether a peer credibly lacks the final block's child. No node prunes recent blocks."""
         is_old = self._chain.slot - self._chain.tree.final_slot > BLOCKHASH_DEPTH

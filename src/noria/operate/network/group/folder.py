@@ -190,6 +190,8 @@ class NodeState(msgspec.Struct, frozen=True):
     text: str = "starting the node"
     is_funded: bool = False
     """Whether the group paid the bond in this run."""
+    notice: str = ""
+    """What the node has done to its chain in this run, if its owner should know."""
 
 
 def load_member(folder: Path) -> Member | None:

@@ -29,6 +29,7 @@ from noria.operate.miner.node import MinerNode
 from noria.operate.miner.options import MiningOptions
 from noria.operate.network.group.folder import STATE, Member, NodeState, own_names, save_member
 from noria.operate.network.group.public import DEFAULTS
+from noria.operate.network.group.returning import LeftBehind, give_up_branch, stop_if_left_behind
 from noria.operate.network.group.settings import member_config
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -54,6 +55,11 @@ class _StateRecorder:
         self._was_paid = False
         self.record(NodeState())
 
+    def begin_again(self, notice: str) -> None:
+        """Record a further start in this process, and warn of its reason."""
+        self.record(NodeState(notice=notice))
+        self.on_event(Event(WARNING_EVENT, notice, {}))
+
     def record(self, state: NodeState) -> None:
         self._state = state
         write_private(self._folder / STATE, msgspec.json.encode(state))
@@ -69,7 +75,7 @@ class _StateRecorder:
             step = "registered" if step == "left" else step  # Both end the start.
             self._was_paid |= event.name == "faucet"
             is_funded = self._state.is_funded or (self._was_paid and event.values.get("what") == "register")
-            self.record(NodeState(step, event.text, is_funded))
+            self.record(NodeState(step, event.text, is_funded, self._state.notice))
 
 
 @asynccontextmanager
@@ -90,6 +96,8 @@ async def _group_methods(
         if fund is not None:
             tasks.spawn(keep_fund_moved(full.access, full.spec, fund))
         tasks.spawn(payer.admissions.keep_expelling())
+        if full.spec.is_group:
+            tasks.spawn(stop_if_left_behind(full))
         yield methods
     finally:
         await tasks.stop()
@@ -107,11 +115,23 @@ def run_member(folder: Path, member: Member, on_event: Callable[[Event], None] |
         recorder = _StateRecorder(home.path, on_event)
         write_pid_file(home.path / PID, os.getpid())
         try:
-            _node(home, member, EventReporter(recorder.on_event), selects_network=on_event is not None).run()
+            _run_node(home, member, recorder, selects_network=on_event is not None)
         except Exception as error:
             with suppress(OperationError):
                 recorder.record(NodeState("error", describe(error)))
             raise
+
+
+def _run_node(home: MineFolder, member: Member, recorder: _StateRecorder, *, selects_network: bool) -> None:
+    """Run the node. It begins again in this process, because nothing else may be there to restart it."""
+    while True:
+        try:
+            _node(home, member, EventReporter(recorder.on_event), selects_network=selects_network).run()
+        except LeftBehind as left:
+            recorder.record(NodeState("history", "moving the old chain aside, to start at a checkpoint"))
+            recorder.begin_again(give_up_branch(home.node, left.source))
+        else:
+            return
 
 
 def _node(home: MineFolder, member: Member, reporter: EventReporter, *, selects_network: bool) -> MinerNode:

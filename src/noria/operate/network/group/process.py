@@ -86,6 +86,8 @@ def start(folder: Path, member: Member, report: Report) -> RunningNode:
         if is_ours:
             stop(folder)
         raise
+    if state.notice and is_ours:
+        report("warning", state.notice)
     node = Endpoint(member.url)
     status = node.call("noria_status")
     refuse_old_node(folder, status)
