@@ -1,4 +1,7 @@
-"""Encrypted BLS key files in the EIP-2335 format, compatible with Ethereum staking tools."""
+"""Encrypted BLS key files in the EIP-2335 format, compatible with Ethereum staking tools.
+
+The library eth_keyfile reads this format too, but its import would add a second to each start of a node.
+"""
 
 from __future__ import annotations
 
@@ -10,11 +13,11 @@ import secrets
 import unicodedata
 import uuid
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 import msgspec
 
-from noria.execution.accounts import AesCounter, Hex, aes_ctr, load_eth_account
+from noria.execution.accounts import AesCounter, aes_ctr
 from noria.primitives.errors import NodeError
 from noria.primitives.keys import BlsSecretKey, InvalidKey
 from noria.primitives.system.storage import sync_descriptor
@@ -25,6 +28,7 @@ PASSWORD_BYTES_MAX: Final = 4 << 10
 SCRYPT_MEMORY_BYTES_MAX: Final = 1 << 30
 PBKDF2_ROUNDS_MAX: Final = 10_000_000
 ROUNDS: Final = 262_144
+KEY_BYTES: Final = 32
 VERSION: Final = 4
 _CONTROL: Final = {*range(0x20), *range(0x7F, 0xA0)}
 
@@ -61,35 +65,6 @@ class _BlsKeystoreFile(msgspec.Struct):
     crypto: _BlsKeystoreCrypto
     version: int
     pubkey: str = ""
-
-
-class _Pbkdf2(msgspec.Struct):
-    """The parameters of a PBKDF2 derivation. `c` counts its rounds."""
-
-    c: int
-    dklen: Literal[32]
-    prf: Literal["hmac-sha256"]
-    salt: Hex
-
-
-class _UsualKdf(msgspec.Struct):
-    function: Literal["pbkdf2"]
-    params: _Pbkdf2
-    message: str
-
-
-class _UsualCipher(msgspec.Struct):
-    function: Literal["aes-128-ctr"]
-    params: AesCounter
-    message: Hex
-
-
-class _UsualBlsCrypto(msgspec.Struct):
-    """What Noria writes. Only other key files need eth_keyfile, whose import takes a second."""
-
-    kdf: _UsualKdf
-    checksum: _Module
-    cipher: _UsualCipher
 
 
 def write_keystore(path: Path, key: BlsSecretKey, password: str, *, rounds: int = ROUNDS) -> None:
@@ -151,17 +126,15 @@ def read_keystore(path: Path, password: str) -> BlsSecretKey:
         )
     _check_work(path, found.crypto.kdf)
     try:
-        secret = _decrypt(json.loads(data), _password(password))
+        secret = _decrypt(found.crypto, _password(password))
+    except (KeyError, TypeError, ValueError, OverflowError):
+        raise DamagedKeystore(f"key file {path}: is damaged") from None
+    if secret is None:
+        raise WrongKeystorePassword(f"key file {path}: the password does not open it")
+    try:
         key = BlsSecretKey(secret)
     except InvalidKey:
         raise DamagedKeystore(f"key file {path}: does not contain a valid BLS key") from None
-    except ValueError as error:
-        # eth_keyfile raises a plain ValueError for a wrong password too. Only the text differs.
-        if "hecksum" in str(error):
-            raise WrongKeystorePassword(f"key file {path}: the password does not open it") from None
-        raise DamagedKeystore(f"key file {path}: is damaged") from None
-    except (KeyError, TypeError, OverflowError):
-        raise DamagedKeystore(f"key file {path}: is damaged") from None
     if found.pubkey and found.pubkey.removeprefix("0x").lower() != key.public_key.hex():
         raise DamagedKeystore(f"key file {path}: its public key does not match its secret key")
     return key
@@ -218,35 +191,44 @@ def _check_work(path: Path, kdf: _Module) -> None:
         raise DamagedKeystore(f"key file {path}: unknown key derivation {kdf.function!r:.40}")
 
 
-def _encrypt(secret: bytes, password: bytes, rounds: int) -> _UsualBlsCrypto:
-    pbkdf2 = _Pbkdf2(rounds, 32, "hmac-sha256", secrets.token_hex(32))
+def _encrypt(secret: bytes, password: bytes, rounds: int) -> _BlsKeystoreCrypto:
+    params = {"c": rounds, "dklen": KEY_BYTES, "prf": "hmac-sha256", "salt": secrets.token_hex(32)}
+    kdf = _Module("pbkdf2", params, "")
     counter = AesCounter(secrets.token_hex(16))
-    key = _derive(pbkdf2, password)
+    key = _derive(kdf, password)
     ciphertext = aes_ctr(key[:16], counter, secret)
-    return _UsualBlsCrypto(
-        _UsualKdf("pbkdf2", pbkdf2, ""),
-        _Module("sha256", {}, _checksum(key, ciphertext)),
-        _UsualCipher("aes-128-ctr", counter, ciphertext.hex()),
-    )
+    checksum = _Module("sha256", {}, _checksum(key, ciphertext))
+    return _BlsKeystoreCrypto(kdf, checksum, _Module("aes-128-ctr", {"iv": counter.iv}, ciphertext.hex()))
 
 
-def _decrypt(document: dict[str, Any], password: bytes) -> bytes:
-    try:
-        crypto = msgspec.convert(document["crypto"], _UsualBlsCrypto)
-    except msgspec.ValidationError:
-        load_eth_account()  # It imports eth_keyfile too, and protects the recursion limit.
-        from eth_keyfile.keyfile import decode_keyfile_json
-
-        return decode_keyfile_json(document, password)
-    key = _derive(crypto.kdf.params, password)
-    ciphertext = bytes.fromhex(crypto.cipher.message)
+def _decrypt(crypto: _BlsKeystoreCrypto, password: bytes) -> bytes | None:
+    """Return the secret, or None if the password is wrong."""
+    # Some tools leave out the counter's leading zeros.
+    counter = AesCounter(_from_hex(crypto.cipher.params["iv"]).rjust(16, b"\0").hex())
+    ciphertext = _from_hex(crypto.cipher.message)
+    key = _derive(crypto.kdf, password)
     if not hmac.compare_digest(_checksum(key, ciphertext), crypto.checksum.message):
-        raise ValueError("Checksum mismatch")
-    return aes_ctr(key[:16], crypto.cipher.params, ciphertext)
+        return None
+    return aes_ctr(key[:16], counter, ciphertext)
 
 
-def _derive(pbkdf2: _Pbkdf2, password: bytes) -> bytes:
-    return hashlib.pbkdf2_hmac("sha256", password, bytes.fromhex(pbkdf2.salt), pbkdf2.c, pbkdf2.dklen)
+def _derive(kdf: _Module, password: bytes) -> bytes:
+    """Return the start of the derived key. The format uses no more, and `dklen` does not change it."""
+    params = kdf.params
+    salt = _from_hex(params["salt"])
+    if kdf.function == "pbkdf2":
+        digest = str(params["prf"]).removeprefix("hmac-")
+        return hashlib.pbkdf2_hmac(digest, password, salt, params["c"], KEY_BYTES)
+    costs = {name: params[name] for name in ("n", "r", "p")}
+    # OpenSSL needs a little more than `_check_work` counts, and refuses a limit of 2 GiB.
+    most = 2 * SCRYPT_MEMORY_BYTES_MAX - 1
+    return hashlib.scrypt(password, salt=salt, maxmem=most, dklen=KEY_BYTES, **costs)
+
+
+def _from_hex(text: object) -> bytes:
+    if not isinstance(text, str):
+        raise TypeError("hexadecimal text is expected")
+    return bytes.fromhex(text.lower().removeprefix("0x"))
 
 
 def _checksum(key: bytes, ciphertext: bytes) -> str:
