@@ -235,6 +235,7 @@ def test_a_limit_names_its_option_and_shows_the_log():
         large = executor.submit(lambda: (b"x" * (200 << 20), time.sleep(60)))
     with pytest.raises(MemoryLimitReached, match=r"64 MiB of memory, and had reached \d+ MiB: raise memory"):
         large.result()
+    assert "cache_clear()" in large.exception().__notes__[-1]
 
 
 @pytest.mark.long

@@ -69,6 +69,10 @@ STUCK: Final = (
     "{name} reached its time limit of {seconds:,} s without a new complete checkpoint: save "
     "{checkpoint!r} more often, or raise time_limit (--time-limit)"
 )
+KEPT_MEMORY: Final = (
+    "Since 0.7.0, a worker keeps the values of cached functions, and they count towards the memory of its "
+    "later calls. To free a value, call cache_clear() on its function before the call ends."
+)
 HOME_LOST: Final = (
     "{name} left more in its home folder than the miner keeps, so the next call must fetch it again: "
     'send a model with files=["hf://name"], or ask the owner to raise --native-storage'
@@ -326,6 +330,8 @@ class NativeFuture(NetworkFuture[T]):
                 name=self._name, reason=reason, seconds=call.seconds, checkpoint=call.checkpoint
             )
             failed = failure(self._name, outcome.status, outcome.fuel, 0, self._log, message=message)
+            if outcome.status == Status.MEMORY_LIMIT and call.python:
+                failed.add_note(KEPT_MEMORY)
             files.discard((), failed)
             raise failed if last is None else LongCallFailed(last[0], failed)
         stdout, folder = split_output(outcome.output)
