@@ -79,6 +79,28 @@ def test_a_cached_value_does_not_outlast_what_other_programs_have_written(script
     """)
 
 
+def test_a_modules_cached_value_that_outlasts_its_file_draws_a_warning(script):
+    module = """
+import functools, pathlib
+@functools.cache
+def unpacked(folder):
+    (path := pathlib.Path(folder).expanduser() / "rows").write_text("1")
+    return path
+"""
+    text = """
+        import lab
+        def count(folder): return len(list(lab.unpacked(folder).parent.glob("rows")))
+        run = runner()
+        with warnings.catch_warnings(record=True) as seen:
+            warnings.simplefilter("always")
+            assert [run(count, "~") for _ in range(2)] == [1, 1]
+            assert not [each for each in seen if "unpacked()" in str(each.message)]
+            assert [run(count, "/tmp") for _ in range(2)] == [1, 0]
+        assert [each for each in seen if "unpacked() returned, but /tmp/rows" in str(each.message)]
+    """
+    script(text, lab=module)
+
+
 def test_a_cached_value_does_not_outlast_what_its_call_has_prepared_for_it(script):
     script("""
         import decimal, subprocess
@@ -276,4 +298,20 @@ def test_a_global_that_loads_at_its_first_use_gets_advice_that_works(script):
         with pytest.warns(SandboxWarning, match="global _model.*function that loads it as the initializer"):
             assert loads() == 3
         assert loads(initializer=get_model) == 1
+    """)
+
+
+def test_clearing_a_cache_frees_its_values(script):
+    script("""
+        import gc, weakref
+        class Table: pass
+        @functools.cache
+        def table(): return Table()
+        def is_freed():
+            reference = weakref.ref(table())
+            table.cache_clear()
+            gc.collect()
+            return reference() is None
+        run = runner()
+        assert [run(is_freed) for _ in range(3)] == [True] * 3
     """)

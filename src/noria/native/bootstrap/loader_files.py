@@ -58,6 +58,7 @@ class LoaderFiles:
         self.uses_scratch = False
         self._files: Listing = {}
         self._patterns: set[str] = set()
+        self._made: set[str] = set()
         self._is_listed = False
         self._is_used = False
 
@@ -71,6 +72,12 @@ class LoaderFiles:
         """Return one of those files that now has other content."""
         now = sent_files() if self._files else {}
         return next((name for name, status in now.items() if self._files.get(name, status) != status), None)
+
+    def lost(self) -> str | None:
+        """At the start of a unit, return a file that a function has written in an earlier one."""
+        made = self._made
+        self._made = set()
+        return min(made - scratch.listing().keys(), default=None) if made else None
 
     @contextmanager
     def watching(self) -> Iterator[None]:
@@ -95,7 +102,9 @@ class LoaderFiles:
         finally:
             lookup_guest.hooks["opened"] = opened
             after = scratch.listing()
-            _written.update(path for path, _ in after.items() - before.items() if path != TELEMETRY)
+            made = {path for path, _ in after.items() - before.items() if path != TELEMETRY}
+            self._made |= made
+            _written.update(made)
             _written.intersection_update(after)
             self.uses_scratch |= bool(_written or before.keys() - after.keys())
             # A lookup is noted only once, so the call's earlier ones count too.

@@ -8,6 +8,7 @@ import pickle
 import random
 import sys
 import threading
+import weakref
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -59,6 +60,9 @@ class CachedLoader:
         self.is_recorded = not self._is_recursive
         is_plain = self._is_recursive and not has_entries
         self.cached = functools.lru_cache(**options)(function if is_plain else self._answer)
+        if not is_plain:
+            # The reference is weak, because `ObjectState` would follow a strong one into this record.
+            vars(self.cached)["cache_clear"] = functools.partial(_clear, weakref.ref(self))
 
     @property
     def may_stay(self) -> bool:
@@ -69,7 +73,12 @@ class CachedLoader:
     def is_outdated(self) -> bool:
         """At the start of a unit, return whether a file behind its values may have changed."""
         if not self.is_prepared:
-            return self.files.have_changed()
+            has_changed = self.files.have_changed()
+            # Only a module's or a pool's value gets here with such a file. To compute it again could load a
+            # model for every call, because some library has left a log.
+            if (file := self.files.lost()) and self.cached.cache_info().currsize and not has_changed:
+                misses.note(misses.ORPHANED, self.name, file)
+            return has_changed
         # A new value would lack what the initializer has done to this one.
         if file := self.files.rewritten():
             misses.note(misses.STALE, self.name, file)
@@ -87,7 +96,6 @@ class CachedLoader:
     def reset(self) -> None:
         """Let the cache remember only the client's calls, without running its function."""
         self.cached.cache_clear()
-        self.states.clear()
         self._has_effects = False
         self.files = LoaderFiles()
         self.is_recorded = not self._is_recursive
@@ -126,6 +134,13 @@ class CachedLoader:
             if self.states[-1].has_model:
                 keep_freed_memory()
         return value
+
+
+def _clear(reference: Callable[[], Any]) -> None:
+    """Stand in for `cache_clear`, which frees no value while the loader's states hold it too."""
+    loader = reference()
+    type(loader.cached).cache_clear(loader.cached)
+    loader.states.clear()
 
 
 def _calls_itself(code: Any) -> bool:

@@ -43,6 +43,8 @@ SHARED: Final = "shared"
 """A call has changed the numbers in this value, and later calls of the process see that."""
 STALE: Final = "stale"
 """The initializer has used this cached function. The reason is a file that has changed since then."""
+ORPHANED: Final = "orphaned"
+"""The worker keeps this cached function's value. The reason is a file that it has written, which is gone."""
 GRADIENTS: Final = "gradients"
 """The call needed gradients under `no_grad`. The name says why it has not run again; empty if it has."""
 BUILD: Final = "build"
@@ -60,6 +62,7 @@ KINDS: Final = (
     STATEMENT,
     SHARED,
     STALE,
+    ORPHANED,
     RESET,
     MODULE,
     VARIABLE,

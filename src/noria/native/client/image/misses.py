@@ -95,6 +95,11 @@ def check_misses(missed: Sequence[Miss], builder: ImageBuilder, function: str, *
                 f"{reason} has changed, but a worker keeps what {name} returned to its initializer: if that "
                 "depends on the file, start a new executor"
             )
+        elif kind == misses.ORPHANED:
+            builder.notices.warn(
+                f"a worker keeps what {name} returned, but {reason}, which it wrote, ended with that call: "
+                "if later calls need the file, write it below Path.home(), or do not cache the function"
+            )
         elif kind == misses.VARIABLE:
             builder.notices.warn_of_variable(name)
         elif kind == misses.PROCESS_ID:
