@@ -29,7 +29,7 @@ PRICE = 10**9
 
 
 class World:
-    """A main chain, its children and all actors."""
+    """A main chain, its children and all actors. `sources` has other releases' code, by actors' names."""
 
     main: MainChain
     hub: HubParameters
@@ -38,11 +38,12 @@ class World:
         self.folder, self.stack = folder, stack
         self.actors: list[Actor] = []
         self.children: list[Child] = []
+        self.sources: dict[str, Path] = {}
         self._funded = [account.private_key for account in dev_accounts()]
 
     def actor(self, name: str, *, funded: bool = True) -> Actor:
         secret = self._funded.pop() if funded else keccak256(name.encode())
-        self.actors.append(Actor(secret, self.folder / name))
+        self.actors.append(Actor(secret, self.folder / name, self.sources.get(name)))
         return self.actors[-1]
 
     async def connect(self, url: str) -> RpcAccess:

@@ -85,9 +85,10 @@ class Process:
 
 
 class Actor:
-    """An account and its machine."""
+    """An account and its machine, which runs the Noria in the folder `source` if there is one."""
 
-    def __init__(self, secret: bytes, home: Path) -> None:
+    def __init__(self, secret: bytes, home: Path, source: Path | None = None) -> None:
+        self.source = source
         self.secret, self.key, self.home = secret, PrivateKey(secret), home
         self.address = self.key.address
         self.hex = "0x" + self.address.hex()
@@ -102,4 +103,5 @@ class Actor:
         return self.processes[-1]
 
     def noria(self, *words: Any) -> Process:
-        return self.run(*NORIA, *words)
+        choice = ("env", f"PYTHONPATH={self.source}") if self.source else ()
+        return self.run(*choice, *NORIA, *words)

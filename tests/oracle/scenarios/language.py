@@ -193,14 +193,16 @@ class Reporters:
 
 @asynccontextmanager
 async def scenario(
-    folder: Path, nodes: int, *options: str, is_quick: bool = False
+    folder: Path, nodes: int, *options: str, is_quick: bool = False, source: Path | None = None
 ) -> AsyncIterator[Reporters]:
     """Yield a new network, and a source whose page says 3,000 dollars. The panel is not drawn yet.
 
-    A quick network has terms of half the length, and its first node must keep running.
+    A quick network has terms of half the length, and its first node must keep running. With `source`, the
+    nodes run the Noria in that folder.
     """
     async with empty_world(folder) as world:
         reporters = Reporters(world)
+        reporters.host.source = source
         world.stack.callback(_stop, reporters.folder)
         quote(reporters.site, 3000)
         await reporters.write_source()
