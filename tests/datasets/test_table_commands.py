@@ -227,3 +227,12 @@ async def test_researchers_hear_of_a_guessed_decimal_mark(rule: str, hospital: H
     done = await hospital.run("try", "cardio.dataset", "--table", "cost.toml")
     assert ("'1.234' in 'cost' means 1.234, and not 1234" in done.stderr) == (not rule), done
     assert "<5 counts as missing" in done.stdout + done.stderr
+
+
+@pytest.mark.long
+async def test_a_repeated_column_name_warns_the_owner(hospital: Hospital) -> None:
+    Path("rules.toml").write_text(HEAD + TABLES)
+    Path("patients.csv").write_text("name,age,sbp,sbp\nEve,90,120,125\nIda,51,130,131\n")
+    Path("invented.csv").write_text("name,age,sbp,sbp\nAnn,33,140,142\nZoe,44,150,153\n")
+    done = await hospital.run(*PUBLISH)
+    assert (done.returncode, "several columns 'sbp'" in done.stderr) == (0, True), done

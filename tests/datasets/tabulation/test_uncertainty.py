@@ -182,3 +182,13 @@ def test_a_tiny_mean_is_printed_in_plain_digits_and_zero_without_a_sign():
     table = NoisyTable(parse_question({"mean": {"a": [-2e-7, 2e-7]}}), (250_000, -1), {"a": 0.5})
     mean, low, _, high = table.describe_cells().split()[-4:]
     assert (mean, low[:10], high[:9]) == ("0.000000000", "-0.0000000", "0.0000000")
+
+
+@pytest.mark.parametrize("epsilon", [0.5, 10])
+def test_an_interval_contains_its_noisy_count(epsilon):
+    counts = NoisyTable(COUNTS, tuple(range(-3, DRAWS - 3)), {"a": epsilon})
+    means = NoisyTable(
+        MEANS, tuple(n for count in range(DRAWS) for n in (37 * count - 3000, 0)), {"a": epsilon}
+    )
+    assert all(cell.count_low <= cell.count <= cell.count_high for cell in counts.cells + means.cells)
+    assert all(cell.count_low >= 0 for cell in counts.cells if cell.count >= 0)

@@ -184,8 +184,8 @@ async def _approve_records(data: Path, sample: dict[str, bytes], rules: Rules, y
     findings = await to_thread(check_tables, rules, list_files(data), sample)
     for warning in findings.warnings:
         warn(warning)
-    # Release 0.5.0 published despite misreadings, so they stop no command that has no terminal.
-    if findings.doubts or (findings.misreadings and sys.stdin.isatty()):
+    # Earlier releases published despite the other warnings, so these stop no command without a terminal.
+    if findings.doubts or (findings.warnings and sys.stdin.isatty()):
         await confirm("Publish anyway? Neither the records nor these rules can ever be corrected", yes)
     if versions() != checked:
         raise OperationError(f"{data} has changed meanwhile, so nothing was published: run this again")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import tempfile
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -26,12 +26,14 @@ TEXT_BYTES_MAX: Final = 64 << 20
 class SampleColumns:
     """The columns of the public sample, each with its different strings in their order and as written.
 
-    A column whose name occurs twice has no entry. `decimal` and `values` are those of the `TableOffer`.
+    A column whose name occurs twice has no entry, and is among the `repeated`. `decimal` and `values` are
+    those of the `TableOffer`.
     """
 
     texts: Mapping[str, tuple[str, ...]]
     decimal: str = ""
     values: Mapping[str, Mapping[str, CellMeaning]] = field(default_factory=dict)
+    repeated: tuple[str, ...] = ()
 
     @cached_property
     def readers(self) -> dict[str, NumberReader]:
@@ -71,11 +73,11 @@ class SampleColumns:
 
 def offered_columns(offer: TableOffer, content: bytes) -> SampleColumns:
     """Read the sample's file for tables, with the owner's declarations, or raise `DataError`."""
-    texts = read_columns(offer.file, content).texts
+    columns = read_columns(offer.file, content)
     values = {plain(column): offer.values[column] for column in sorted(offer.values)}
-    if unknown := values.keys() - texts.keys():
+    if unknown := values.keys() - columns.texts.keys():
         raise DataError(f"the sample has no column {min(unknown)!a:.40}: correct it in [tables.values]")
-    return SampleColumns(texts, offer.decimal, values)
+    return replace(columns, decimal=offer.decimal, values=values)
 
 
 def read_columns(name: str, content: bytes) -> SampleColumns:
@@ -100,5 +102,7 @@ def read_columns(name: str, content: bytes) -> SampleColumns:
     header = list(map(plain, header))
     counts = Counter(header)
     return SampleColumns(
-        {column: tuple(texts.get(index, ())) for index, column in enumerate(header) if counts[column] == 1}
+        {column: tuple(texts.get(index, ())) for index, column in enumerate(header) if counts[column] == 1},
+        # Spreadsheets often add empty columns without a name, which nobody would ask about.
+        repeated=tuple(column for column, count in counts.items() if column and count > 1),
     )

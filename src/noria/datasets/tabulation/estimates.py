@@ -53,7 +53,8 @@ class TableCell:
     levels
         For each column, a text, the lower and upper edge of an interval, or None for the rest.
     count
-        The noisy number of people. It can be negative, so that sums of cells stay unbiased.
+        The noisy number of people. It can be negative, so that sums of cells stay unbiased. Its interval
+        always contains it, and reaches below 0 only for that purpose.
     mean
         The noisy mean of the clipped values. It and its bounds are None if the cell could be empty.
     """
@@ -118,14 +119,16 @@ def estimate_cells(
     for levels, (count, total) in zip(combinations, _pairs(question, integers), strict=True):
         # Moving an interval's centre to the nearest possible value loses no possible value.
         centre = max(count, 0)
-        low = max(0, -((margins.count - centre) // weight))
-        high = (centre + margins.count) // weight
+        shown = round(count / weight)
+        # An interval without its own count looks like an error, and a wider one still covers the truth.
+        low = min(shown, max(0, -((margins.count - centre) // weight)))
+        high = max(shown, (centre + margins.count) // weight)
         mean: tuple[float, ...] = ()
         if question.mean and count > (0 if is_exact else margins.presence):
             error = margins.ratio / count if count > margins.informative else math.inf
             mean = _mean(question.mean, total / count, error)
         named = dict(zip(columns, levels, strict=True))
-        cells.append(TableCell(named, round(count / weight), low, high, *mean))
+        cells.append(TableCell(named, shown, low, high, *mean))
     return tuple(cells)
 
 

@@ -10,7 +10,7 @@ import re
 import sqlite3
 import tempfile
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from unicodedata import normalize
@@ -32,15 +32,19 @@ _WHOLE_NUMBER: Final = re.compile(r"0*(\d+?)(?:[.,]0+)?")
 
 @dataclass(frozen=True, slots=True)
 class RecordFindings:
-    """What the owner should judge: `doubts` need a look at the records, and `misreadings` a rule."""
+    """What the owner should judge: `doubts` need a look at the records, and `misreadings` a rule.
+
+    `unusable` names the columns about which nobody can ask.
+    """
 
     doubts: list[str]
     misreadings: list[Misreading]
+    unusable: list[str] = field(default_factory=list)
 
     @property
     def warnings(self) -> list[str]:
-        """The messages of both."""
-        return self.doubts + [each.message for each in self.misreadings]
+        """The messages of all three."""
+        return self.doubts + [each.message for each in self.misreadings] + self.unusable
 
 
 def check_records(path: Path, sample: SampleColumns, person: str | None) -> RecordFindings:
@@ -107,6 +111,11 @@ def _check_rows(
             "only one row: keep one row for each person"
         )
     findings = RecordFindings(doubts.warnings, list(check_decimal_mark(columns, sample, rows.separator)))
+    findings.unusable.extend(
+        f"the header names several columns {name!a:.40}, so no question can use any of them: give each its "
+        "own name, in the records and in the sample"
+        for name in sample.repeated
+    )
     for column in columns:
         findings.doubts.extend(column.finish(last_row))
         findings.misreadings.extend(column.misreadings())
