@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from typing import Any, Final, Protocol
 
@@ -20,6 +20,7 @@ from noria.oracle.record import InvalidRecord, Record, decode_record
 from noria.oracle.request_names import RequestName, page_headers
 from noria.oracle.sources.document import InvalidArguments, PageRule, SourceDocument
 from noria.oracle.sources.result_types import ResultType
+from noria.oracle.sources.staleness import Freshness
 from noria.oracle.sources.values import page_json
 from noria.oracle.terms import TEXT_BYTES_MAX
 from noria.primitives.types import Hash32
@@ -57,6 +58,8 @@ class Reading:
         For each page, why it does not count, or an empty string.
     unrounded, fuel
         The approximate number before rounding, and the fuel that a function burned.
+    stale
+        The indices of the pages that do not count because of their age.
     """
 
     number: int | None
@@ -68,6 +71,7 @@ class Reading:
     problems: tuple[str, ...] = ()
     unrounded: float = 0.0
     fuel: int = 0
+    stale: tuple[int, ...] = ()
 
     @property
     def value(self) -> int:
@@ -91,12 +95,13 @@ async def observe(
     turn: AbstractAsyncContextManager[None] | None = None,
     *,
     request: RequestName | None = None,
+    freshness: Freshness | None = None,
 ) -> Reading:
     """Fetch the pages of the round at `time`, in Unix seconds, and compute the value.
 
     Bad arguments, pages and functions give a reading with an error. A computation ignores the time.
     The pages are evaluated inside `turn`, which is entered only once they have arrived. A gateway is told
-    the `request` that the round belongs to.
+    the `request` that the round belongs to. A page that lacks the `freshness` counts as not fetched.
 
     Raises
     ------
@@ -115,18 +120,24 @@ async def observe(
         except FetchError as error:
             return error
 
-    replies: Sequence[Page | FetchError | None]
+    replies: list[Page | FetchError | None]
     try:
-        replies = await asyncio.gather(*map(attempt, source.urls(args, time), source.pages))
+        replies = [*await asyncio.gather(*map(attempt, source.urls(args, time), source.pages))]
     except InvalidArguments:
         replies = [None] * len(source.pages)
-    pages = tuple(reply if isinstance(reply, Page) else None for reply in replies)
     async with turn or nullcontext():
-        reading = await _evaluate(Record(source, args, time, pages), replies, sandbox)
+        stale = freshness.stale_pages(source, _pages_among(replies), time) if freshness else {}
+        for index, sign in stale.items():
+            replies[index] = FetchError("stale", f"it is stale: {sign}")
+        reading = await _evaluate(Record(source, args, time, _pages_among(replies)), replies, sandbox)
     for reply in replies:
         if reading.error and isinstance(reply, FetchError) and reply.rule in LOCAL_RULES:
             raise CannotObserve(str(reply))
-    return reading
+    return replace(reading, stale=tuple(stale))
+
+
+def _pages_among(replies: Sequence[Page | FetchError | None]) -> tuple[Page | None, ...]:
+    return tuple(reply if isinstance(reply, Page) else None for reply in replies)
 
 
 async def observe_computation(source: SourceDocument, args: bytes, sandbox: FunctionSandbox) -> Reading:

@@ -13,6 +13,7 @@ from noria.oracle.observer import Reading, observe
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import SourceDocument
+from noria.oracle.sources.staleness import panel_freshness
 from noria.primitives.concurrency.priority_semaphore import PrioritySemaphore
 from noria.work.units.ids import ProgramId
 
@@ -42,7 +43,9 @@ class PageReader:
         fetch = partial(self._fetcher.fetch, priority=priority, rank=rank)
         turns = self._path_turns if source.function is None else self._function_turns
         turn = turns[priority].hold(rank)
-        return await observe(source, args, time, fetch, self._sandboxes[priority], turn, request=request)
+        sandbox = self._sandboxes[priority]
+        freshness = panel_freshness(is_request=priority is Priority.REQUEST)
+        return await observe(source, args, time, fetch, sandbox, turn, request=request, freshness=freshness)
 
     async def close(self) -> None:
         """Stop the workers."""

@@ -94,3 +94,10 @@ def test_the_chances_of_a_draw():
     assert re.fullmatch(r"a party with 30 seats: chance .* to control, 0.3 to silence", rows[-1][1])
     assert draw_chances(10**6, 300_000) == pytest.approx((1.6e-5, 0.31), rel=0.03)
     assert [draw_chances(31, held) for held in (10, 11, 20, 21)] == [(0, 0), (0, 1), (0, 1), (1, 1)]
+
+
+@pytest.mark.long
+async def test_accepting_a_stale_page_does_not_hide_that_the_panel_drops_it(world):
+    world.site.pages["/price"] = {"last": 5, "updated": "2020-01-01T00:00:00Z"}
+    opened = await world.run("feed", world.source()[0], "--panel", "--fund", "1 NOR", "--accept", "stale")
+    assert (opened.returncode, "max-stale" in opened.stderr) == (0, True), opened.stderr

@@ -13,6 +13,7 @@ from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.errors import NoFreshValue, NotTheSigner, OracleError
 from noria.oracle.client.serving import FeedSigner
 from noria.oracle.observer_sandbox import FunctionSandbox
+from noria.oracle.sources.document import build_source
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import ZERO_HASH
 from tests.oracle.https import Reply
@@ -34,7 +35,9 @@ async def firm(world):
         def step(*fetch, **options):
             return signer(*fetch, **options).step()
 
-        yield SimpleNamespace(signer=signer, step=step, fetch=fetcher.fetch, feed=feed, lines=lines)
+        yield SimpleNamespace(
+            signer=signer, step=step, fetch=fetcher.fetch, feed=feed, lines=lines, account=account
+        )
 
 
 async def test_a_packed_page_gives_its_value(world, firm):
@@ -142,3 +145,16 @@ async def test_a_network_gives_a_value_the_time_of_a_recent_block(world, monkeyp
         for now in (head + 100, head - 100):
             with pytest.raises(OracleError, match="check the clock"):
                 await at(now)
+
+
+async def test_a_feed_follows_its_fresh_pages_and_warns_of_a_frozen_one(world, firm):
+    get = [{"url": f"https://api.test/{name}", "path": "$.last"} for name in "abc"]
+    source = build_source({"title": "Copper", "returns": "number", "decimals": 2, "get": get})
+    signer = FeedSigner(firm.account, firm.feed, source, b"", firm.fetch, FunctionSandbox())
+    frozen = {"last": 100, "updated": "2020-01-01T00:00:00Z"}
+    world.site.pages |= {"/a": {"last": 80}, "/b": {"last": 81}, "/c": frozen}
+    assert (await signer.step()).value == 8_050
+    assert any(line.startswith("warning: page 3 does not count: it is stale") for line in firm.lines)
+    world.site.pages["/b"] = frozen
+    with pytest.raises(NoFreshValue, match="page 2: it is stale"):
+        await signer.step()

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from noria.bindings.access import MinerContact
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
-from noria.oracle.fetching.page import FetchError, Page
+from noria.oracle.fetching.page import FetchError, Page, Priority
 from noria.oracle.hub import calls, views
 from noria.oracle.observer import observe
 from noria.oracle.panel.choice import collectors
@@ -22,6 +22,7 @@ from noria.oracle.panel.reporter import Reporter
 from noria.oracle.panel.signer import enlistment, signer_keys
 from noria.oracle.panel.view import PanelView
 from noria.oracle.sources.document import build_source
+from noria.oracle.sources.staleness import panel_freshness
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR
 from tests.network.memory import MemoryNetwork
@@ -72,7 +73,8 @@ class Member:
         self.folder = net.folder / self.peer
         self.value, self.delay, self.clock_offset, self.fetches = 3_000, 0.05, 0, 0
         self.task = self.lacks = None
-        self.names_requests = True
+        self.names_requests = self.drops_stale = True
+        self.page_age = 0
 
     def clock(self):
         return self.net.now() + self.clock_offset
@@ -126,14 +128,22 @@ class Member:
 
     async def _observe(self, source, args, time, priority, rank, request):
         request = request if self.names_requests else None
-        return await observe(source, args, time, self._fetch, None, request=request)
+        freshness = panel_freshness(is_request=priority is Priority.REQUEST) if self.drops_stale else None
+        return await observe(source, args, time, self._fetch, None, request=request, freshness=freshness)
 
     async def _fetch(self, url, headers):
         self.fetches += 1
         await asyncio.sleep(self.delay)
         if self.value is None:
             raise FetchError("connection", "the site is down")
-        return Page(url, 200, int(self.clock()), bytes(32), json.dumps({"last": self.value}).encode())
+        return Page(
+            url,
+            200,
+            int(self.clock()),
+            bytes(32),
+            json.dumps({"last": self.value}).encode(),
+            age=self.page_age,
+        )
 
 
 class PanelNetwork:

@@ -304,3 +304,22 @@ async def test_a_request_is_answered_after_the_base_fee_has_quadrupled(tmp_path)
 def test_the_refunded_gas_is_that_of_the_contract(name):
     contract = (Path(__file__).parents[3] / "contracts" / "OracleHub.vy").read_text()
     assert f"\n{name}: constant(uint256) = {getattr(refunds, name):_}\n" in contract
+
+
+@virtual
+async def test_a_stale_page_stops_a_feed_with_a_warning_although_a_reporter_is_of_an_earlier_release(
+    tmp_path,
+):
+    async with panel_network(tmp_path, 4) as net:
+        net.members[0].drops_stale = False
+        await net.open(every=4)
+        await net.next(Reported)
+        for member in net.members:
+            member.value, member.page_age = 2_000, 600
+        await net.blocks(6)
+        assert len(await net.events(Reported)) == 1
+        assert "page 1 is stale" in str(net.members[1].status)
+        # The earlier release's observation is needed for this quorum.
+        for member in net.members[:3]:
+            member.page_age = 0
+        assert (await net.next(Reported)).value == 2_000

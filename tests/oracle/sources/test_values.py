@@ -98,12 +98,6 @@ def test_the_limits_ignore_strings():
     assert observed(with_paths("$.a"), page).number == 10**8
 
 
-def test_a_reporter_passes_on_a_frozen_page():
-    source, then = with_paths("$.p"), NOW - 365 * 86_400
-    frozen = observed(source, {"p": 5, "updated": then}, date=then)
-    assert frozen.number == observed(source, {"p": 5, "updated": NOW}).number == 5 * 10**8
-
-
 def test_the_value_is_the_median_of_enough_pages():
     source = with_paths("$", "$", "$", decimals=1)
     assert observed(source, 9000, 10, 11).number == 110

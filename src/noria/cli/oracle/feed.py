@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
@@ -23,17 +24,24 @@ from noria.cli.oracle.feed_options import (
 from noria.cli.oracle.source_options import ArgOption, CheckOptions, ExpectOption, parse_arg_options
 from noria.cli.oracle.trial import check_source
 from noria.cli.shared.command import command
+from noria.cli.shared.confirmation import announce_step
 from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.output import CliOutput
 from noria.cli.shared.quantities import parse_value
 from noria.oracle.client.feeds import open_feed, post_value
 from noria.oracle.client.names import find_feed
+from noria.oracle.sources.checks import stale_pages
+from noria.oracle.sources.staleness import ALLOW_OLD_PAGE
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.types import ZERO_HASH, Address
+
+PANEL_DROPS_STALE: Final = (
+    "the panel counts a stale page as a failed one, even with --accept stale, so this feed may get no report"
+)
 
 app = typer.Typer()
 
@@ -92,7 +100,10 @@ async def feed(
     definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
     if source is not None:
         purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
-        await check_source(source, args, checks, purpose, expect=expect, spread=terms.spread)
+        reading = await check_source(source, args, checks, purpose, expect=expect, spread=terms.spread)
+        # The panel does not know --accept, and the feed's money is never returned.
+        if panel and stale_pages(source, reading, int(time.time())):
+            await announce_step(f"warning: {PANEL_DROPS_STALE}; {ALLOW_OLD_PAGE}", yes=checks.force)
     async with paying_account(key, node) as account:
         await open_feed(account, definition, source, money)
     return CliOutput(checksum_address(definition.address), {"feed": definition.address})

@@ -16,9 +16,10 @@ from noria.oracle.hub.events import Reported
 from noria.oracle.hub.views import read_feed
 from noria.oracle.observer import Fetch, observe
 from noria.oracle.observer_sandbox import CannotObserve, FunctionSandbox
-from noria.oracle.sources.checks import ZERO, doubtful_value, jump, stale_pages
+from noria.oracle.sources.checks import ZERO, doubtful_value, jump
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import SourceDoubt
+from noria.oracle.sources.staleness import Freshness
 from noria.oracle.terms import FeedDefinition
 
 RETRY_SECONDS: Final = 5
@@ -33,9 +34,9 @@ class FeedSigner:
 
     Only values and times leave the machine.
 
-    Every reading gets the checks of ``noria oracle try``. It is held back if a page is stale, unless
-    `accepts_old_pages` is set, or if it is 0, unless `accepts_zero` or `force` is set. Other doubts only
-    cause warnings: a signer that stops in a crash leaves the old price standing.
+    Every reading gets the checks of ``noria oracle try``. A stale page counts as a failed one, unless
+    `accepts_old_pages` is set. A reading of 0 is held back, unless `accepts_zero` or `force` is set. Other
+    doubts only cause warnings: a signer that stops in a crash leaves the old price standing.
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class FeedSigner:
         accepts_zero: bool = False,
         force: bool = False,
     ) -> None:
-        self._accepts_old_pages = accepts_old_pages
+        self._freshness = None if accepts_old_pages else Freshness(feed.terms.max_age)
         self._accepts_zero = accepts_zero
         self._force = force
         self._doubts: set[str] = set()
@@ -113,12 +114,11 @@ class FeedSigner:
 
     async def _read(self) -> tuple[int, list[SourceDoubt]]:
         now = int(time.time())
-        reading = await observe(self._source, self._args, now, self._fetch, self._sandbox)
+        reading = await observe(
+            self._source, self._args, now, self._fetch, self._sandbox, freshness=self._freshness
+        )
         if reading.number is None:
             raise NoFreshValue(_URL_TAIL.sub("…", reading.detail))
-        stale = stale_pages(self._source, reading, now, self._feed.terms.max_age)
-        if stale and not self._accepts_old_pages:
-            raise NoFreshValue(stale[0])
         doubts = doubtful_value(self._source, reading, now)
         if self._accepts_zero:
             return reading.number, [doubt for doubt in doubts if doubt != ZERO]

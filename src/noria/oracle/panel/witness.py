@@ -109,11 +109,20 @@ class Witness:
         if is_just_started or self._clock() > plan.time + FRESH_SECONDS:
             raise _RoundSkipped("it was too late for this round")
         reading = await self._read(plan.subject, plan.time)
+        stale = ", ".join(f"page {index + 1} is stale" for index in reading.stale)
+        if stale:
+            subject = plan.subject
+            name = (
+                f"feed 0x{subject.address.hex()}"
+                if isinstance(subject, FeedState)
+                else f"request {subject.id}"
+            )
+            self._problems.add("stale", f"{name}: {stale}, and a stale page does not count")
         # The hub accepts an error only in a request's last try, because an earlier failure may pass.
         if reading.error is not None and not plan.is_last_try:
             if isinstance(plan.subject, FeedState):
                 self._problems.add("feed", f"feed 0x{plan.subject.address.hex()}: {reading.detail}")
-            raise _RoundSkipped(reading.error.decode())
+            raise _RoundSkipped(reading.error.decode() + (f" ({stale})" if stale else ""))
 
         def store_and_sign() -> Statement:
             self.records.add(reading.record, of_request=plan.is_request)

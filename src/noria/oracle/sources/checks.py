@@ -1,11 +1,11 @@
 """Finds the usual mistakes in a source that does give a value: wrong scale, wrong value, stale page.
 
-These are heuristics for the source's author, and for a firm that signs. The panel never applies them.
+These are heuristics for the source's author, and for a firm that signs. The panel applies only the one
+of `staleness`.
 """
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Iterator
 from contextlib import suppress
@@ -24,12 +24,12 @@ from noria.oracle.extract import (
     exact_number,
     select,
 )
-from noria.oracle.fetching.page import Page
 from noria.oracle.observer import Reading, fuel_limit
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
 from noria.oracle.sources.paths import Steps, format_path
-from noria.oracle.sources.times import TIME_WORDS, Stamp, unix_seconds, value_time, words
+from noria.oracle.sources.staleness import Freshness
+from noria.oracle.sources.times import TIME_WORDS, unix_seconds, words
 from noria.oracle.sources.values import explain_path, number_or_none, page_json, show_leaf
 from noria.primitives.times import DAY_SECONDS
 
@@ -39,8 +39,6 @@ SURPRISE_MAX: Final = 0.1
 """How far a value may be from the one that the user expects."""
 JUMP_MAX: Final = 0.5
 """How far a feed's value may be from its last report, as a share of the larger."""
-CACHED_SECONDS_MAX: Final = 300
-CONTENT_SECONDS_MAX: Final = 3600
 ZERO: Final = SourceDoubt(
     Concern.ZERO, "the value is 0, which many APIs send when they have no data: check the page"
 )
@@ -282,45 +280,13 @@ def _difference(one: Fraction, other: Fraction, tolerance: float) -> str | None:
     return "check that both mean the same thing in the same unit"
 
 
-def stale_pages(
-    source: SourceDocument, reading: Reading, now: int, max_age: float = math.inf
-) -> list[SourceDoubt]:
-    """Return a warning for each page that counts and comes from an old cache or calls its own data old.
-
-    A feed's `max_age`, in seconds, lowers both limits.
-    """
-    found = []
-    for number, (rule, page) in enumerate(zip(source.as_written.pages, reading.pages, strict=True), 1):
-        if page is None or reading.problems[number - 1]:
-            continue
-        cached = max(page.age, now - page.date if page.date else 0)
-        stamp = _last_update(page, rule.steps, now)
-        if cached > CACHED_SECONDS_MAX or cached >= max_age:
-            found.append(
-                f"page {number} is stale: its headers say that it is {_span(cached)} old; "
-                "add t={time} to the query to bypass caches"
-            )
-        elif stamp and now - stamp[0] > min(CONTENT_SECONDS_MAX, max_age):
-            found.append(
-                f"page {number} is stale: the time at {format_path(stamp[1])[:80]} is "
-                f"{_span(now - stamp[0])} old, but contracts would take the value as new; "
-                "check that the page is still updated"
-            )
-    return [SourceDoubt(Concern.STALE, text) for text in found]
-
-
-def _last_update(page: Page, steps: Steps, now: int) -> Stamp | None:
-    try:
-        return value_time(page_json(page), steps, now)
-    except NoValue:
-        return None
-
-
-def _span(seconds: float) -> str:
-    for unit, length in (("days", DAY_SECONDS), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * length:
-            return f"{int(seconds // length):,} {unit}"
-    return f"{int(seconds)} s"
+def stale_pages(source: SourceDocument, reading: Reading, now: int) -> list[SourceDoubt]:
+    """Return a warning for each stale page that counts in a reading."""
+    counted = [
+        None if problem else page for page, problem in zip(reading.pages, reading.problems, strict=True)
+    ]
+    signs = Freshness().stale_pages(source, counted, now)
+    return [SourceDoubt(Concern.STALE, f"page {index + 1} is stale: {sign}") for index, sign in signs.items()]
 
 
 def first_difference(one: bytes, other: bytes) -> int:
