@@ -7,19 +7,20 @@ import hashlib
 import os
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from noria._core import MachineFailure
 from noria.hosting.kdf import derive
 from noria.hosting.machine import Position, Step, Write, step
-from noria.hosting.runner import REQUEST_FUEL, Runner
+from noria.hosting.runner import REQUEST_FUEL, App, Runner
 from noria.hosting.state import STATE_BYTES_MAX, state_of
 from noria.hosting.version import CHUNK_BYTES, PROGRAM, Read
 from noria.work.files.manifest import Entry, Folder
 from noria.work.units.ids import BlobId, blob_id
 from noria.work.units.receipts import Status
-from tests.hosting.list_app import HEAD, list_app, version_of
+from tests.hosting.list_app import GET, HEAD, list_app, version_of
 
 pytestmark = pytest.mark.long
 NOW = 1_800_000_000
@@ -368,3 +369,15 @@ async def test_a_request_that_traps_is_repeated_from_the_same_image_and_files(si
     trapped = await site.send(code + "os.write(2, (get('note') + get('/tmp/kept')).encode());os.abort()")
     assert (trapped.status, trapped.log) == (Status.FAILED, b"state!image!")
     assert await site.ask("get('note'), get('/tmp/kept')") == ("state", "image")
+
+
+async def test_a_warm_up_builds_the_image_that_the_next_request_needs(runner: Runner) -> None:
+    version, read = list_app(b"for a warm-up")
+    asked: list[bytes] = []
+    chunks = SimpleNamespace(read=lambda chunk: asked.append(chunk) or read(chunk))
+    app = App(version, state_of((), bytes(32)), NOW)
+    await runner.warm_up(app, chunks)
+    assert asked
+    # Without the image, a worker would need the program.
+    unreadable = SimpleNamespace(read={}.__getitem__)
+    assert (await runner.run(app, app.start_state, GET, NOW, bytes(32), unreadable)).response == HEAD

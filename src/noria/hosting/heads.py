@@ -38,6 +38,10 @@ class InvalidCertificate(Error, ValueError):
     """The bytes are not a head that all its members have signed."""
 
 
+class OtherLease(InvalidCertificate):
+    """The head is of another draw. Hosts show the earlier one until a reset is final."""
+
+
 class Roots(Struct, frozen=True, array_like=True):
     """The folder ids of a position, and the owner's encoded update. All are zero at first."""
 
@@ -133,7 +137,9 @@ class Certificate(Struct, frozen=True, array_like=True):
             found = msgspec.msgpack.decode(data, type=cls)
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidCertificate(f"the head is malformed: {error}"[:200]) from None
-        if found.head.lease != lease or sum(host in seats for host in found.head.members) < 2:
+        if found.head.lease != lease:
+            raise OtherLease("the head is not from this application's hosts")
+        if sum(host in seats for host in found.head.members) < 2:
             raise InvalidCertificate("the head is not from this application's hosts")
         if not found.is_confirmed:
             raise InvalidCertificate("the head lacks a member's signature")

@@ -16,7 +16,7 @@ from typing import Final, TypeVar
 from noria.bindings.access import ChainAccessError
 from noria.bindings.typed_data import signer_of
 from noria.hosting import messages
-from noria.hosting.heads import Certificate, Head, InvalidCertificate, Write
+from noria.hosting.heads import Certificate, Head, InvalidCertificate, OtherLease, Write
 from noria.hosting.http_messages import Headers, HttpError, HttpRequest, HttpResponse, parse_response
 from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.views import App, State, read_app
@@ -75,6 +75,7 @@ UNCHECKED: Final = (b"noria-unchecked", b"1")
 """Marks a read that needed a second signature, which no living member could give."""
 _KNOWN_MAX: Final = 4_096
 _REFUSALS: Final = {402: "is frozen", 405: "is static", 429: "has used its allowance", 503: "took too long"}
+_NOT_BEGUN: Final = "The application is being deployed or restored, and has no version yet. Try again later."
 _STALE: Final = (b"noria-stale", b"1")
 
 _T = TypeVar("_T")
@@ -88,6 +89,10 @@ class _HostCallFailed(Exception):
         super().__init__(reason)
         self.status = status
         self.may_have_run = may_have_run
+
+
+class _HostNotBegun(_HostCallFailed):
+    """A host has no head of the present lease yet."""
 
 
 @dataclass(slots=True)
@@ -127,10 +132,17 @@ class _LeaseKnowledge:
             self.open_visits -= 1
 
     def confirm(self, encoded: bytes, floor: int = 0) -> Certificate:
+        if not encoded:
+            raise _HostNotBegun("a host has no confirmed head")
         try:
             found = _checked(encoded, self.app.lease, self.app.hosts)
+        except OtherLease as error:
+            # Once the lease has begun, this is no longer the usual state of its hosts.
+            if self.newest is None:
+                raise _HostNotBegun("a host follows another draw") from None
+            raise _HostCallFailed(error, 502) from None
         except InvalidCertificate as error:
-            raise _HostCallFailed(error, 502 if encoded else 503) from None
+            raise _HostCallFailed(error, 502) from None
         if found.head.counter < floor:
             raise _HostCallFailed("a host is behind")
         if found.head.counter >= self.floor:
@@ -431,6 +443,10 @@ class Hosts:
         try:
             return await first_success(hosts, attempt, _HostCallFailed, stagger_seconds=patience)
         except AllFailed as failed:
+            # One such host may merely have lost its disk.
+            not_begun = sum(isinstance(error, _HostNotBegun) for error in failed.errors)
+            if known.newest is None and (not_begun > 1 or not hosts):
+                raise HttpError(503, _NOT_BEGUN) from failed
             statuses = {error.status for error in failed.errors if isinstance(error, _HostCallFailed)}
             reason = str(failed) or "it has no hosts yet"
             raise HttpError(min(statuses, default=503), f"No host serves the request: {reason}") from failed
@@ -526,7 +542,7 @@ def _proof(head: Head, reader: Address | None = None) -> tuple[bytes, bytes]:
 @lru_cache(256)
 def _version_of(head: Head, owner: Address) -> tuple[Update, tuple[bytes, bytes]]:
     if not head.roots.update:
-        raise HttpError(503, "The owner has not yet deployed a version.")
+        raise HttpError(503, _NOT_BEGUN)
     with suppress(InvalidVersion):
         if (update := Update.decode(head.roots.update)).is_from(head.lease, owner):
             return update, _proof(head)

@@ -129,7 +129,10 @@ class Missing(_AppMessage, frozen=True):
 
 
 class Install(_AppMessage, frozen=True):
-    """The owner: apply an encoded signed update, whose folders are uploaded. The answer is a `Response`."""
+    """The owner: apply an encoded signed update, whose folders are uploaded. The answer is a `Response`.
+
+    Its status is 202 while the update is still open. The same call to the same host then goes on waiting.
+    """
 
     update: _Small
 

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from noria._core import MachineFailure
 from noria.hosting.state import STATE_BYTES_MAX, state_of
-from noria.hosting.worker import APPS_KEPT, PREPARE, REQUEST_FUEL, SERVE, START, START_FUEL
+from noria.hosting.worker import APPS_KEPT, PREPARE, REQUEST_FUEL, SERVE, START, START_FUEL, WARM
 from noria.primitives.types import Hash32
 from noria.work.files.manifest import Folder
 from noria.work.folders import compiled_folder
@@ -144,6 +144,10 @@ class Runner:
     async def start(self, app: App, chunks: Chunks) -> Ran:
         """Run a start-up. An invalid version gives a failed run."""
         return await self._run(START, app, app.start_state, b"", app.start_time, b"", chunks)
+
+    async def warm_up(self, app: App, chunks: Chunks) -> None:
+        """Repeat a start-up for its image alone, unless an idle worker has that."""
+        await self._run(WARM, app, app.start_state, b"", app.start_time, b"", chunks)
 
     async def run(
         self, app: App, state: Folder, request: bytes, time: int, seed: bytes, chunks: Chunks

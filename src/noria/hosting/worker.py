@@ -28,9 +28,9 @@ FUEL_PER_NANOSECOND: Final = 16
 PAUSE_NANOSECONDS: Final = 10**6
 """Separates two writes, so that their times also differ in whole milliseconds."""
 
-PREPARE, START, SERVE = range(3)
+PREPARE, START, SERVE, WARM = range(4)
 """The ``status`` of a `RUN`. ``number`` is its time, and ``other`` the start-up's. Parts: the ids of the
-version and the start state; the state's id and the seed; the request.
+version and the start state; the state's id and the seed; the request. `WARM` only builds a missing image.
 
 The worker asks for each chunk and manifest with `NO_CHUNK`, and sends each new chunk as `OUTPUT`. In
 `DONE`, ``other`` is 1 if a new start-up is due, and the third part is the new manifest, if any."""
@@ -105,6 +105,8 @@ class _Worker(process.Worker):
             if request.status == START:
                 return started
         self.apps.move_to_end(key)
+        if request.status == WARM:
+            return Frame(channel.DONE)
         app = self.apps[key]
         root = request.second[:32]
         seed = request.second[32:]

@@ -89,8 +89,21 @@ async def test_a_read_is_no_older_than_the_gateways_newest_head(fake, get):
 async def test_the_hosts_of_an_earlier_lease_are_not_believed(fake, get):
     await get("/add", "POST")
     fake.app.lease = blake3(b"reset")
-    assert (await get()).status == 502
+    refused = await get()
+    assert (refused.status, b"being deployed or restored" in refused.body) == (503, True)
     assert not fake.sent(Visit)[1:]
+
+
+@pytest.mark.parametrize(("empty", "words"), [(3, b"being deployed or restored"), (1, b"no confirmed head")])
+async def test_only_two_hosts_without_a_head_show_a_restore(fake, get, empty, words):
+    async def spoil(host, body, answer):
+        if host not in HOSTS[:empty]:
+            raise HostNotReached("it is down")
+        return replace(answer(), confirmed=b"")
+
+    fake.spoil = spoil
+    refused = await get()
+    assert (refused.status, words in refused.body) == (503, True)
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])

@@ -14,7 +14,7 @@ STRANGERS = 15
 
 
 async def waits_beside(run_seconds, *, is_read) -> list[tuple[float, float]]:
-    """Return when a quick application has asked for a worker and how long it has waited, for an hour."""
+    """Return when a quick application has asked for a worker and how long it has waited, until long after."""
     shares = WorkerShares(1)
 
     async def hog(app, reads):
@@ -25,7 +25,7 @@ async def waits_beside(run_seconds, *, is_read) -> list[tuple[float, float]]:
 
     hogs = [asyncio.create_task(hog(app, reads)) for app in range(STRANGERS) for reads in (False, is_read)]
     waits = []
-    while (asked := loop_time()) < 3_600:
+    while (asked := loop_time()) < 2 * STRANGERS * FIRST_RUN_SECONDS + 1_800:
         async with shares.take("quick", is_read=is_read):
             waits.append((asked, loop_time() - asked))
             await asyncio.sleep(0.01)

@@ -23,6 +23,9 @@ class Sandbox:
         is_broken = BROKEN in _read(app.version, PROGRAM, chunks)
         return Ran(app.start_state, Status.FAILED if is_broken else Status.OK, fuel=FUEL)
 
+    async def warm_up(self, app: App, chunks: Chunks) -> None:
+        await asyncio.sleep(RUN_SECONDS)
+
     async def run(
         self, app: App, state: Folder, request: bytes, time: int, seed: bytes, chunks: Chunks
     ) -> Ran:

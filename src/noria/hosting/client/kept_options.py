@@ -25,8 +25,11 @@ KEPT_OPTIONS: Final = {
     "packages": "packages",
     "node-modules": "node_modules",
     "entry": "entry",
+    "keep-home": "keeps_home",
 }
 """The field of `KeptOptions` for each option's name."""
+KEPT_HOME: Final = {"HOME": "/data/.home", "XDG_CACHE_HOME": "/.home/.cache"}
+"""The variables that ``--keep-home`` gives a service. Caches stay in the jail, so that they fill no copy."""
 
 
 class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -44,6 +47,7 @@ class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
     node_modules: bool | None = None
     entry: str | None = None
     found_miners: tuple[Address, ...] | None = None
+    keeps_home: bool | None = None
 
     @classmethod
     def of(cls, version: Folder, read: Read) -> KeptOptions | None:
@@ -89,10 +93,17 @@ class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):
             flags["packages"] = " ".join(f"--packages {shlex.quote(each)}" for each in self.packages)
         if self.node_modules is not None:
             flags["node-modules"] = "--node-modules" if self.node_modules else "--no-node-modules"
+        if self.keeps_home:
+            flags["keep-home"] = "--keep-home"
         return flags
 
 
 NOTHING_KEPT: Final = KeptOptions()
+
+
+def own_variables(settings: Settings) -> dict[str, str]:
+    """Return the variables that come from ``--env-file``."""
+    return {name: value for name, value in settings.variables.items() if KEPT_HOME.get(name) != value}
 
 
 def about_kept(flags: dict[str, str]) -> list[str]:

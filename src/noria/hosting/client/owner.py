@@ -15,8 +15,10 @@ from noria.hosting import messages
 from noria.hosting.adapter.console import MARK
 from noria.hosting.client.backups import Backup, LeaseTerms
 from noria.hosting.client.commands import AppCommand, OwnerTerminal, command_key, execute, rest_of_line
+from noria.hosting.client.kept_options import own_variables
 from noria.hosting.client.lease import find_app
 from noria.hosting.client.surveys import BaseVersion, Survey, pending_head
+from noria.hosting.client.update_progress import UpdateProgress, about_refusal, about_slow_start
 from noria.hosting.client.uploads import FolderUpload
 from noria.hosting.heads import Certificate, InvalidCertificate
 from noria.hosting.hosts import Hosts
@@ -25,6 +27,7 @@ from noria.hosting.hub.views import App
 from noria.hosting.links import Links
 from noria.hosting.messages import CHUNKS_MAX, Call, MalformedAppMessage, Status
 from noria.hosting.protocol import CALL_SECONDS
+from noria.hosting.start_ups import TOO_SLOW, UNDER_WAY
 from noria.hosting.state import removal
 from noria.hosting.stops import ServerStop, content_id, stop_in
 from noria.hosting.version import (
@@ -137,7 +140,7 @@ class Owner:
         if not (update := survey.update):
             return []
         settings = await self.settings(await self.folder(update.root))
-        return list(settings.variables)
+        return list(own_variables(settings))
 
     async def settings(self, version: Folder) -> Settings:
         """Download a version's settings."""
@@ -171,7 +174,8 @@ class Owner:
         assert self._key
         deadline = time.monotonic() + seconds
         order = None
-        turn = 0
+        has_start_up = not (is_static or is_native)
+        progress = UpdateProgress(self._report, has_start_up=has_start_up)
         upload = FolderUpload([version, state] if state else [version], chunks, self._call, self._report)
         while True:
             # A reorganisation can draw other hosts.
@@ -217,12 +221,17 @@ class Owner:
                 ).signed(self.app.lease, self._key)
                 try:
                     body = messages.Install(order.encode())
-                    answer = await self._ask(hosts[turn % len(hosts)], body, messages.Response, CALL_SECONDS)
+                    with progress.awaiting_answer():
+                        answer = await self._await_update(progress.next_host(hosts), body, progress)
                     problem = answer.data[:300].decode(errors="replace") or "they follow an earlier draw"
                     if (found := self._checked(answer.confirmed)) and found.head.refusal:
-                        problem = f"the leader has refused it with the status {found.head.refusal}"
+                        leader = found.head.members[0]
+                        if found.head.refusal == TOO_SLOW and has_start_up:
+                            raise HostsFailed(about_slow_start(leader, self.app.name))
                         if found.head.refusal in _FINAL_REFUSALS:
                             raise HostsFailed(_FINAL_REFUSALS[found.head.refusal])
+                        status = (await self.survey()).answers.get(leader)
+                        problem = about_refusal(found.head.refusal, leader, status, has_start_up=has_start_up)
                     elif found:
                         if (now := self._signed(found.head.roots.update)) == order:
                             return found
@@ -237,7 +246,17 @@ class Owner:
                     f"the hosts have not confirmed the version ({problem:.300}): see `noria app status "
                     f"{self.app.name}`, and repeat the command, which pays nothing twice"
                 )
-            turn += 1
+            progress.note_failure(problem)
+            await asyncio.sleep(PAUSE_SECONDS)
+
+    async def _await_update(
+        self, host: Address, body: messages.Install, progress: UpdateProgress
+    ) -> messages.Response:
+        """Ask one host until it has the update's result. No other host would give a failure's log."""
+        while True:
+            answer = await self._ask(host, body, messages.Response, CALL_SECONDS)
+            if answer.status != UNDER_WAY or not progress.may_stay_with(host):
+                return answer
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def hidden(self, version: Folder, certificate: Certificate) -> list[str]:

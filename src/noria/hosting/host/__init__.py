@@ -16,8 +16,9 @@ The rules are a state machine without I/O or a clock, so a simulation can run th
 `replica` drives one member: it gives it a clock, a `store` (opened with `records`), the other hosts' chunks
 (`content`), the sandbox and the network. `service.Host` follows the chain, keeps a replica for each
 application, collects the pay and deletes old stores. `server` answers calls, `meter` counts an application's
-use, and `shares` divides the worker processes among the applications. `rescues` keeps the data of the leases
-that a group's chain has lost. With `patches`, a service's copy carries only the changed bytes.
+use, and `shares` divides the worker processes among the applications. `warm_ups` rebuilds an image for which
+a request had no time. `rescues` keeps the data of the leases that a group's chain has lost. With `patches`,
+a service's copy carries only the changed bytes.
 A `courier` carries the notes, and `large_writes` fetches what they only name.
 
 Invariants:

@@ -93,6 +93,7 @@ class Note(Struct, frozen=True, array_like=True):
     `forward` is a write for the leader. `draw` is the sender's signature for the next draw.
     `time` is its Unix time, and `promise` is from its record. `silence` is how long the echo's promise lasts.
     The `courier` sends `write_name` and `forward_name` in place of large writes.
+    A sender that `is_starting` runs an update, whose start-up may take longer than a request.
     A new field must come last, where the previous release ignores it.
     """
 
@@ -116,6 +117,7 @@ class Note(Struct, frozen=True, array_like=True):
     silence: Annotated[float, Meta(ge=0)] = 0
     write_name: WriteName | None = None
     forward_name: WriteName | None = None
+    is_starting: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-import sqlite3
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -31,7 +30,8 @@ from noria.hosting.host.records import load_record
 from noria.hosting.host.rescues import RescueFolder
 from noria.hosting.host.rules import Member
 from noria.hosting.host.shares import WorkerShares
-from noria.hosting.host.store import LOG_ENTRY_BYTES_MAX, OLD_CHUNK_SECONDS, AppStore
+from noria.hosting.host.store import LOG_ENTRY_BYTES_MAX, OLD_CHUNK_SECONDS, STORAGE_ERRORS, AppStore
+from noria.hosting.host.warm_ups import WarmUps
 from noria.hosting.hub import calls
 from noria.hosting.hub.views import App
 from noria.hosting.links import HostNotReached, Links
@@ -46,6 +46,7 @@ from noria.hosting.messages import (
 )
 from noria.hosting.runner import REQUEST_FUEL, START_FUEL, Runner
 from noria.hosting.snapshots import ServiceSnapshot
+from noria.hosting.start_ups import START_SECONDS, TOO_SLOW
 from noria.hosting.state import state_of
 from noria.hosting.version import InvalidVersion, Update
 from noria.network.errors import TransportError
@@ -77,7 +78,6 @@ FUEL_PER_SECOND: Final = 10**9
 """What a run costs that is ended before it has reported its fuel."""
 OVERDRAFT_MAX: Final = 10 * START_FUEL
 """Updates run although the bucket is empty, but not without end."""
-STORAGE_ERRORS: Final = (sqlite3.Error, OSError)
 RUN_ERRORS: Final = (MachineFailure, ChunksMissing, InvalidFolder, InvalidVersion, KeyError, *STORAGE_ERRORS)
 
 _log = structlog.get_logger(__name__)
@@ -113,6 +113,8 @@ class Replica:
         The member's record, of which everything that must be durable is.
     is_on_lost_branch
         Whether a group's chain has lost the record's lease, or this host's seat in it.
+    awaited_update
+        The owner's last update, until the owner has got its result.
     payable, heads
         The newest confirmed head that lists this host, and the heads of the last minute with their times.
     """
@@ -129,6 +131,7 @@ class Replica:
         """Called when the record, the seat or the application on the chain changes."""
         self.meter = Meter(int(store.record("fuel") or 0))
         self.content = Content(store, self._others, self.ask)
+        self.awaited_update: Write | None = None
         self.payable: Certificate | None = None
         self.heads: dict[Hash32, tuple[Certificate, float]] = {}
         self._versions = decode(store.record("versions") or encode(()), tuple[Update, ...])
@@ -152,6 +155,7 @@ class Replica:
         self._staged: tuple[Roots, dict[BlobId, bytes]] | None = None
         self._running: asyncio.Task[Finished] | None = None
         self._tasks = BackgroundTasks(f"application {app.name}")
+        self._warm_ups = WarmUps(app.id, tools.runner, tools.workers, store)
         self.large_writes = LargeWrites(self._member, self._tasks)
         self.large_turn = asyncio.Lock()
         """Held by the one large write of a visitor that this host has passed to the rules."""
@@ -162,6 +166,7 @@ class Replica:
         """Work until cancelled. After a storage error, the caller must make a new replica from the disk."""
         self._tasks.spawn(self._tick())
         self._tasks.spawn(self._tidy())
+        self._tasks.spawn(self._warm_ups.run())
         try:
             while True:
                 for action in self._member.handle(await self._events.get(), self._epoch + uptime_seconds()):
@@ -308,7 +313,10 @@ class Replica:
         try:
             done = await machine.step(self._tools.runner, position, write, self.store)
         except asyncio.CancelledError:
-            self.meter.charge(min(int((loop_time() - began) * FUEL_PER_SECOND), REQUEST_FUEL), gateway)
+            fuel_max = REQUEST_FUEL if write.request else START_FUEL
+            self.meter.charge(min(int((loop_time() - began) * FUEL_PER_SECOND), fuel_max), gateway)
+            if write.request:
+                self._warm_ups.ask(position)
             raise
         response = done.response
         if done.status != Outcome.OK:
@@ -377,19 +385,24 @@ class Replica:
         self._events.put_nowait(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
 
     async def _run(self, run: Run) -> Finished:
+        is_update = bool(run.write and run.write.update)
+        seconds = START_SECONDS if is_update else RUN_SECONDS
+        limit = asyncio.timeout(seconds if run.may_refuse else None)
         try:
-            async with asyncio.timeout(RUN_SECONDS if run.may_refuse else None):
+            async with limit:
                 return await self._apply(run)
         except Exception as error:
             # The rules wait for an answer, whatever has happened.
             problem = f"a write has failed on this host: {error!r}"[:300]
+            if isinstance(error, TimeoutError):
+                problem = f"{'a start-up' if is_update else 'a write'} has taken too long on this host"
             # A host with a full disk tries to join after each note, and must not fill its log too.
             if problem != self.problem:
                 is_known = isinstance(error, RUN_ERRORS)
                 _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
             self.problem = problem
             await asyncio.sleep(RETRY_SECONDS)
-            return Finished(None)
+            return Finished(None, refusal=TOO_SLOW) if is_update and limit.expired() else Finished(None)
 
     def _report_run(self, task: asyncio.Task[Finished]) -> None:
         self._events.put_nowait(Finished(None) if task.cancelled() else task.result())

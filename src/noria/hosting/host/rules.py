@@ -22,6 +22,7 @@ from noria.hosting.host.reads import PendingReads
 from noria.hosting.host.standing import BEATS_PER_SILENCE, MemberState
 from noria.hosting.host.terms import TermChanges, offers
 from noria.hosting.host.third_seat import ThirdSeat
+from noria.hosting.start_ups import START_PATIENCES
 from noria.hosting.travel import travel_seconds
 from noria.primitives.hashes import blake3
 from noria.primitives.keys import PrivateKey
@@ -181,6 +182,8 @@ class Member:
         """The travel time of a large write that the leader has named since the last confirmed head."""
         self._fetching_until: float | None = None
         """When that write must be here. Only a confirmed large write lets the leader name a new time."""
+        self._is_starting = False
+        """Whether the next head to be confirmed may need a start-up on each member."""
         self._offered: Certificate | None = None
         """The newest confirmed head that a member has shown to this host while it is none."""
         self._copy: Entry | None = None
@@ -226,6 +229,8 @@ class Member:
                 self._merge(certificate)
         if note.write_name and note.head and sender == own.leader:
             self._expect(note.write_name, note.head)
+        if note.is_starting and sender == own.leader and own.is_settled:
+            self._is_starting = True
         is_in_place = note.head or not own.is_member(sender)
         if is_in_place and not offers(note) and not self._is_at_fault(sender):
             watch.heard = own.now
@@ -250,6 +255,9 @@ class Member:
         self._announced = travel_seconds(name.size_bytes, own.timing.patience)
         # A failed leader could otherwise use the followers' waits in turn, until the ignored write expires.
         if own.has_failed(own.leader):
+            return
+        # For the same reason, this wait does not follow the longer one for a start-up.
+        if (oldest := self._backlog.oldest) and oldest.grace > own.timing.patience:
             return
         if self._fetching_until is None and proposal.head.parent == own.entry.head.hash:
             self._fetching_until = own.now + self._announced
@@ -294,6 +302,16 @@ class Member:
         own = self._own
         return self._announced if own.is_settled else own.travel(own.entry.write)
 
+    @property
+    def _grace(self) -> float:
+        """What the write under way adds to the patience.
+
+        Nobody can check that the leader runs an update. Graces therefore never add up: however often it
+        claims one, it fails three patiences after it has begun to ignore a write.
+        """
+        start_seconds = START_PATIENCES * self._own.timing.patience if self._is_starting else 0
+        return max(self._travel, start_seconds)
+
     def _is_at_fault(self, host: Address) -> bool:
         """Return whether a host has misbehaved, so that its notes no longer count as signs of life."""
         own = self._own
@@ -304,7 +322,7 @@ class Member:
         if self._wrong or own.watch(host).is_doubted:
             return host == own.leader if self._wrong else True
         patience = own.timing.patience
-        waited = own.now - self._progressed - self._travel
+        waited = own.now - self._progressed - self._grace
         if not own.is_settled:
             return waited > patience and host not in own.entry.certificate.signatures
         # The other follower could otherwise frame the leader, by queueing large writes and signing late.
@@ -336,8 +354,11 @@ class Member:
         self._terms.send_changes()
         self._drop_writes()
         self._renew_time()
+        # An update can use up the followers' whole grace. The leader gives itself none for it, and so refuses
+        # the writes that have waited long behind one, instead of running them late.
+        grace = self._travel if own.me == own.leader else self._grace
         for waiting in self._backlog.writes.values():
-            waiting.grace = max(waiting.grace, own.travel(waiting.write), self._travel)
+            waiting.grace = max(waiting.grace, own.travel(waiting.write), grace)
         for host in dict.fromkeys((*own.members, *own.latest.hosts)):
             if host == own.me:
                 continue
@@ -391,6 +412,7 @@ class Member:
             is_busy=bool(self._job),
             time=int(self._time),
             silence=own.timing.silence,
+            is_starting=bool(self._job and self._job.write and self._job.write.update),
         )
         if record.is_active:
             note = replace(
@@ -547,6 +569,9 @@ class Member:
     def _run(self, job: _OpenRun) -> None:
         self._job = job
         self._job_since = self._own.now
+        # A leader of release 0.7.0 announces no update, but its proposal shows one.
+        if job.write and job.write.update:
+            self._is_starting = True
         head = job.base.head
         time = max(head.time, job.write.time if job.write else 0)
         self._own.actions.append(e.Run(head.roots, job.write, time, bool(job.write and not job.proposal)))
@@ -593,6 +618,8 @@ class Member:
         confirmed = record.confirmed if is_current else job.base.certificate
         own.store(is_active=True, entry=entry, parent=replace(job.base, write=None), confirmed=confirmed)
         self._progressed = own.now
+        # A refusal needs no run, so a follower gains no time by sending an invalid update.
+        self._is_starting = bool(job.write.update and result.roots)
         self._wrong = self._copy = None
         self._response = result.response if result.roots else b""
         self._has_proposal = not proposal
@@ -606,6 +633,7 @@ class Member:
         own.record = replace(own.record, confirmed=certificate)
         self._progressed = own.now
         self._announced = 0
+        self._is_starting = False
         if own.travel(own.entry.write):
             self._fetching_until = None
         if is_joining:

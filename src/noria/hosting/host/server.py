@@ -14,12 +14,14 @@ from noria.hosting import machine
 from noria.hosting import messages as wire
 from noria.hosting.heads import UPDATE_BYTES_MAX, Certificate, Write, signer
 from noria.hosting.host import events
+from noria.hosting.host.entries import AGE_SECONDS_MAX
 from noria.hosting.host.replica import RUN_ERRORS, RUN_SECONDS, Replica
 from noria.hosting.host.rescues import RescueFolder
 from noria.hosting.host.shares import WorkerShares
 from noria.hosting.hub.calls import app_id
 from noria.hosting.hub.money import BYTE_FUEL
 from noria.hosting.messages import Response, Visit
+from noria.hosting.start_ups import UNDER_WAY
 from noria.hosting.travel import travel_seconds
 from noria.hosting.version import Update
 from noria.network.errors import Refusal
@@ -54,6 +56,10 @@ EXHAUSTED: Final = Response(b"This application has used its allowance for now. T
 LINE_FULL: Final = Response(
     b"Nothing was changed: other large requests are under way. Try later.", status=503
 )
+UNCONFIRMED: Final = Response(
+    b"The hosts have not confirmed this request. It may still take effect.", status=504
+)
+UPDATING: Final = Response(b"the hosts are still working on the update", status=UNDER_WAY)
 WAITING: Final = "a host has failed, and writes wait until it returns or the chain has finally dropped it"
 
 
@@ -163,10 +169,7 @@ class HostServer:
                 # This host could store a longer one, but neither it nor the others could read it.
                 if len(update) > UPDATE_BYTES_MAX:
                     raise Refusal(f"an update has at most {UPDATE_BYTES_MAX} bytes")
-                # The first update's nonce becomes the application's secret key.
-                return await _write(
-                    replica, Write(int(time.time()), secrets.token_bytes(16), update=update), None
-                )
+                return await _install(replica, update)
         raise Refusal(
             "only the application's owner or its seated hosts may ask this, and only of a seated host"
         )
@@ -189,7 +192,7 @@ class HostServer:
                 return EXHAUSTED
             if _is_crowding(replica, visit):
                 raise Refusal("the gateway's clock is ahead, and too many writes have come early")
-            return await _write(replica, Write(visit.time, visit.nonce, visit.request), peer)
+            return await _write(replica, Write(visit.time, visit.nonce, visit.request), peer) or UNCONFIRMED
         if not visit.request.startswith(READS):
             return WOULD_WRITE
         async with asyncio.timeout(RUN_SECONDS) as limit:
@@ -247,7 +250,26 @@ def _is_crowding(replica: Replica, visit: Visit) -> bool:
     return at >= 0 and min(visit.time, int.from_bytes(recent[at : at + 8])) > soon
 
 
-async def _write(replica: Replica, write: Write, gateway: str | None) -> Response:
+async def _install(replica: Replica, update: bytes) -> Response:
+    """Submit an update, or go on waiting for it.
+
+    An update can outlast a call. If the owner's next call made a new write, the owner would never get the
+    log of a slow start-up that fails, and the hosts would run it again.
+    """
+    now = int(time.time())
+    write = replica.awaited_update
+    if write is None or write.update != update or write.time < now - AGE_SECONDS_MAX:
+        # The first update's nonce becomes the application's secret key.
+        write = replica.awaited_update = Write(now, secrets.token_bytes(16), update=update)
+    if (response := await _write(replica, write, None)) is None:
+        return UPDATING
+    if replica.awaited_update is write:
+        replica.awaited_update = None
+    return response
+
+
+async def _write(replica: Replica, write: Write, gateway: str | None) -> Response | None:
+    """Return a write's response, or None if the write is still open when the call must be answered."""
     if not (replica.is_seated and replica.record.is_active):
         raise Refusal("this host is no member of the current term")
     travel = travel_seconds(len(write.request))
@@ -258,11 +280,11 @@ async def _write(replica: Replica, write: Write, gateway: str | None) -> Respons
                 return LINE_FULL
             reply = await replica.write(write, gateway)
     except TimeoutError:
-        reply = events.Reply(write.stamp)
+        return None
     if reply.is_turned_away:
         return Response(f"Nothing was changed: {WAITING}. Try later.".encode(), status=503)
     if reply.certificate is None:
-        return Response(b"The hosts have not confirmed this request. It may still take effect.", status=504)
+        return UNCONFIRMED
     return Response(reply.response, reply.certificate.encode())
 
 

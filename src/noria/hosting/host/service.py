@@ -21,11 +21,11 @@ from noria.execution.system_contracts import HOSTING
 from noria.hosting.heads import SEATS, Certificate, InvalidCertificate
 from noria.hosting.host.events import Record, Timing
 from noria.hosting.host.records import claim_store, load_app, load_record, save_app
-from noria.hosting.host.replica import STORAGE_ERRORS, Replica, Tools
+from noria.hosting.host.replica import Replica, Tools
 from noria.hosting.host.rescues import RescueFolder, newest_state
 from noria.hosting.host.server import HostServer
 from noria.hosting.host.shares import WorkerShares
-from noria.hosting.host.store import AppStore, delete_store
+from noria.hosting.host.store import STORAGE_ERRORS, AppStore, delete_store
 from noria.hosting.hub import calls, views
 from noria.hosting.hub.money import DAY, HOUR
 from noria.hosting.links import Links

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from noria.hosting.start_ups import START_SECONDS
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.concurrency.fair_semaphore import FairSemaphore
 from noria.primitives.types import Hash32
@@ -19,8 +20,8 @@ QUICK_SECONDS: Final = 10.0
 """A request's fuel lasts at most this long."""
 PENALTY_FACTOR: Final = 100
 """An application is *slow* for this many times the seconds by which a run has exceeded `QUICK_SECONDS`."""
-FIRST_RUN_SECONDS: Final = 60.0
-"""Ends a run of an application that is not slow. The other members wait no longer for a signature."""
+FIRST_RUN_SECONDS: Final = START_SECONDS
+"""Ends a run of an application that is not slow. Any run may have to repeat the start-up."""
 
 
 class WorkerShares:

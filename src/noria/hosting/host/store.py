@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -14,6 +15,7 @@ from noria.work.files.manifest import EMPTY_FOLDER, Folder, FolderId, InvalidFol
 from noria.work.units.ids import BlobId
 
 OLD_CHUNK_SECONDS: Final = 60.0
+STORAGE_ERRORS: Final = (sqlite3.Error, OSError)
 STORE_BYTES_MAX: Final = 3 << 30
 """Room for five versions, two uploads and four states. Above it, uploads and old chunks must go."""
 FREE_BYTES_MIN: Final = 1 << 30
