@@ -39,6 +39,7 @@ from noria.hosting.services.client.hosted_service import (
     open_hosted,
 )
 from noria.hosting.services.client.packing import PackedService, pack_service
+from noria.hosting.services.home import ONLY_DATA_LASTS
 from noria.primitives.errors import BadArgument, OperationError
 
 GO_ON: Final = "to go on, repeat the same command, which pays nothing twice"
@@ -168,6 +169,7 @@ async def rollback(
     ] = None,
     node: NodeOption = None,
     keys: KeyOptions,
+    yes: YesOption = False,
 ) -> CliOutput:
     """Return to an earlier version, and keep the state.
 
@@ -176,6 +178,7 @@ async def rollback(
     """
     key = await keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
+        hosted.announce = partial(announce_step, yes=yes)
         owned = await by_kind(hosted)
         return _describe(await owned.rollback(to, show_log))
 
@@ -211,8 +214,10 @@ async def restore(
 
 
 @command(app, examples=["noria app restart dash"])
-async def restart(*, name: NameArgument, node: NodeOption = None, keys: KeyOptions) -> CliOutput:
-    """Restart a service's server, and keep its version and its data."""
+async def restart(
+    *, name: NameArgument, node: NodeOption = None, keys: KeyOptions, yes: YesOption = False
+) -> CliOutput:
+    """Restart a service's server, and keep its version and its files in /data."""
     key = await keys.key()
     async with connected(node) as access, open_hosted(access, key, name, note) as hosted:
         if (await hosted.lease.read()).state != State.OPEN:
@@ -220,6 +225,7 @@ async def restart(*, name: NameArgument, node: NodeOption = None, keys: KeyOptio
         if not isinstance(owned := await by_kind(hosted), HostedService):
             text = f"{name} has no server to restart: in the sandbox, each request starts afresh"
             return CliOutput(text, {"name": name, "restarted": False})
+        hosted.announce = partial(announce_step, yes=yes)
         version = await owned.restart()
     text = f"{name} has restarted, and serves version {version}"
     return CliOutput(text, {"name": name, "restarted": True, "version": version})
@@ -267,5 +273,6 @@ def _describe(result: InstalledVersion | DeployedService) -> CliOutput:
         f"{who} can visit it: `noria app open {record.name}`",
         dates(record, is_native),
         LOSS,
+        ONLY_DATA_LASTS,
     ]
     return CliOutput("\n".join(lines), fields | {"native": True, "visitors": visitors})

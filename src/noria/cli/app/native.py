@@ -14,6 +14,7 @@ from noria.cli.shared.quantities import parse_memory, parse_seconds
 from noria.hosting.services.client.hosts import ServiceState
 from noria.hosting.services.client.packing import ServiceOptions
 from noria.hosting.services.client.set_aside import describe_oversized
+from noria.hosting.services.home import about_fleeting
 from noria.hosting.services.settings import VISITORS
 from noria.native.calls import CORES_MAX
 from noria.primitives.addresses import checksum_address
@@ -114,6 +115,15 @@ class NativeServiceOptions:
             rich_help_panel=PANEL,
         ),
     ] = None
+    keeps_home: Annotated[
+        bool,
+        typer.Option(
+            "--keep-home",
+            help="Put the home folder into /data, so that it lasts and counts towards the 256 MiB.",
+            show_default="as before, or each restart empties it",
+            rich_help_panel=PANEL,
+        ),
+    ] = False
     every: Annotated[
         list[str] | None,
         typer.Option(
@@ -137,8 +147,8 @@ class NativeServiceOptions:
         if not self.native:
             if self != NativeServiceOptions():
                 raise BadArgument(
-                    "--visitors, --port, --check, --cores, --memory, --packages, --node-modules, --connect "
-                    "and --every need --native"
+                    "--visitors, --port, --check, --cores, --memory, --packages, --node-modules, "
+                    "--keep-home, --connect and --every need --native"
                 )
             if len(words) > 1:
                 raise BadArgument("name one script, folder or .wasm file; a command needs --native")
@@ -163,6 +173,7 @@ class NativeServiceOptions:
             self.check or "",
             self.node_modules,
             self.connect or (),
+            self.keeps_home,
         )
 
 
@@ -182,6 +193,8 @@ def service_rows(standing: ServiceState, expelled: list[Address]) -> list[tuple[
         ]
         if status.skipped:
             rows.append(("not copied", ", ".join(status.skipped)))
+        if status.fleeting:
+            rows.append(("not kept", about_fleeting(name, status.fleeting)))
     if standing.stopped_until:
         span = f"by a command of the owner, until about {format_untrusted_time(standing.stopped_until)}"
         rows.append(("stopped", f"{span}. If that command has ended, `noria deploy` starts it at once"))

@@ -24,7 +24,7 @@ from noria.hosting.client.first_version import (
     warn_of_old_hosts,
 )
 from noria.hosting.client.gateways import address_of
-from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions, own_variables
 from noria.hosting.client.kept_terms import Announce, EndedApp, earlier_terms, keep_rates, plan_on_kept_miners
 from noria.hosting.client.last_backups import Flush, LastBackups, warn_of_lone_host
 from noria.hosting.client.lease import Lease, LeaseError
@@ -87,7 +87,7 @@ class HostedApp:
 
     `report` receives each step and each warning as a line. `locked` says at any time what a deployment
     or a restore has locked, for the last words of an interrupted one. Replace `announce` to ask the owner
-    before other miners than the earlier ones get the application.
+    before other miners than the earlier ones get the application, or a service loses its home folder.
 
     Each method reads the chain first, so an interrupted deployment or closing can be repeated, and pays
     nothing twice. They raise `LeaseError`, `HostsFailed` or `OperationError`, with the remedy.
@@ -264,7 +264,8 @@ class HostedApp:
         with suppress(HttpError):  # A remark must not prevent a rescue.
             present = await owner.settings(await owner.folder(survey.update.root))
             settings = Settings.of(earlier, read) if read else await owner.settings(earlier)
-            if names := {name for name, _ in present.variables.items() ^ settings.variables.items()}:
+            changed = own_variables(present).items() ^ own_variables(settings).items()
+            if names := {name for name, _ in changed}:
                 self.report(
                     f"warning: the earlier code brings back its own variables, which changes "
                     f"{', '.join(sorted(names))}: `noria deploy --env-file` sets them again"

@@ -120,6 +120,8 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         Whether it leads, and cannot confirm a copy. An update waits for one, so no new version would start.
     copy_note
         The bytes and the rate of a long copy while it lasts.
+    fleeting
+        Some files of the jail that lie outside ``/data``, such as ``~/notes.db``. They end with the jail.
     """
 
     phase: Phase
@@ -145,6 +147,7 @@ class ServiceStatus(_ServiceMessage, frozen=True):
     is_slow: bool = False
     is_copy_failing: bool = False
     copy_note: _Text = ""
+    fleeting: Annotated[tuple[_Text, ...], Meta(max_length=8)] = ()
 
 
 class Opening(_ServiceMessage, frozen=True):

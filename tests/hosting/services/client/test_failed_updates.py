@@ -143,6 +143,7 @@ async def update(monkeypatch, before, failures, back=None, **options):
     hosted.install.side_effect = [installed, back or replace(installed, version=3)]
     service = hosted_service.HostedService(hosted)
     service._hosts.standing.return_value = standing(**before)
+    service._hosts.fleeting_files.return_value = ()
     service._request = AsyncMock(return_value=404)
     settings = ServiceSettings(("serve",), "3.12")
     previous, new = (

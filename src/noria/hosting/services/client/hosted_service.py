@@ -33,6 +33,7 @@ from noria.hosting.hub.views import App, State
 from noria.hosting.messages import GetLogs, Logs
 from noria.hosting.services.client.checking import request_status
 from noria.hosting.services.client.consent import Binaries, Commands, NoHosts, check_seated, consenting
+from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.hidden import hidden_files
 from noria.hosting.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.hosting.services.client.hosts import ServiceHosts
@@ -136,6 +137,7 @@ class HostedService:
         self._report = hosted.report
         self._hosts = ServiceHosts(hosted.links, hosted.key, hosted.name)
         self._request = partial(request_status, hosted)
+        self._warn_of_fleeting = partial(warn_of_fleeting, hosted, self._hosts)
 
     async def deploy(
         self,
@@ -197,6 +199,7 @@ class HostedService:
                 self._hosts, old, new.settings, packed.foreign, self._report, packed.binaries, present
             )
             await try_on_seated(self._hosts, old, new.settings, self._report)
+            await self._warn_of_fleeting(ends_jail=True)
         else:
             new = await self._open(terms, new, ended, None, packed.foreign, packed.binaries)
         basis = await self._await_hosts(new.settings, basis, at_once)
@@ -219,6 +222,7 @@ class HostedService:
             )
         await check_seated(self._hosts, app, wanted.settings, (), self._report, present=present.settings)
         await self._hosted.warn_of_variables(app, survey, wanted.folder)
+        await self._warn_of_fleeting(ends_jail=True)
         basis = BaseVersion.of(app, survey)
         return await self._replace(present, wanted, basis, show_log, keeps_silent=True, began=app)
 
@@ -230,6 +234,7 @@ class HostedService:
         if not version.recorded:
             self._report(f"the backup's version {UNRECORDED}")
         basis = BaseVersion()
+        await self._warn_of_fleeting(ends_jail=True)
         if old := await self._hosted.find_open():
             survey = await (self._hosted.survey(old) if force else self._hosted.known_survey(old))
             await self._hosted.check_update(old, survey, is_native=True)
@@ -257,6 +262,7 @@ class HostedService:
 
         It makes no new version, which would push one out of the five that a rollback can reach.
         """
+        await self._warn_of_fleeting(ends_jail=True)
         app = await self._lease.read()
         if not (update := (await self._hosted.known_survey(app)).update):
             raise OperationError(f"{self.name} has no version yet: run `noria deploy`")
@@ -274,6 +280,7 @@ class HostedService:
     async def backup(self, file: Path) -> Backup:
         """Take a fresh copy if the hosts can, and save it."""
         standing = await self._hosts.standing()
+        await self._warn_of_fleeting(ends_jail=False)
         self._report("taking a fresh copy")
         if problem := standing.copy_blocking_reason or await self._hosts.take_copy(
             report=self._hosted.report
@@ -295,6 +302,7 @@ class HostedService:
 
     async def close(self, *, force: bool = False) -> Closing:
         """Stop the server, save its data, and end the service. `HostedApp.refund` follows."""
+        await self._warn_of_fleeting(ends_jail=True)
         stopping = StopSession(self._hosted, self._hosts, await self._lease.read(), force=force)
         async with stopping.held() as flush:
             return await self._hosted.close(force=force, flush=flush)
@@ -465,6 +473,7 @@ class HostedService:
         if failure is None:
             if new.options.check and not check:
                 await self._warn_of_check(new.options.check)
+            await self._warn_of_fleeting(ends_jail=False)
             hidden = []
             try:
                 # A backup's changed files are the data that the owner wants back.

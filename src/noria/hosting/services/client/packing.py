@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.ignored import ignored_files
-from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
+from noria.hosting.client.kept_options import KEPT_HOME, NOTHING_KEPT, KeptOptions
 from noria.hosting.client.packing import (
     about_files,
     about_ignored,
@@ -32,6 +32,7 @@ from noria.hosting.services.client.programs import (
     gives_shell,
     split,
 )
+from noria.hosting.services.home import MARKER
 from noria.hosting.services.settings import (
     EVERY_SECONDS_MIN,
     SCHEDULES_MAX,
@@ -58,6 +59,7 @@ class ServiceOptions:
     `packages` is the option of native calls. Each of `schedules` has seconds and a command line.
     `check` is a path that the new version must answer with a status below 400. Without `node_modules`,
     that folder is sent if a command runs Node. `connect` names the destinations that the service may reach.
+    If it `keeps_home`, its home folder lies in ``/data``.
     """
 
     command: Sequence[str]
@@ -70,13 +72,20 @@ class ServiceOptions:
     check: str = ""
     node_modules: bool | None = None
     connect: str | Sequence[str] = ()
+    keeps_home: bool = False
 
     @property
     def given(self) -> KeptOptions:
         """The options that later versions keep."""
         packages = tuple(self.packages) or None
         return KeptOptions(
-            self.cores, self.memory_bytes, self.port, self.check or None, packages, self.node_modules
+            self.cores,
+            self.memory_bytes,
+            self.port,
+            self.check or None,
+            packages,
+            self.node_modules,
+            keeps_home=self.keeps_home or None,
         )
 
 
@@ -164,6 +173,8 @@ def pack_service(
     files = {FILES + name: data for name, data in (own | modules.files).items()}
     files |= {f"{FILES}{SENT_PACKAGES}/{name}": data for name, data in chosen.files.items()}
     files |= {SETTINGS: encode_settings(Settings("native", "", variables)), SERVICE: settings.encode()}
+    if options.keeps_home:
+        files |= files_for_kept_home(variables)
     files[OPTIONS] = options.encode()
     version, chunks = chunked(files)
     lines = [f"a native service for Python {PYTHON}, {version.size / 2**20:.1f} MiB"]
@@ -192,6 +203,12 @@ def pack_service(
         lines,
         tuple(binaries[:BINARIES_MAX]),
     )
+
+
+def files_for_kept_home(variables: Mapping[str, str]) -> dict[str, bytes]:
+    """Return the files that make a version with these variables keep its home folder."""
+    settings = Settings("native", "", KEPT_HOME | dict(variables))
+    return {SETTINGS: encode_settings(settings), FILES + MARKER: b""}
 
 
 def warn_of_omissions(present: ServiceSettings | None, new: ServiceSettings, report: Say) -> None:

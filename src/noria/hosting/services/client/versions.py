@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec.structs import replace
 
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.kept_options import KeptOptions, format_memory
+from noria.hosting.client.kept_options import KEPT_HOME, KeptOptions, format_memory
 from noria.hosting.client.owner import Owner
-from noria.hosting.services.client.packing import with_file, with_settings
+from noria.hosting.services.client.packing import files_for_kept_home, with_file, with_settings
 from noria.hosting.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
-from noria.hosting.version import OPTIONS, Read, Update
+from noria.hosting.version import OPTIONS, SETTINGS, InvalidVersion, Read, Settings, Update
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
@@ -31,24 +32,30 @@ class ServiceVersion:
     chunks: Mapping[BlobId, bytes]
     settings: ServiceSettings
     recorded: KeptOptions | None = None
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @classmethod
     def of(cls, folder: Folder, chunks: Mapping[BlobId, bytes], read: Read | None = None) -> ServiceVersion:
         """Parse a version from its `chunks`, or else through `read`."""
         read = read or chunks.__getitem__
-        return cls(folder, chunks, ServiceSettings.of(folder, read), KeptOptions.of(folder, read))
+        variables = {}
+        with suppress(InvalidVersion):  # Hosts do not run such a version, but its owner must replace it.
+            variables = Settings.of(folder, read).variables
+        return cls(folder, chunks, ServiceSettings.of(folder, read), KeptOptions.of(folder, read), variables)
 
     @classmethod
     async def download(cls, owner: Owner, update: Update) -> ServiceVersion:
         """Read a version that the hosts keep."""
         folder = await owner.folder(update.root)
-        return cls.of(folder, {}, await owner.reader(folder, SERVICE, OPTIONS))
+        return cls.of(folder, {}, await owner.reader(folder, SERVICE, OPTIONS, SETTINGS))
 
     @property
     def options(self) -> KeptOptions:
         """What the next version keeps. Without a record, the settings still tell the sizes and the port."""
         settings = self.settings
-        return self.recorded or KeptOptions(settings.cores, settings.memory_bytes, settings.port or None)
+        options = self.recorded or KeptOptions(settings.cores, settings.memory_bytes, settings.port or None)
+        # The variable decides, because a rollback by release 0.7.0 drops the option from the record.
+        return replace(options, keeps_home="HOME" in self.variables or None)
 
     def visited_by(self, visitors: Visitors) -> ServiceVersion:
         """Return this version with other visitors."""
@@ -71,6 +78,7 @@ class ServiceVersion:
 
         It gets the larger of each size, because either its code or today's load may need that. Its port and
         its packages belong to its code. The present options that it lacks stay recorded for the next update.
+        A kept home folder stays, because the earlier code would otherwise not find its data.
         """
         cores = max(self.settings.cores, present.settings.cores)
         memory = max(self.settings.memory_bytes, present.settings.memory_bytes)
@@ -91,7 +99,8 @@ class ServiceVersion:
             report("the earlier code brings back its --every, in place of the present scheduled commands")
         settings = replace(self.settings, cores=cores, memory_bytes=memory)
         recorded = options if self.recorded or present.recorded else None
-        return self._with(settings, recorded).no_wider(present, report)
+        version = self._keeping_home() if options.keeps_home else self
+        return version._with(settings, recorded).no_wider(present, report)
 
     def warn_of_unrecorded(self, new: ServiceVersion, report: Say) -> None:
         """Say what an update cannot keep of this version, if an older release has deployed it."""
@@ -109,7 +118,14 @@ class ServiceVersion:
             folder, chunks = with_settings(folder, chunks, settings)
         if recorded and recorded != self.recorded:
             folder, chunks = with_file(folder, chunks, OPTIONS, recorded.encode())
-        return ServiceVersion(folder, chunks, settings, recorded)
+        return ServiceVersion(folder, chunks, settings, recorded, self.variables)
+
+    def _keeping_home(self) -> ServiceVersion:
+        folder = self.folder
+        chunks = self.chunks
+        for path, data in files_for_kept_home(self.variables).items():
+            folder, chunks = with_file(folder, chunks, path, data)
+        return ServiceVersion(folder, chunks, self.settings, self.recorded, KEPT_HOME | dict(self.variables))
 
 
 def _about_size(option: str, earlier: int, present: int, show: Callable[[int], str]) -> str:

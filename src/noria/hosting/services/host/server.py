@@ -145,6 +145,9 @@ class ServiceServer:
         is_owner = caller == replica.app.owner
         match body:
             case wire.GetService() if caller:
+                # The owner may be about to end the jail, and must then know of its newest files.
+                if is_owner:
+                    await supervisor.fleeting.look()
                 if is_owner or replica.trusts(caller) or await self._consents.is_member(caller):
                     return supervisor.status()
             case wire.Exec() if is_owner:

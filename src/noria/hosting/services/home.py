@@ -1,0 +1,40 @@
+"""How a version keeps its home folder, and what an owner is told of files that will not last.
+
+A kept home folder lies in ``/data``, and so counts towards that folder's limit. It is therefore an option.
+The version sets it with variables, which hosts of release 0.7.0 obey too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from noria.hosting.client.kept_options import KEPT_HOME
+
+MARKER: Final = ".home/.noria"
+"""A file of the version, without which the kept home folder would not exist at first."""
+MOVE_HOME: Final = f"rm -rf ~/.cache; cp -a ~/. {KEPT_HOME['HOME']}"
+"""The cache would end with the jail anyway, and could exceed the limit of ``/data``."""
+ONLY_DATA_LASTS: Final = (
+    "Only files in /data last. Each restart, update and takeover empties /tmp, and without --keep-home "
+    "the home folder too."
+)
+
+
+def is_in_home(path: str) -> bool:
+    """Return whether one of `ServiceStatus.fleeting` is in the home folder."""
+    return path.startswith("~/")
+
+
+def about_fleeting(name: str, paths: Sequence[str]) -> str:
+    """Name the files that a service keeps outside ``/data``, and say how to keep them."""
+    text = (
+        "these files are in no copy or backup, and end with the next restart, update or takeover: "
+        f"{', '.join(f'{path:.200}' for path in paths)}. "
+    )
+    if not any(map(is_in_home, paths)):
+        return text + "What must last belongs in /data"
+    return text + (
+        f"To keep the home folder, first run `noria app exec {name} -- sh -c '{MOVE_HOME}'`, and then deploy "
+        "with --keep-home"
+    )
