@@ -9,6 +9,7 @@ import httpx
 import pytest
 
 from noria.client.providers.endpoint import Endpoint
+from noria.client.providers.light.splits import OTHER_CHAIN
 from noria.operate.network.group.folder import load_member, running_pid
 from noria.operate.network.group.releases import LACKS_HANDOVER, split_risks
 from noria.primitives.addresses import checksum_address
@@ -94,6 +95,33 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
     assert "7777" in job.stdout, job
 
 
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+@pytest.mark.usefixtures("runtime")
+def test_a_group_of_one_is_restored_from_its_folder_and_its_laptop_says_so(computer, tmp_path):
+    founder, laptop = map(computer, ("founder", "laptop"))
+
+    def finalise(epochs):
+        goal = node_of(founder)["epoch"] + epochs
+        wait_for("finality", lambda: node_of(founder)["finalised"]["epoch"] > goal, SPLIT_SECONDS)
+
+    founder.found_alone()
+    line = founder.output("invite").split()[-1]
+    founder.output("down")
+    shutil.copytree(founder.folder, tmp_path / "backup")
+    founder.output("up")
+    finalise(0)
+    laptop.output("use", line)
+    assert OTHER_CHAIN not in noria("price", environment=laptop.environment).stderr
+    founder.output("down")
+    shutil.rmtree(founder.folder)
+    shutil.copytree(tmp_path / "backup", founder.folder)
+    founder.output("up")
+    # The new chain outgrows the old one, so only a block can show the difference.
+    finalise(5)
+    assert OTHER_CHAIN in noria("price", environment=laptop.environment).stderr
+
+
 DELETING = """
 import pathlib, sys
 if "serve" in sys.orig_argv:
@@ -115,10 +143,7 @@ def test_up_starts_at_a_checkpoint_after_a_long_absence(computer, tmp_path, monk
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     founder, member = map(computer, ("founder", "member"))
     founder.found_alone()
-    # A group of one survives the restore of its folder without anybody's word.
     founder.output("down")
-    founder.folder.rename(tmp_path / "backup")
-    shutil.copytree(tmp_path / "backup", founder.folder)
     assert founder.start("up").wait(SPLIT_SECONDS) == 0
     joining = member.start("join", founder.output("invite").split()[-1], *LOCAL)
     assert joining.wait(SPLIT_SECONDS) == 0, joining.communicate()
@@ -141,4 +166,5 @@ def test_up_starts_at_a_checkpoint_after_a_long_absence(computer, tmp_path, monk
     old = member.folder / "node" / "old-chain-1"
     assert (old / "blocks.sqlite").exists()
     assert not list(old.glob("journal*"))
+    assert "left_behind" in (member.folder / "node.log").read_text()
     wait_for("its votes", lambda: node_of(member)["miner"]["votes"], SPLIT_SECONDS)

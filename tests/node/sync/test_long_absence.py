@@ -65,9 +65,11 @@ def test_a_member_gives_up_its_dead_branch_only_for_a_founder_and_only_after_man
         await asyncio.sleep(3)
         assert f"`noria network rejoin {founder.peer}`" in away.miner.status.held
         head = away.chain.head
+        group.cut_off(1)
         assert await group.job(away.access) != "opened"
         assert (away.chain.head, found.done()) == (head, False)
 
+        group.cut_off()
         withdraw_lost(away.journal.path, [address(0)])
         source = await found
         await away.stop()

@@ -60,15 +60,18 @@ class LongAbsenceWatch:
         self._journal = journal
         self._named = named
         self._miners: Mapping[str, Address] = {}
+        self._witness: PeerId | None = None
 
     def hold(self, slot: int) -> str | None:
         """Return why the miner must not sign, for `SigningHolds.add`."""
-        if not (peers := self._ahead()):
+        # The branch stays dead when the peer is switched off, so only finality ends the hold.
+        self._witness = min(self._ahead(), default=self._witness) if self._is_old() else None
+        if self._witness is None:
             return None
         return (
             "this machine was away for so long that the others have deleted the blocks that it needs, so it"
             " makes none of its own. Unless it keeps all blocks, it starts at a checkpoint once it reaches a"
-            f" founder. To trust another member's chain, run `noria network rejoin {min(peers)}`"
+            f" founder. To trust another member's chain, run `noria network rejoin {self._witness}`"
         )
 
     async def run(self, *, needs_all_blocks: bool = False) -> CheckpointSource:

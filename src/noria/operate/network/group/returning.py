@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import structlog
+
 from noria.node.full import FullNode
 from noria.node.storage.node_folder import NodeFolder
 from noria.node.storage.old_chain import Rejoining, free_name
@@ -11,6 +13,8 @@ from noria.node.sync.checkpoint.service import named_nodes
 from noria.node.sync.long_absence import CheckpointSource, LongAbsenceWatch
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import NodeError
+
+_log = structlog.get_logger(__name__)
 
 
 class LeftBehind(NodeError):
@@ -29,7 +33,10 @@ async def stop_if_left_behind(full: FullNode) -> None:
     if full.miner is not None:
         full.miner.holds.add(watch.hold)
     needs_all_blocks = full.config.archive or not full.config.keep_blocks_days
-    full.stop_for(LeftBehind(await watch.run(needs_all_blocks=needs_all_blocks)))
+    source = await watch.run(needs_all_blocks=needs_all_blocks)
+    # The log is closed between the node's two runs.
+    _log.warning("left_behind", checkpoint_from=source.peer, old_chain=free_name(full.folder.path))
+    full.stop_for(LeftBehind(source))
 
 
 def give_up_branch(node_folder: Path, source: CheckpointSource) -> str:
