@@ -21,7 +21,7 @@ Each layer builds on the previous one:
 4. ``follower/`` sends the calls that are due, such as challenges, proofs and escapes.
 5. ``operator/`` builds and commits blocks, ``node/`` runs an operator or a follower, and ``client/`` acts for
    one user. ``keepers/`` signs the batches of a *kept* child, whose blocks stay off the main chain. Its nodes
-   reach each other through ``directory.py``.
+   reach each other through ``directory.py``, and ``transfers.py`` finds the transfers that cannot reach it.
 
 Invariants:
 

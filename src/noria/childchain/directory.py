@@ -5,9 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+import msgspec
+
 from noria.bindings.access import ChainAccess
 from noria.childchain.hub.views import read_committee
 from noria.childchain.snapshots.sources import ChildRpc
+
+
+class NodeStanding(msgspec.Struct):
+    """The part of the answer to ``noria_child`` that says what a node is, and how far it has checked."""
+
+    safe: int
+    fault: str | None
+    role: str = ""
 
 
 class Directory(Protocol):

@@ -99,7 +99,7 @@ def wrong_chain_problem(to: bytes | None, value: int, genesis: bytes = FIRST_GEN
 def wrong_target_problem(transaction: Transaction) -> str | None:
     """Return why a child's direct call of ``send`` would go astray. The frozen contracts accept chain ids."""
     if transaction.to == GATEWAY:
-        target = _send_target(Gateway, transaction)
+        target = gateway_target(transaction)
         # The hub pays an unknown target on the main chain, so that chain's id has the intended effect.
         is_wrong = target >= _IDS_PER_PARENT and not _is_parent_id(target, transaction)
     elif transaction.to == PORTAL:
@@ -113,6 +113,11 @@ def wrong_target_problem(transaction: Transaction) -> str | None:
         f"the target {target} is a chain id: use 0 for the main chain, or a child's number, which "
         "`noria child list` shows"
     )
+
+
+def gateway_target(transaction: Transaction) -> int:
+    """Return the target of a direct call of `Gateway`'s ``send``, or 0 for any other transaction."""
+    return _send_target(Gateway, transaction) if transaction.to == GATEWAY else 0
 
 
 def _send_target(contract: Contract, transaction: Transaction) -> int:

@@ -129,6 +129,10 @@ class ParentHistory:
         found = self._value(bytes, "SELECT summary FROM summaries WHERE hash = ?", batch.hash)
         return None if found is None else decode(found, type=BlocksSummary)
 
+    def has_kept_batch(self) -> bool:
+        """Return whether keepers have signed any batch that this history holds."""
+        return self._value(int, "SELECT 1 FROM summaries") is not None
+
     def kept_blocks(self, n: int, root: bytes) -> bytes | None:
         """Return the stored blocks of a kept batch `n` with this root."""
         return self._value(bytes, "SELECT blocks FROM kept_blocks WHERE n = ? AND root = ?", n, root)
@@ -245,6 +249,14 @@ class ParentHistory:
     def challenge(self, batch: Batch, index: int) -> Challenged | None:
         """Return the challenge to a block, open or not."""
         return next(self._challenges("batch = ? AND position = ?", batch.hash, index), None)
+
+    def challenges_to(self, batch: Batch) -> list[Challenged]:
+        """Return all challenges to a batch, open or not."""
+        return list(self._challenges("batch = ?", batch.hash))
+
+    def last_challenge_by(self, challenger: Address) -> Challenged | None:
+        """Return an account's newest challenge, whatever its outcome."""
+        return next(self._challenges("challenger = ? ORDER BY block DESC LIMIT 1", challenger), None)
 
     def refundable(self, challenger: Address) -> Iterator[Challenged]:
         """Yield an account's unrefunded challenges to removed batches. Do not await while you iterate."""

@@ -160,8 +160,11 @@ class Services:
         Raises
         ------
         RpcError
-            -32000 with geth's message if there is no such block.
+            -32000 with geth's message if there is no such block. Also if the reference means the present,
+            and a child's node lacks a batch.
         """
+        if self.child is not None and ref.tag in ("latest", "pending") and (reason := self.child.staleness):
+            raise server_error(reason)
         if ref is LATEST:
             return self.chain.head.hash
         found = self.block_hash(ref)

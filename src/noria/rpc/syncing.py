@@ -14,6 +14,10 @@ _POLL_SECONDS: Final = 0.5
 
 def sync_status(node: Services) -> Literal[False] | dict[str, str]:
     """Return the ``eth_syncing`` progress object, or False if the node is in sync."""
+    if node.child is not None and (missing := node.child.replica.missing) is not None:
+        current = hex(node.chain.head.number)
+        last = node.child.replica.history.last_batch or missing.batch
+        return {"startingBlock": current, "currentBlock": current, "highestBlock": hex(last.last)}
     if node.child is not None and node.child.upstream is not None and node.child.upstream.is_lost:
         # A follower without its operator does not know of a higher block, but must not claim to be in sync.
         return dict.fromkeys(("startingBlock", "currentBlock", "highestBlock"), hex(node.chain.head.number))

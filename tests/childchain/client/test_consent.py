@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,6 +17,7 @@ from noria.childchain.client.withdrawals import withdraw
 from noria.childchain.hub.calls import halt_call, rotate_call, send_call
 from noria.childchain.hub.keepers import NamedKeeper, Roster
 from noria.childchain.hub.views import read_committee
+from noria.childchain.transfers import TransferGuard
 from noria.cli.child.json_fields import claim_fields
 from noria.execution.system_contracts import GATEWAY, KEEPERS
 from noria.operate.servers.child_roles import take
@@ -90,7 +92,7 @@ async def test_consent_does_not_pass_to_keepers_who_arrive_during_the_deposit(fa
         await deposits.deposit(user, NOR, FRIEND, keepers_hash=ROSTER.hash)
 
 
-async def test_the_two_kinds_share_no_cap_and_no_transfer(farm, kept):
+async def test_the_two_kinds_share_no_cap_and_no_transfer(farm, kept, monkeypatch):
     ordinary = await farm.child(relayer=False)
     users = [await kept.user(), await ordinary.user()]
     found = [await read_status(each.replica, each.child, FRIEND, farm.parent.now()) for each in users]
@@ -104,6 +106,8 @@ async def test_the_two_kinds_share_no_cap_and_no_transfer(farm, kept):
         with pytest.raises(DepositRefused, match="would pay this transfer on the main chain"):
             await withdraw(source, NOR, FRIEND, target.child, allow_contract=True)
 
+    # An operator of an older release still takes a direct call.
+    monkeypatch.setattr(TransferGuard, "problem", AsyncMock(return_value=None))
     await kept.send(send_call(2, FRIEND), NOR, GATEWAY)
     await ordinary.send(send_call(1, FRIEND), NOR, GATEWAY)
     await farm.pass_window()

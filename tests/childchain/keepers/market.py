@@ -89,6 +89,7 @@ async def market(lone, monkeypatch):
         monkeypatch.setattr("noria.childchain.client.session.Follower", PromptFollower)
         monkeypatch.setattr("noria.childchain.client.session.BaseSession.pause", lambda _: market.tick())
         monkeypatch.setattr("noria.childchain.client.light.session.CATCH_UP_SECONDS", 0)
+        monkeypatch.setattr("noria.childchain.client.keeper_reports.CATCH_UP_SECONDS", 0)
         await market.publish_urls()
         await market.commit()
         yield market

@@ -1,15 +1,16 @@
 """The operator collects signatures, posts its blocks while it gets too few, and returns."""
 
 import pytest
+from structlog.testing import capture_logs
 
 from noria.childchain.node import view
 from noria.childchain.operator import collector
-from noria.childchain.operator.collector import PATIENCE_SECONDS
+from noria.childchain.operator.collector import PATIENCE_SECONDS, ROLL_CALL_SECONDS
 from noria.childchain.operator.policy import KEPT_DISCOUNT
 from noria.childchain.rules import MAX_KEPT_BYTES
 from noria.primitives.addresses import checksum_address
 from noria.primitives.hexes import format_data
-from tests.childchain.keepers.shop import KEEPERS, answering, kept_shop, silent, url_of
+from tests.childchain.keepers.shop import KEEPERS, answering, call_method, kept_shop, silent, url_of
 from tests.childchain.operator.shop import ALICE, BOB, POLICY, balance, settle
 
 
@@ -144,3 +145,44 @@ async def test_keepers_that_sign_only_posted_batches_gain_no_second_minute(lone)
         await lone.pay(node, ALICE, 1)
         await wait(lone, node, POLICY.commit_seconds)
         assert kinds(node) == "kpp"
+
+
+@pytest.mark.long
+async def test_a_new_child_awaits_its_keepers_without_an_error_and_lowers_its_price_when_they_come(lone):
+    await lone.stop_keeper(0)
+    with capture_logs() as logs:
+        async with lone.node() as node:
+            await wait(lone, node, 1)
+            await wait(lone, node, PATIENCE_SECONDS)
+            await wait(lone, node, ROLL_CALL_SECONDS)
+            assert (kinds(node), view.status(node)["commits"]) == ("p", "posted")
+            high_price = node.operator.price
+            await lone.start_keeper(0)
+            for _ in range(2):
+                await wait(lone, node, ROLL_CALL_SECONDS)
+            assert (kinds(node), view.status(node)["warning"]) == ("p", None)
+            assert node.operator.price < 2 * high_price / KEPT_DISCOUNT
+            assert [each["log_level"] for each in logs if each["event"] == "keepers_awaited"] == ["warning"]
+            assert "keepers_lost" not in [each["event"] for each in logs]
+
+
+@pytest.mark.long
+async def test_keepers_that_only_say_that_they_are_back_are_believed_once(lone):
+    async def refusing(method, *params, kind):
+        if method != "noria_child":
+            return "junk"
+        await lone.keepers[0].step()
+        return await call_method(lone.keepers[0], method, *params, kind=kind)
+
+    async with lone.node() as node:
+        await lone.commit(node)
+        lone.directory.nodes[url_of(0)] = refusing
+        believed = []
+        with capture_logs() as logs:
+            for nonce in range(3):
+                await lone.pay(node, ALICE, nonce)
+                for seconds in (POLICY.commit_seconds, PATIENCE_SECONDS, ROLL_CALL_SECONDS):
+                    await wait(lone, node, seconds)
+                believed.append(node.operator.committer.is_keeping)
+        assert (kinds(node), believed) == ("kppp", [True, False, False])
+        assert [each["event"] for each in logs].count("keepers_lost") == 2

@@ -1,4 +1,4 @@
-"""Followers find a kept batch's blocks, prove them, and never challenge for lack of them."""
+"""Followers find a kept batch's blocks, prove them, and do not take missing ones for false."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ from tests.childchain.keepers.shop import KEEPERS, answering, call_method, propo
 from tests.childchain.operator.shop import ALICE, BOB, CAROL, HUB, settle
 
 
-async def test_missing_or_other_bytes_raise_the_alarm_and_cause_no_challenge(lone):
+async def test_missing_or_other_bytes_raise_the_alarm_but_are_no_fault(lone):
     thief = await lone.thief()
     batch, posted = await thief.draft(blocks=2)
     proposal = proposal_of(batch, posted)
@@ -59,7 +59,7 @@ async def test_missing_or_other_bytes_raise_the_alarm_and_cause_no_challenge(lon
     assert (node.replica.missing, node.safe()) == (None, batch.last_hash)
 
 
-async def test_true_blocks_under_a_false_summary_cause_no_challenge(lone):
+async def test_true_blocks_under_a_false_summary_are_no_fault(lone):
     """A proof ignores the signed work, so it would answer the challenge."""
     proposal = proposal_of(*await (await lone.thief()).draft())
     await lone.ask_to_sign(0, proposal)

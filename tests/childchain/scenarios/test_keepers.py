@@ -1,6 +1,8 @@
 """A kept child whose keepers and operator are killed."""
 
 import asyncio
+import re
+import shlex
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -17,6 +19,7 @@ from noria.childchain.hub.events import Challenged, Committed, Kept
 from noria.childchain.operator.collector import PATIENCE_SECONDS
 from noria.primitives.addresses import create_address
 from noria.primitives.hexes import format_data, parse_data
+from noria.primitives.times import format_time
 from noria.primitives.types import NOR
 from tests.childchain.scenarios.language import Child, World
 from tests.childchain.scenarios.main_chain import ask
@@ -153,3 +156,72 @@ async def test_a_new_machine_leaves_with_money_and_tokens_when_one_keeper_is_lef
         assert await read_locked(main, shop.number, token) == 250 * DOLLAR
         assert (await shop.status(bob))["true_since"] > 1
         assert await shop.events(Challenged) == []
+
+
+@pytest.mark.parametrize("challenger", ["keeper", "user"])
+async def test_a_user_leaves_through_one_keeper_that_has_missed_the_last_batch(
+    tmp_path: Path, challenger: str
+) -> None:
+    async with scenario(tmp_path) as world:
+        shop = await world.start_kept("shop")
+        alice, bob, hub = world.actor("alice"), world.actor("bob"), world.hub
+        await shop.command(alice, "deposit", "100 NOR", *await shop.consent(alice)).output()
+        await shop.credited(alice, 100 * NOR)
+        await shop.finalise()
+        survivor, *signers = shop.keepers
+        shop.kill_keeper(survivor)
+        await shop.pay(alice, bob.address, NOR)
+        lost = await shop.committed()
+        assert await shop.events(Committed) == []
+        shop.vanish()
+        for keeper in signers:
+            shop.kill_keeper(keeper)
+        await shop.keep(survivor)
+        shutil.rmtree(alice.home / "data", ignore_errors=True)
+
+        deadline = format_time(lost.time + hub.window_seconds)
+        assert deadline in survivor.processes[-1].err.read_text()
+        assert await ask(shop.followers[0], "eth_syncing")
+        refused = shop.command(alice, "leave")
+        with pytest.raises(AssertionError, match=f"{deadline}.*--challenge-missing"):
+            await refused.output()
+
+        before = await world.main.access.balance(alice.address)
+        if challenger == "keeper":
+            await world.main.skip(hub.window_seconds * 6 // 10)
+            await shop.events(Challenged, 1)
+        leaving = shop.command(alice, "leave", *(["--challenge-missing"] if challenger == "user" else []))
+
+        async def awaits_the_proof() -> bool:
+            leaving.assert_running()
+            return f"waiting to remove batch {lost.n}" in leaving.err.read_text()
+
+        await until("leave waits for the challenge", awaits_the_proof)
+        await world.main.skip(hub.answer_seconds + 2 * hub.proof_seconds)
+        await leaving.output()
+        expected = 100 * NOR + (hub.bond_min_wei // 4 if challenger == "user" else 0)
+        assert expected - FEES < await world.main.access.balance(alice.address) - before < expected
+        assert len(await shop.events(Challenged)) == 1
+
+
+async def test_a_retiring_operator_hears_that_its_keepers_are_gone_and_serves_its_copy(
+    tmp_path: Path,
+) -> None:
+    async with scenario(tmp_path) as world:
+        shop = await world.start_kept("shop")
+        alice = world.actor("alice")
+        await shop.command(alice, "deposit", "100 NOR", *await shop.consent(alice)).output()
+        await shop.finalise()
+        for keeper in shop.keepers:
+            shop.kill_keeper(keeper)
+        assert "only 0 of the 5 keepers" in (await shop.status(alice))["warnings"][0]
+        shop.vanish()
+        retiring = shop.command(shop.operator, "retire")
+        assert "holds 100 NOR, and the keepers must keep running" in await retiring.output()
+        advice = re.search(r"only 0 of the 5 keepers.*`noria (.*)`", retiring.err.read_text())
+        serving = shop.operator.noria(*shlex.split(advice[1]), "--port", 0, "--parent", world.main.url)
+        url = await serving.url()
+        shop.followers.append(await world.connect(url))
+        before = await world.main.access.balance(alice.address)
+        await shop.command(alice, "leave", "--child-node", url).output()
+        assert await world.main.access.balance(alice.address) - before > 100 * NOR - FEES

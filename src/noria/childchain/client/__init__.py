@@ -10,10 +10,12 @@ the size of the proof data for which it has paid.
 account owns, and ``status.py`` summarises it.
 
 - ``deposits.py`` moves money in. ``recipients.py`` first looks for addresses at which it would be lost, and
-  ``consent.py`` demands that the user names the keepers of a kept child.
+  ``consent.py`` demands that the user names the keepers of a kept child. ``keeper_reports.py`` asks those
+  keepers, and ``hearing.py`` checks what they report.
 - ``withdrawals.py`` creates a message in the outbox, and ``claims.py`` has the hub pay it out.
 - ``forcing.py`` sends a transaction through the inbox, and ``entries.py`` pays the price of an entry.
-- ``leaving.py`` forces the withdrawal of all money, and claims it.
+- ``leaving.py`` forces the withdrawal of all money, and claims it. ``missing_batches.py`` first removes a
+  kept batch that is lost.
 - ``names.py`` and ``listing.py`` keep this machine's names for children.
 
 A user may skip the child's history (``history_choice.py``). The replica then starts from a snapshot

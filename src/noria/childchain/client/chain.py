@@ -263,15 +263,18 @@ class ChildChain:
 
         return self._thread.run(forced, timeout)
 
-    def leave(self, *, timeout: float | None = None) -> leaving.Departure:
+    def leave(self, *, timeout: float | None = None, challenge_missing: bool = False) -> leaving.Departure:
         """Move all of the account's money to the main chain. After `timeout` seconds, call it again.
 
         It moves no tokens. The result's `problems` say if any stay.
+
+        If no node supplies a batch of a kept child, `challenge_missing` challenges it. That undoes it and all
+        later batches, or loses a deposit of about 1.7 NOR if somebody proves it.
         """
 
         async def left() -> leaving.Departure:
             session = await self._session.rebuilt()
-            found = await leaving.leave(session)
+            found = await leaving.leave(session, challenge_missing=challenge_missing)
             if (await read_tokens(session.replica, session.key.address)).staying:
                 advice = f"tokens stay on the child: {session.command('leave')} takes them out"
                 return replace(found, problems=(*found.problems, advice))
@@ -284,7 +287,10 @@ class ChildChain:
 
         async def read() -> ChildStatus:
             session = await self._session.rebuilt()
-            return await read_status(session.replica, session.child, session.key.address, time.time())
+            account = session.key.address
+            return await read_status(
+                session.replica, session.child, account, time.time(), session.wanted, session.report
+            )
 
         return self._thread.run(read)
 

@@ -6,15 +6,19 @@ from noria.bindings.sending import SEND_SECONDS
 from noria.childchain.client.consent import check_consent, show_keepers
 from noria.childchain.client.entries import entry_price, pay_entry, try_free
 from noria.childchain.client.errors import ChildError, DepositRefused, OperatorFailed, StateUnknown
+from noria.childchain.client.hearing import hear_keepers
+from noria.childchain.client.progress import Step
 from noria.childchain.client.recipients import check_child_recipient
 from noria.childchain.client.session import BaseSession, Session, final_child
 from noria.childchain.follower.service import Duty, Follower
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.calls import deposit_call
+from noria.childchain.hub.keepers import Roster
 from noria.childchain.hub.periods import halt_start
 from noria.childchain.hub.prices import deposit_room
 from noria.childchain.hub.views import ChildState, read_total_locked
 from noria.childchain.replica.chain import EntryOutcome
+from noria.childchain.replica.checks import Fault
 from noria.execution.system_contracts import is_reserved
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -75,6 +79,8 @@ async def check_deposit(
         fault = await session.fault()
     except StateUnknown as unknown:
         raise DepositRefused(f"a deposit might never return: {unknown}") from unknown
+    if fault is None and roster is not None:
+        fault = await _reported_fault(session, roster)
     if fault is not None:
         raise DepositRefused(
             f"an operator of {label} has committed a false batch ({fault}): get your money out "
@@ -83,6 +89,20 @@ async def check_deposit(
     if not allow_contract:
         await check_child_recipient(session, to)
     return state
+
+
+async def _reported_fault(session: BaseSession, roster: Roster) -> Fault | None:
+    """Return a false batch to which the keepers' reports lead. Warn of doubts, or raise `DepositRefused`."""
+    hearing = await hear_keepers(session.access, session.child, roster, session.wanted, session.report)
+    if hearing.suspicion is not None:
+        raise DepositRefused(
+            f"a deposit might be stolen: {hearing.suspicion}. Ask the keepers, or name an archive of the "
+            "child with --child-node"
+        )
+    for warning in hearing.warnings:
+        session.report(Step("warning", warning))
+    await session.sync()  # Prices come from it, and a check of the blocks can take minutes.
+    return hearing.fault
 
 
 async def await_deposit(session: Session, transaction: Hash32) -> int | None:

@@ -14,13 +14,14 @@ from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait, entry_wait
-from noria.childchain.genesis import wrong_chain_problem, wrong_target_problem
+from noria.childchain.genesis import gateway_target, wrong_chain_problem, wrong_target_problem
 from noria.childchain.hub.calls import deposit_call, force_call, halt_call
 from noria.childchain.hub.periods import force_end
 from noria.childchain.hub.prices import GAS_MONEY_WEI
 from noria.childchain.hub.views import has_safeguards
 from noria.childchain.replica.chain import EntryOutcome
 from noria.childchain.rules import BASE_FEE_WEI, GAS_PER_ROOM, MAX_FORCED_BYTES, MAX_ROOM, MIN_EXTRA_ROOM
+from noria.childchain.transfers import TransferGuard
 from noria.execution.moments import BlockMoment
 from noria.execution.reverts import revert_reason
 from noria.primitives.addresses import checksum_address
@@ -104,6 +105,8 @@ async def enqueue(session: Session, transaction: Transaction, room: int | None =
     if any(each.transaction.hash == transaction.hash for each in session.holdings.waiting()):
         return
     _check(session, transaction)
+    if problem := await TransferGuard(session.replica).problem(gateway_target(transaction)):
+        raise ChildError(problem)
     _check_outcome_known(session, transaction)
     least = max(len(transaction.raw) + MIN_EXTRA_ROOM, -(-transaction.gas_limit // GAS_PER_ROOM))
     if room is None:

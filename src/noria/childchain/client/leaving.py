@@ -13,6 +13,7 @@ from noria.childchain.client.claims import Claim, advance_claim, read_claim
 from noria.childchain.client.entries import entry_price
 from noria.childchain.client.errors import ClaimRefused, LeftOut
 from noria.childchain.client.forcing import USUAL_ROOM, await_entry, enqueue, sign_forced
+from noria.childchain.client.missing_batches import past_missing_batch
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.withdrawals import SEND_GAS
@@ -54,10 +55,18 @@ class Departure:
     problems: tuple[str, ...]
 
 
-async def leave(session: Session) -> Departure:
-    """Withdraw the balance and the waiting deposits, and claim all withdrawals."""
-    await session.sync_patiently()
-    session.check_state_known()
+async def leave(session: Session, *, challenge_missing: bool = False) -> Departure:
+    """Withdraw the balance and the waiting deposits, and claim all withdrawals.
+
+    A kept batch that no node supplies raises `StateUnknown`, unless it is challenged. `challenge_missing`
+    risks the deposit for that.
+    """
+    async with past_missing_batch(session, challenges=challenge_missing):
+        return await take_money_out(session)
+
+
+async def take_money_out(session: Session) -> Departure:
+    """Do the work of `leave`, for a caller that has dealt with a missing batch."""
     return await session.until(_LeaveProcedure(session).advance, LEAVER_DUTIES)
 
 

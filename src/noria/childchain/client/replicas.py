@@ -73,17 +73,23 @@ class _UserReplica(Replica):
 
 @asynccontextmanager
 async def open_replica(
-    access: ParentAccess, child: KnownChild, report: Report, wanted: HistoryChoice = USUAL_HISTORY
+    access: ParentAccess,
+    child: KnownChild,
+    report: Report,
+    wanted: HistoryChoice = USUAL_HISTORY,
+    *,
+    offers_skipping: bool = True,
 ) -> AsyncIterator[Replica]:
     """Open and update this user's replica of a child, or a temporary copy while another command holds it."""
     state = await final_child(access, child)
     choice = await choose_history(access, child, wanted)
     whole = whole_folder(child)
     recent = snapshot_folder(child)
-    progress = _progress(child, report, offers_skipping=not choice.skips)
+    offers_skipping = offers_skipping and not choice.skips
+    progress = _progress(child, report, offers_skipping=offers_skipping)
     async with RpcDirectory(choice.urls) as directory, AsyncExitStack() as stack:
         opening = partial(
-            _open_folder, access, child, directory, report, progress, offers_skipping=not choice.skips
+            _open_folder, access, child, directory, report, progress, offers_skipping=offers_skipping
         )
         false_root = None
         if choice.skips and (faulty := await folder_with_fault(access, child)) is not None:

@@ -19,7 +19,7 @@ from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
 from noria.childchain.follower.service import HESITATION_SECONDS_MAX, HESITATION_SHARE, Duty, Follower
-from noria.childchain.follower.waits import KEEPERS_STEP, Wait
+from noria.childchain.follower.waits import KEEPERS_STEP, Wait, describe_missing, removal_wait
 from noria.childchain.genesis import child_chain_id
 from noria.childchain.hub.limits import Limits
 from noria.childchain.hub.periods import Deadline
@@ -240,7 +240,13 @@ class BaseSession(ABC):
 
 
 class Session(BaseSession):
-    """A session whose replica executes the child's batches. See `BaseSession` for the parameters."""
+    """A session whose replica executes the child's batches. See `BaseSession` for the parameters.
+
+    Attributes
+    ----------
+    challenges_missing
+        Whether its waits challenge a missing batch, as a watcher does.
+    """
 
     def __init__(
         self,
@@ -258,6 +264,7 @@ class Session(BaseSession):
         self.terms = replica.terms
         self.limits = replica.limits
         self.holdings = Holdings(replica, key.address)
+        self.challenges_missing = False
 
     @property
     def head(self) -> Head:
@@ -286,7 +293,12 @@ class Session(BaseSession):
     def check_state_known(self) -> None:
         """Raise `StateUnknown` if the replica lacks a batch. Its findings are then true, but incomplete."""
         if self.replica.missing is not None:
-            raise StateUnknown(f"the state of {self.child.label} is unknown, because {self.replica.missing}")
+            raise self.unknown_state()
+
+    def unknown_state(self) -> StateUnknown:
+        """Return the error for a replica that lacks a batch."""
+        reason = describe_missing(self.replica)
+        return StateUnknown(f"the state of {self.child.label} is unknown, because {reason}")
 
     async def code(self, account: Address) -> bytes:
         """Return an account's code after the last true batch."""
@@ -304,6 +316,8 @@ class Session(BaseSession):
         must derive each step from the replica, because a reorganisation can undo any earlier one. It tells
         the follower up to which entry and batch this account pays for escapes and finalisation.
         """
+        if self.challenges_missing and Duty.CHALLENGE in duties:
+            duties |= Duty.CHALLENGE_MISSING
         follower = Follower(
             self.replica, self._sender, duties, report=lambda line: self.report(Step(line)), clock=self._clock
         )
@@ -318,6 +332,8 @@ class Session(BaseSession):
                 outcome = Wait(KEEPERS_STEP, str(unknown))
             if not isinstance(outcome, Wait):
                 return outcome
+            if outcome.step == KEEPERS_STEP and Duty.CHALLENGE in duties and (removal := follower.removal):
+                outcome = removal_wait(self.history, removal)
             if outcome.step == KEEPERS_STEP:
                 self._shown = None
                 self._track_outage(outcome.reason, KEEPERS_STEP)

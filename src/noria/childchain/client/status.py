@@ -1,4 +1,4 @@
-"""The state of a child and of one account on it. Only the price comes from the operator."""
+"""The state of a child and of one account on it. The operator supplies only the price."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from dataclasses import dataclass
 
 from noria.childchain.client.consent import read_roster
 from noria.childchain.client.errors import OperatorFailed
+from noria.childchain.client.hearing import Hearing, hear_keepers
+from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Holdings
+from noria.childchain.client.keeper_reports import KeeperReport
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.payments import reach_operator
-from noria.childchain.client.session import final_child
+from noria.childchain.client.session import Report, final_child
 from noria.childchain.client.tokens import Token, Transfer, read_tokens
-from noria.childchain.follower.waits import Wait, batch_wait, message_wait
+from noria.childchain.follower.waits import Wait, batch_wait, describe_missing, message_wait
 from noria.childchain.hub.keepers import Roster
 from noria.childchain.hub.limits import RATE_MAX
 from noria.childchain.hub.prices import deposit_room
@@ -50,6 +53,12 @@ class ChildStatus:
         Those who hold a kept child's data, or None for an ordinary child.
     unchecked
         Describes a batch that no node supplies. The account's figures are then those before that batch.
+    keeper_reports
+        What the keepers, and the other nodes that this machine knows, have answered.
+    suspicion
+        Says that keepers report a false batch, which this machine cannot check. Deposits are refused.
+    warnings
+        Says that too few keepers answer, or that a report of a false batch is not confirmed.
     """
 
     number: int
@@ -80,22 +89,35 @@ class ChildStatus:
     true_since: int = 1
     keepers: Roster | None = None
     unchecked: str | None = None
+    keeper_reports: tuple[KeeperReport, ...] = ()
+    suspicion: str | None = None
+    warnings: tuple[str, ...] = ()
 
 
-async def read_status(replica: Replica, child: KnownChild, account: Address, now: float) -> ChildStatus:
-    """Update the replica and describe it at the Unix time `now`."""
+async def read_status(
+    replica: Replica,
+    child: KnownChild,
+    account: Address,
+    now: float,
+    wanted: HistoryChoice = USUAL_HISTORY,
+    report: Report = lambda _: None,
+) -> ChildStatus:
+    """Update the replica, hear any keepers, and describe the child at the Unix time `now`."""
     await replica.sync()
     access = replica.access
+    hearing = Hearing()
+    if (keepers := await read_roster(access, child.number)) is not None:
+        hearing = await hear_keepers(access, child, keepers, wanted, report, replica.first_fault)
+        await replica.sync()
     history = replica.history
     terms = replica.terms
     state = await final_child(access, child)
     holdings = Holdings(replica, account)
     last = history.last_batch
-    fault = replica.first_fault
-    keepers = await read_roster(access, child.number)
+    fault = replica.first_fault or hearing.fault
     kept = keepers is not None
     room = deposit_room(terms, state, await read_total_locked(access, kept), kept=kept)
-    takes_deposits = state.operator is not None and fault is None and replica.missing is None
+    takes_deposits = state.operator is not None and not (fault or replica.missing or hearing.suspicion)
     present = max(history.head.timestamp, int(now))
 
     def left(wait: Wait | None) -> int:
@@ -143,5 +165,8 @@ async def read_status(replica: Replica, child: KnownChild, account: Address, now
         transfers=tokens.transfers,
         true_since=replica.start_batch + 1,
         keepers=keepers,
-        unchecked=None if replica.missing is None else str(replica.missing),
+        unchecked=None if replica.missing is None else describe_missing(replica),
+        keeper_reports=hearing.reports,
+        suspicion=hearing.suspicion,
+        warnings=hearing.warnings,
     )

@@ -54,7 +54,7 @@ class HubCaller:
         replica = self._replica
         index = action.index
         match action.duty, action.batch:
-            case Duty.CHALLENGE, Batch() as batch:
+            case Duty.CHALLENGE | Duty.CHALLENGE_MISSING, Batch() as batch:
                 deposit = self._deposit()
                 if replica.fault is None or replica.fault.batch != batch:
                     await self._check_reserve(CALL_GAS, deposit)
@@ -96,7 +96,10 @@ class HubCaller:
 
     async def shortage(self, locked: int) -> str | None:
         """Return a warning if a thief of `locked` wei can afford to price this watcher out of a challenge."""
-        needed = Wei(max(self._deposit() + CALL_GAS * await self._price(), locked // LOCKED_PER_BALANCE))
+        # The challenge of a missing batch never spends the money for that of a false block.
+        count = 2 if self._replica.is_kept else 1
+        challenges_wei = count * (self._deposit() + CALL_GAS * await self._price())
+        needed = Wei(max(challenges_wei, locked // LOCKED_PER_BALANCE))
         if await self._replica.access.balance(self.account) >= needed:
             return None
         return (

@@ -28,11 +28,14 @@ class Duty(Flag):
     COLLECT = auto()
     HALT = auto()
     ESCAPE = auto()
+    CHALLENGE_MISSING = auto()
 
 
 OPERATOR_DUTIES: Final = Duty.PROVE | Duty.FINALIZE | Duty.COLLECT
-WATCHER_DUTIES: Final = Duty.CHALLENGE | Duty.PROVE | Duty.SLASH | Duty.REFUND | Duty.COLLECT
-LEAVER_DUTIES: Final = WATCHER_DUTIES | Duty.FINALIZE | Duty.HALT | Duty.ESCAPE
+_DEFENCE: Final = Duty.CHALLENGE | Duty.PROVE | Duty.SLASH | Duty.REFUND | Duty.COLLECT
+WATCHER_DUTIES: Final = _DEFENCE | Duty.CHALLENGE_MISSING
+LEAVER_DUTIES: Final = _DEFENCE | Duty.FINALIZE | Duty.HALT | Duty.ESCAPE
+"""The challenge of a missing batch can lose its deposit, so a user must ask for it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +61,8 @@ class Action:
             return verb
         if self.duty is Duty.FINALIZE:
             return f"{verb} batch {self.batch.n}"
+        if self.duty is Duty.CHALLENGE_MISSING:
+            return f"challenge the missing batch {self.batch.n}"
         return f"{verb} block {self.batch.first + self.index} of batch {self.batch.n}"
 
 

@@ -17,7 +17,9 @@ from noria.bindings.sending import TransactionSender
 from noria.childchain.follower import duties as due
 from noria.childchain.follower.calls import HubCaller
 from noria.childchain.follower.duties import LEAVER_DUTIES, OPERATOR_DUTIES, WATCHER_DUTIES, Action, Duty
+from noria.childchain.follower.missing import removal
 from noria.childchain.hub.periods import Deadline, answer_end
+from noria.childchain.messages import Batch
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import Fault
 from noria.primitives.concurrency.background import stop_tasks
@@ -39,6 +41,7 @@ HESITATION_SECONDS_MAX: Final = 600
 
 _SHARED: Final = Duty.PROVE | Duty.SLASH | Duty.FINALIZE | Duty.HALT | Duty.ESCAPE
 _CONCURRENT: Final = Duty.CHALLENGE | Duty.PROVE | Duty.REFUND
+"""The challenge of a missing batch is not among them: its limit counts only those that are in a block."""
 _CAUSE_BLOCK: Final = Action(Duty.NONE)
 
 _log = structlog.get_logger(__name__)
@@ -90,11 +93,22 @@ class Follower:
         """For each duty, the action that hesitates and until when. None: this follower made the last call."""
         self._faults: tuple[Fault | None, ...] = ()
         self._head_seen = (b"", 0.0)
+        self._missed: tuple[Batch, int] | None = None
+        """The batch that the replica lacks, and since when on the main chain's clock."""
 
     @property
     def problem(self) -> str | None:
         """Why a call that is still due has failed, or why the main chain cannot be read."""
         return next(iter(self._problems.values()), None)
+
+    @property
+    def removal(self) -> Action | None:
+        """The next call that this follower will make against a missing batch."""
+        if self._caller is None or self._missed is None:
+            return None
+        batch, since = self._missed
+        action = removal(self.replica.history, batch, self._caller.account, since)
+        return action if action is not None and action.duty in self.duties else None
 
     async def run(self) -> NoReturn:
         """Step at each block of the main chain. Only a failure of this machine's store ends it."""
@@ -167,6 +181,12 @@ class Follower:
             if fault is not None and fault not in self._faults:
                 self._report(str(fault))
         self._faults = faults
+        missing = self.replica.missing
+        if missing is None:
+            self._missed = None
+        elif self._missed is None or self._missed[0] != missing.batch:
+            # The head is old while the main chain is idle, or its node catches up.
+            self._missed = (missing.batch, max(head.timestamp, int(self._now())))
 
     # ------------------------------------------------------------ choosing
 
@@ -176,6 +196,7 @@ class Follower:
         seen = Duty.NONE
         queues: tuple[Iterable[Action], ...] = (
             due.challenges(replica, account),
+            filter(None, [self.removal]),
             due.proofs(replica, account) if Duty.PROVE in self.duties else (),
             itertools.islice(due.finalisations(replica, self.finalize_until), 1),
             due.exits(replica, account, self.escape_until),

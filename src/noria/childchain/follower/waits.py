@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from noria.childchain.follower.duties import Action, Duty
+from noria.childchain.follower.missing import describe_deadline
 from noria.childchain.hub.periods import Deadline, answer_end, force_end, halt_start, window_end
 from noria.childchain.parent import ParentHistory
 from noria.childchain.replica.chain import Replica
@@ -60,7 +62,7 @@ def entry_wait(replica: Replica, index: int) -> Wait | None:
     if replica.fault is not None:
         return _fault_wait(replica, replica.fault)
     if replica.missing is not None:
-        return Wait(KEEPERS_STEP, str(replica.missing))
+        return Wait(KEEPERS_STEP, describe_missing(replica))
     if oldest is None or index < history.inbox_taken:
         return Wait("checking the child's blocks", "a new batch has taken the entry")
     if history.operator is not None:
@@ -88,12 +90,30 @@ def message_wait(replica: Replica, index: int) -> Wait | None:
     if replica.fault is not None:
         return _fault_wait(replica, replica.fault)
     if replica.missing is not None:
-        return Wait(KEEPERS_STEP, str(replica.missing))
+        return Wait(KEEPERS_STEP, describe_missing(replica))
     if replica.history.operator is None:
         return Wait(
             "stopped", "no batch has the message and the child has no operator: run `noria child leave`"
         )
     return Wait("waiting for the operator", "it has not committed the message to the main chain yet")
+
+
+def describe_missing(replica: Replica) -> str:
+    """Say which batch the replica lacks, why, and until when that can be mended."""
+    missing = replica.missing
+    assert missing is not None
+    return f"{missing}. {describe_deadline(replica.history, missing.batch)}"
+
+
+def removal_wait(history: ParentHistory, action: Action) -> Wait:
+    """Describe the wait for a follower's next call against a missing batch."""
+    assert action.batch is not None
+    assert action.start is not None
+    ends = _ends(history, action.start)
+    if action.duty is Duty.SLASH:
+        step = f"waiting to remove batch {action.batch.n} and its operator"
+        return Wait(step, "its blocks are missing, and it is challenged", ends)
+    return Wait(f"waiting for the blocks of batch {action.batch.n}", "without them, it is challenged", ends)
 
 
 def _fault_wait(replica: Replica, fault: Fault) -> Wait:

@@ -18,7 +18,8 @@ from noria._core import Header
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.unblocking_sender import parent_sender
 from noria.childchain.directory import Directory
-from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES, Follower
+from noria.childchain.follower.missing import describe_deadline
+from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES, Duty, Follower
 from noria.childchain.hub.views import ChildState, read_child
 from noria.childchain.keepers.keeper import Keeper
 from noria.childchain.node.upstream import OperatorRpc, Upstream
@@ -31,6 +32,7 @@ from noria.childchain.operator.signed_blocks import FollowerHead
 from noria.childchain.parent_tables import ParentChanged
 from noria.childchain.replica.capacity import REPEAT_SECONDS
 from noria.childchain.replica.chain import Replica
+from noria.childchain.replica.kept_blocks import MissingBlocks
 from noria.childchain.snapshots.download import try_snapshot
 from noria.childchain.snapshots.server import SnapshotServer
 from noria.childchain.snapshots.sources import ChildRpc
@@ -38,6 +40,7 @@ from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
 from noria.primitives.concurrency.background import race
 from noria.primitives.keys import PrivateKey
+from noria.primitives.times import format_time
 
 POLL_SECONDS: Final = 0.5
 REST_SECONDS: Final = 0.1
@@ -143,10 +146,23 @@ class ChildNode:
             return self.operator.now()
         return max(int(self.config.clock()), self.replica.history.head.timestamp)
 
+    @property
+    def staleness(self) -> str | None:
+        """Why the head's state is not the child's present one, if this node lacks a batch."""
+        if (missing := self.replica.missing) is None:
+            return None
+        # Released clients take the words "not synced" for a temporary refusal.
+        return (
+            f"this node is not synced, because the blocks of kept batch {missing.batch.n} are missing, and "
+            f"its state is that of block {self.chain.head.number}: use another node of the child"
+        )
+
     async def submit(self, raws: Sequence[bytes]) -> list[Outcome]:
         """Sequence transactions, or pass them to the operator. Return each one's hash or rejection."""
         if self.upstream is not None:
             return await self.upstream.forward(raws)
+        if self.operator is not None and self.staleness is not None:
+            return [RejectedTransaction("missing-blocks", self.staleness)] * len(raws)
         if self.operator is None:
             reason = "this node only follows the child: send the transaction to the operator's URL"
         elif self.operator.is_stopping:
@@ -154,7 +170,7 @@ class ChildNode:
         elif dismissal := self.operator.dismissal:
             reason = f"{dismissal}; see `noria child status`"
         else:
-            return await self.operator.sequencer.submit(raws)
+            return await self.operator.submit(raws)
         return [RejectedTransaction("not-operator", reason)] * len(raws)
 
     async def step(self) -> None:
@@ -177,12 +193,21 @@ class ChildNode:
             self.state = await read_child(self.replica.access, self.replica.child)
             self.shortage = await self.follower.shortage(self.state.locked if self.state else 0)
             self._alarm("money", self.shortage)
-            self._alarm("blocks", self.replica.missing)
+            if (missing := self.replica.missing) is not None:
+                self._alarm_of_missing(missing)
 
-    def _alarm(self, lack: str, reason: object) -> None:
+    def _alarm_of_missing(self, missing: MissingBlocks) -> None:
+        # The log shortens each field, and the reason quotes every node. So the times have their own fields.
+        details = {"deadline": describe_deadline(self.replica.history, missing.batch)}
+        action = self.follower.removal
+        if action is not None and action.duty is Duty.CHALLENGE_MISSING and action.start is not None:
+            details["this_node_challenges"] = format_time(action.start.time)
+        self._alarm("blocks", missing, **details)
+
+    def _alarm(self, lack: str, reason: object, **details: str) -> None:
         if reason and time.monotonic() >= self._alarm_times.get(lack, -math.inf) + REPEAT_SECONDS:
             self._alarm_times[lack] = time.monotonic()
-            _log.error("child_at_risk", reason=str(reason))
+            _log.error("child_at_risk", reason=str(reason), **details)
 
     async def run(self, stop: asyncio.Event) -> None:
         """Work until `stop` is set. Only a damaged store, or a follower's full disk, ends it earlier."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Any
 
+from noria.childchain.follower.missing import describe_deadline
 from noria.childchain.messages import LISTED_MESSAGES_MAX, Message
 from noria.childchain.node.service import ChildNode
 from noria.childchain.operator.backlog import stored_header
@@ -64,8 +65,8 @@ def _role(node: ChildNode) -> str:
 def _warning(node: ChildNode) -> str | None:
     """Join all warnings, so that a lasting one hides no other."""
     warnings = [node.replica.capacity.warning, node.shortage]
-    if node.replica.missing is not None:
-        warnings.append(node.replica.missing.warning)
+    if (missing := node.replica.missing) is not None:
+        warnings.append(f"{missing.warning}. {describe_deadline(node.replica.history, missing.batch)}")
     if node.operator is not None and node.operator.committer.collector is not None:
         warnings.append(node.operator.committer.collector.warning)
     if node.upstream is not None and node.upstream.is_lost:

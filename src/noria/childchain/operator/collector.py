@@ -1,21 +1,24 @@
 """Collects the keepers' signatures, and decides when the operator posts its blocks instead.
 
 While it posts, the operator offers the posted batches to the keepers too. Their signatures show that they are
-back, and cost them no room, because these batches are committed anyway.
+back, and cost them no room, because these batches are committed anyway. An idle child has no batch to offer,
+and would keep the price of posting until its next one. So its operator asks whether they are back.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import compress
 from typing import Final
 
 import structlog
 
 from noria.bindings.access import ChainAccessError
-from noria.childchain.directory import Directory
+from noria.childchain.directory import Directory, NodeStanding
 from noria.childchain.hub.calls import commit_kept_call
 from noria.childchain.hub.keepers import NamedKeeper, summarise_blocks
 from noria.childchain.hub.views import read_committee
@@ -36,6 +39,8 @@ LAG_SHARE: Final = 4
 """The patience is at most a quarter of the age at which the hub refuses a block, which is due at half."""
 ATTEMPT_SECONDS: Final = 15
 """One attempt's limit. It leaves a stopping operator half of its time to post."""
+ROLL_CALL_SECONDS: Final = 5
+"""How often an idle operator that posts asks whether the keepers are back."""
 _SIGNATURE_BYTES: Final = 65
 
 _log = structlog.get_logger(__name__)
@@ -68,7 +73,7 @@ class Collector:
     problems
         For each keeper whose last request has failed, the reason.
     probing
-        The last offer of posted batches.
+        The last offer of posted batches, or the last roll call.
     """
 
     def __init__(
@@ -88,8 +93,11 @@ class Collector:
         self._requests: dict[Address, asyncio.Task[None]] = {}
         self._tasks = BackgroundTasks("collector")
         self._failing_since: int | None = None
-        """Only a kept batch resets it. Keepers that sign only posted ones so gain no new patience."""
+        """Keepers that sign only posted batches do not reset it, and so gain no new patience."""
         self._failed_at: int | None = None
+        self._roll_call_time: float = 0
+        """When the next roll call is due. Keepers that only say they are back are believed once, until they
+        sign a kept batch. Otherwise they could make the operator post every batch at a kept one's price."""
 
     @property
     def warning(self) -> str | None:
@@ -119,6 +127,7 @@ class Collector:
         self._replica.kept.proposed = {each.batch.blocks_root: each.blocks for each in proposals}
         if commits := await self._gather(proposals):
             self._failing_since = None
+            self._roll_call_time = 0
             return commits
         now = self._now()
         self._failed_at = now
@@ -128,11 +137,7 @@ class Collector:
         deadline = min(self._failing_since + self._patience_seconds, expiry - self._patience_seconds)
         if is_urgent or now >= deadline:
             self.is_posting = True
-            _log.error(
-                "keepers_lost",
-                keepers=self._failing_names(),
-                effect="the operator posts its blocks until enough keepers sign again",
-            )
+            self._log_fallback()
         return []
 
     def start_probe(self, posted: Proposal) -> None:
@@ -140,9 +145,26 @@ class Collector:
         if self.probing is None or self.probing.done():
             self.probing = self._tasks.spawn(self._probe(posted))
 
+    def start_roll_call(self) -> None:
+        """While no block waits: stop posting if enough keepers say that they have all batches."""
+        is_free = self.probing is None or self.probing.done()
+        if self.is_posting and is_free and self._now() >= self._roll_call_time:
+            self._roll_call_time = self._now() + ROLL_CALL_SECONDS
+            self.probing = self._tasks.spawn(self._call_roll())
+
     async def close(self) -> None:
         """Stop waiting for the keepers."""
         await self._tasks.stop()
+
+    def _log_fallback(self) -> None:
+        names = self._failing_names()
+        effect = "the operator posts its blocks until enough keepers sign"
+        # Keepers can start only once the child exists, and its first batch may come at once.
+        if self._replica.start_batch == 0 and not self._replica.history.has_kept_batch():
+            remedy = f"start each with `noria child follow {self._replica.child} --keep`"
+            _log.warning("keepers_awaited", keepers=names, effect=effect, remedy=remedy)
+        else:
+            _log.error("keepers_lost", keepers=names, effect=f"{effect} again")
 
     def _failing_names(self) -> str:
         return ", ".join(map(checksum_address, dict.fromkeys([*self.problems, *self._late])))
@@ -164,6 +186,30 @@ class Collector:
             if await self._gather([posted]):
                 self.is_posting = False
                 _log.info("keepers_returned")
+
+    async def _call_roll(self) -> None:
+        with suppress(ChainAccessError):  # The node's next step reports a failure of the main chain's node.
+            if (committee := await read_committee(self._replica.access, self._replica.child)) is None:
+                return
+            roster = committee.roster
+            answers = await asyncio.gather(*map(self._is_ready, roster.keepers))
+            if sum(answers) < roster.need:
+                return
+            ready = set(compress(roster.addresses, answers))
+            self.problems = {key: text for key, text in self.problems.items() if key not in ready}
+            self._late = [key for key in self._late if key not in ready]
+            self._failing_since = None
+            self._roll_call_time = math.inf
+            self.is_posting = False
+            _log.info("keepers_returned")
+
+    async def _is_ready(self, keeper: NamedKeeper) -> bool:
+        last_block = self._replica.safe.number
+        with suppress(ChainAccessError, TimeoutError):
+            async with asyncio.timeout(min(ATTEMPT_SECONDS, ROLL_CALL_SECONDS)):
+                answer = await self.node_of(keeper).ask("noria_child", kind=NodeStanding)
+            return bool(answer.role == "keeper" and answer.fault is None and answer.safe >= last_block)
+        return False
 
     async def _gather(self, proposals: Sequence[Proposal]) -> list[tuple[Batch, bytes]]:
         replica = self._replica

@@ -95,6 +95,8 @@ class Committer:
         if self.sending is not None:
             return
         self.failed_at = None
+        if not backlog and self.collector is not None:
+            self.collector.start_roll_call()
         size = self.batch_size
         if not backlog or not (flush or self._policy.is_due(backlog, now, size)):
             self._at_once = COMMITS_AT_ONCE

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import structlog
@@ -20,7 +20,9 @@ from noria.childchain.operator.policy import GAS_PER_BYTE, KEPT_DISCOUNT, PAUSE_
 from noria.childchain.operator.rotation import Rotator
 from noria.childchain.operator.sequencer import FAILURE, Sequencer
 from noria.childchain.replica.chain import Replica
+from noria.childchain.transfers import TransferGuard
 from noria.execution.chain import TRANSACTION_GAS_CAP
+from noria.execution.mempool.admission import Outcome
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 
@@ -61,6 +63,7 @@ class Operator:
             collector = Collector(replica, replica.kept.directory, key, self._clock.now)
             self._rotator = Rotator(replica, collector, sender, key, folder)
         self.committer = Committer(replica, sender, policy, collector)
+        self._transfers = TransferGuard(replica)
         self._usual_tip = 0
         self.is_stopping = False
         chain.mempool.budget = LossBudget(self._clock.now, folder / "loss-budget")
@@ -82,6 +85,15 @@ class Operator:
         if self._replica.fault is not None:
             return f"the operator's key was used to commit a false batch: {self._replica.fault}"
         return None
+
+    async def submit(self, raws: Sequence[bytes]) -> list[Outcome]:
+        """Sequence the transactions, except for transfers that would go astray."""
+        refusals = await self._transfers.refusals(raws)
+        if not refusals:
+            return await self.sequencer.submit(raws)
+        others = [raw for index, raw in enumerate(raws) if index not in refusals]
+        outcomes = iter(await self.sequencer.submit(others))
+        return [refusals[index] if index in refusals else next(outcomes) for index in range(len(raws))]
 
     async def step(self) -> None:
         """Act on the replica's last sync, or raise `ChainAccessError`."""

@@ -1,7 +1,7 @@
 """Finds the blocks of a kept batch, of which the main chain has only a summary.
 
 Bytes count only if they give exactly that summary. Other bytes show nothing about the batch, and neither does
-their absence. Both therefore stop the replica, but never cause a challenge, which would cost its deposit.
+their absence. Both therefore stop the replica without a fault. ``follower/missing.py`` decides what follows.
 """
 
 from __future__ import annotations

@@ -211,6 +211,14 @@ async def leave(
     yes: Annotated[
         bool, typer.Option("--yes", help="Also send tokens that refuse the account on the main chain.")
     ] = False,
+    challenge_missing: Annotated[
+        bool,
+        typer.Option(
+            "--challenge-missing",
+            help="Challenge a kept batch that no node supplies, which undoes it and all later ones. If "
+            "somebody proves it, you lose a deposit of about 1.7 NOR.",
+        ),
+    ] = False,
     history: HistoryOptions,
     parent: ParentOption = None,
     keys: KeyOptions,
@@ -224,7 +232,9 @@ async def leave(
     chosen = [address_option(each, "--token") for each in token or ()]
     key = await keys.key()
     async with child_session(child, parent, key, REPEAT, history) as session:
-        left, moved, staying = await leaving.leave(await session.rebuilt(), chosen, allow_refused=yes)
+        left, moved, staying = await leaving.leave(
+            await session.rebuilt(), chosen, allow_refused=yes, challenge_missing=challenge_missing
+        )
     lines = [*map(str, left.claims), *(_arrival(each, "the main chain") for each in moved)]
     lines += [f"{each.format(amount)} stays behind" for each, amount in staying]
     if not lines:

@@ -93,7 +93,8 @@ def follow(
     challenge: Annotated[
         bool,
         typer.Option(
-            "--challenge", help="Challenge false blocks, and prove true ones if the operator does not."
+            "--challenge",
+            help="Challenge false blocks and missing batches, and prove true ones if the operator does not.",
         ),
     ] = False,
     keep: Annotated[
@@ -190,7 +191,7 @@ def retire(
 
     Stop `noria child start` first. This command commits the last blocks in its folder, and answers challenges
     until the last batch is final. If it is interrupted, run it again. Users can still leave the child, but
-    a kept one only while a node serves its data.
+    a kept one only while its keepers stay.
     """
     from noria.childchain.client.names import find_child
     from noria.cli.child.node_output import describe_retirement

@@ -12,6 +12,7 @@ from noria.childchain.hub.prices import force_fee
 from noria.cli.child.node_options import Serving
 from noria.cli.shared import render
 from noria.cli.shared.output import CliOutput
+from noria.operate.servers.child_keepers import KEEPERS_MUST_STAY
 from noria.operate.servers.child_roles import RetiredOperatorFunds
 from noria.operate.servers.child_server import ChildServer, RunningChild
 from noria.operate.servers.child_settings import NodeHistory
@@ -43,11 +44,13 @@ async def describe_retirement(
     if retired is None:
         return CliOutput("", fields)
     lines = [f"Retired from {child.label}: {account} has {exact_amount(retired.balance)}"]
+    if retired.kept is not None:
+        lines.append(f"The child holds {exact_amount(retired.kept)}, and {KEEPERS_MUST_STAY}")
     if retired.remaining:
         try:
             base_fee = (await access.head()).base_fee
         except ChainAccessError as error:  # The bond has returned, and a repeated command would not say so.
-            return CliOutput(lines[0], fields, failure=error)
+            return CliOutput("\n".join(lines), fields, failure=error)
         lines.append(remainder(retired.remaining, base_fee, child.reference))
     return CliOutput("\n".join(lines), fields)
 

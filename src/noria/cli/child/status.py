@@ -12,6 +12,7 @@ import typer
 from noria.childchain.client.consent import describe_keeper, describe_trust
 from noria.childchain.client.listing import LISTED_MAX, name_child, read_children
 from noria.childchain.client.names import check_name
+from noria.childchain.client.progress import print_step
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.hub.keepers import Roster
 from noria.cli.child.connection import opened_child
@@ -62,7 +63,7 @@ async def status(
         return await _list(parent)
     address = open_wallet(report=note).address if account is None else address_option(account, "--account")
     async with opened_child(child, parent, history) as (replica, known):
-        found = await read_status(replica, known, address, time.time())
+        found = await read_status(replica, known, address, time.time(), history.read(), print_step)
         debts = await read_debts(replica, address)
         stuck = await stuck_transfers(replica.access, found.transfers)
     fields = asdict(found)
@@ -96,7 +97,7 @@ async def read_child_status(
 ) -> ChildStatus:
     """Rebuild a child from the main chain, and read its state and an account's money."""
     async with opened_child(reference, parent, history) as (replica, child):
-        return await read_status(replica, child, account, time.time())
+        return await read_status(replica, child, account, time.time(), history.read(), print_step)
 
 
 def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, str]]:
@@ -113,8 +114,12 @@ def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, s
         leaving += f", or {format_duration(found.forced_leave_seconds)} against a hostile operator"
     if (roster := found.keepers) is not None:
         yield "keepers", f"{_quorum(roster)} sign each batch; their hash is {format_data(roster.hash)}"
+        problems = {each.keeper: each.problem for each in found.keeper_reports}
         for keeper in roster.keepers:
-            yield "keeper", describe_keeper(keeper)
+            answer = problems.get(keeper.address, "it was not asked") or "it has the present state"
+            yield "keeper", f"{describe_keeper(keeper)}: {answer}"
+        for warning in found.warnings:
+            yield "warning", warning
         yield "trust", describe_trust(roster)
         leaving += ", and needs a copy of the data"
     yield "bond", exact_amount(found.bond)
@@ -153,6 +158,8 @@ def _verdict(found: ChildStatus) -> str:
         return f"FALSE: {found.fault}; run `noria child leave` now"
     if found.unchecked:
         return f"UNKNOWN: {found.unchecked}"
+    if found.suspicion:
+        return f"SUSPECT: {found.suspicion}"
     if found.true_since == 1:
         return "all true"
     if found.true_since > found.batches:

@@ -68,6 +68,8 @@ async def read_child_balance(
         raise OperationError(f"the balance is unknown; `noria child status` reports that {found.unchecked}")
     if found.fault:
         warn(f"the child has a false block: {found.fault}; run `noria child leave` now")
+    if found.suspicion:
+        warn(found.suspicion)
     if found.arriving:
         note(f"{exact_amount(found.arriving)} more waits in the child's inbox")
     return Wei(found.balance), []

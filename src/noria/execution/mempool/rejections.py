@@ -16,7 +16,8 @@ class RejectedTransaction(Error):
         A stable identifier: a kind of `noria._core.InvalidTransaction`, or ``"already-known"``,
         ``"replacement-underpriced"``, ``"underpriced"``, ``"pool-full"``, ``"account-limit"`` or
         ``"oversized"``. A dropped transaction can also be ``"replaced"``, ``"evicted"``, ``"expired"`` or
-        ``"superseded"``. A child's operator also refuses ``"wrong-chain"`` and ``"not-stored"``.
+        ``"superseded"``. A child's operator also refuses ``"wrong-chain"``, ``"not-stored"``,
+        ``"missing-blocks"`` and ``"target-unchecked"``.
     message
         One line that starts with geth's message for the same case and gives the values.
     """

@@ -1,10 +1,14 @@
-"""Reads and checks the options with which a user creates a kept child, or keeps one."""
+"""Reads and checks the options with which a user creates, keeps or gives up a kept child."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
 
-from noria.bindings.access import ChainAccess
+from noria.bindings.access import ChainAccess, ParentAccess
+from noria.childchain.client.keeper_reports import ask_keepers, too_few_holders
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report
@@ -14,6 +18,11 @@ from noria.client.providers.node_url import parse_url
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import BadArgument, bad_argument
 from noria.primitives.types import Address
+
+KEEPERS_MUST_STAY: Final = (
+    "the keepers must keep running until all users have left, because nobody can leave without the child's "
+    "data. Do not delete the operator's folder before then"
+)
 
 
 def parse_roster(keepers: Sequence[str], need: int | None = None) -> Roster | None:
@@ -53,6 +62,24 @@ async def check_keeper(access: ChainAccess, child: KnownChild, account: Address,
     if account not in committee.roster.addresses:
         warning = f"warning: {checksum_address(account)} is not among the keepers of {child.label}"
         report(Step(warning, "this node signs no batch until it is"))
+
+
+async def warn_before_retiring(
+    access: ParentAccess, child: KnownChild, folder: Path, report: Report, *, is_own_roster: bool
+) -> None:
+    """Say that a kept child's users depend on its keepers from now on, and whether those answer."""
+    committee = await read_committee(access, child.number)
+    if committee is None:
+        return
+    roster = committee.roster
+    reports = await ask_keepers(access, child, roster, (), is_trusted=is_own_roster)
+    for each in reports:
+        report(Step(each.name, each.problem or "it has the present state"))
+    if (warning := too_few_holders(roster, reports)) is not None:
+        serving = shlex.join(["noria", "child", "follow", child.reference, "--dir", str(folder)])
+        remedy = f"This machine may have the last copy: afterwards, serve it to the users with `{serving}`"
+        report(Step("warning", f"{warning}. {remedy}"))
+    report(Step("warning", KEEPERS_MUST_STAY))
 
 
 def _parse_keeper(text: str) -> NamedKeeper:

@@ -51,7 +51,7 @@ from noria.operate.servers.child_folders import (
     folder_of,
     last_operator_folder,
 )
-from noria.operate.servers.child_keepers import check_fork, check_keeper, compare_roster
+from noria.operate.servers.child_keepers import check_fork, check_keeper, compare_roster, warn_before_retiring
 from noria.operate.servers.child_relayer import dismiss
 from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, lines_to, state_of
 from noria.operate.servers.child_settings import OperatorTerms
@@ -70,10 +70,14 @@ RETIRE_FLUSH_SECONDS: Final = 600.0
 
 @dataclass(frozen=True, slots=True)
 class RetiredOperatorFunds:
-    """A former operator's wei: its `balance` on the main chain, and what is `remaining` on the child."""
+    """A former operator's wei: its `balance` on the main chain, and what is `remaining` on the child.
+
+    `kept` is all the money of a kept child, which still depends on its keepers.
+    """
 
     balance: int
     remaining: int
+    kept: int | None = None
 
 
 async def start(
@@ -269,10 +273,14 @@ async def retire(
         if not await flush(node, RETIRE_FLUSH_SECONDS, report):
             reason = node.problem or node.operator.committer.problem or f"{account} may lack money for gas"
             raise OperationError(f"the last blocks are not committed, so repeat this command: {reason}")
+        await warn_before_retiring(
+            access, child, folder, report, is_own_roster=node.replica.kept.is_own_roster
+        )
         await recover_bond(node.follower, node.sender, WaitReporter(report))
         left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
+        kept = (await state_of(access, child)).locked if node.replica.is_kept else None
     await dismiss(access, child, key, config.folder, report)
-    return RetiredOperatorFunds(await access.balance(key.address), left)
+    return RetiredOperatorFunds(await access.balance(key.address), left, kept)
 
 
 def _operator_config(

@@ -19,6 +19,7 @@ from noria.childchain.client import leaving
 from noria.childchain.client.claims import await_inbox
 from noria.childchain.client.errors import ChildError
 from noria.childchain.client.forcing import enqueue, sign_forced
+from noria.childchain.client.missing_batches import past_missing_batch
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
 from noria.childchain.client.tokens import Token, TokenHoldings, Transfer, read_tokens
@@ -39,11 +40,23 @@ class Left(NamedTuple):
     staying: list[tuple[Token, int]]
 
 
-async def leave(session: Session, chosen: Sequence[Address] = (), *, allow_refused: bool = False) -> Left:
+async def leave(
+    session: Session,
+    chosen: Sequence[Address] = (),
+    *,
+    allow_refused: bool = False,
+    challenge_missing: bool = False,
+) -> Left:
     """Take out the `chosen` tokens, by default all, and the money. Any token that stays is a problem.
 
     A token that would refuse the account on the main chain stays, unless `allow_refused` or the user agrees.
+    `challenge_missing` risks a deposit to remove a kept batch that no node supplies.
     """
+    async with past_missing_batch(session, challenges=challenge_missing):
+        return await _take_all_out(session, chosen, allow_refused)
+
+
+async def _take_all_out(session: Session, chosen: Sequence[Address], allow_refused: bool) -> Left:
     account = session.key.address
     problems = []
     failed = set[bytes]()
@@ -112,7 +125,7 @@ async def leave(session: Session, chosen: Sequence[Address] = (), *, allow_refus
             await enqueue(session, sign_forced(session, PORTAL, 1, call, SEND_TOKEN_GAS))
             await session.replica.sync()
     leaves = await under_way(MAIN)
-    departure = await leaving.leave(session)
+    departure = await leaving.take_money_out(session)
     arrived = [each for each in leaves if await complete(each)]
     if (staying := (await read()).staying) and not problems:
         problems.append(f"tokens stay behind: run {session.command('leave')} again to take them out")

@@ -61,7 +61,7 @@ def get_transaction_count(context: Context, address: AddressArg, block: BlockArg
     pool = node.chain.mempool
 
     def pending() -> str:
-        return hex(pool.pending_nonce(address, node.engine.account(node.chain.head.hash, address).nonce))
+        return hex(pool.pending_nonce(address, node.engine.account(node.state_hash(LATEST), address).nonce))
 
     async def after_fetching() -> str:
         await node.workers.run(node.engine.account, node.chain.head.hash, address)
@@ -266,8 +266,8 @@ async def _estimator(context: Context, block: BlockRef, *overrides: bytes | None
         header = pending.block.header
         state = pending.handle
     else:
-        header = node.chain.head
-        state = header.hash
+        state = node.state_hash(LATEST)
+        header = node.header(state)
     moments = _expected_moments(node, header)
     base_fee = node.chain.next_base_fee
     return GasEstimator(node.engine, state, header, moments, base_fee, tip, node.config.call_gas_cap)

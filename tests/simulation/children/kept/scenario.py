@@ -108,7 +108,7 @@ def the_operator_never_posts() -> None:
 
 
 def the_operator_never_returns() -> None:
-    collector.Collector.start_probe = lambda *_: None
+    collector.Collector.start_probe = collector.Collector.start_roll_call = lambda *_: None
 
 
 _VARIANTS = (

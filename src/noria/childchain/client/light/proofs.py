@@ -10,6 +10,7 @@ import msgspec
 from noria._core import Account, InvalidEncoding, InvalidProof, decode_header, verify_state_proof
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.access_json import decode_bytes, decode_number
+from noria.childchain.directory import NodeStanding
 from noria.childchain.hub.batch_search import find_batch
 from noria.childchain.hub.views import ChildState, read_outbox_root
 from noria.childchain.messages import LISTED_MESSAGES_MAX, OUTBOX_DEPTH, Batch, Message
@@ -69,16 +70,9 @@ class _UnclaimedJson(msgspec.Struct):
     indices: Annotated[list[_Index], msgspec.Meta(max_length=LISTED_MESSAGES_MAX)]
 
 
-class _VerdictJson(msgspec.Struct):
-    """The part of the answer to ``noria_child`` that says how far a node has checked."""
-
-    safe: int
-    fault: str | None
-
-
 async def prove_custody(node: RpcAccess, state: ChildState, account: Address) -> None:
     """Check that a node has an account's state after the hub's last batch, and admits no false batch."""
-    verdict = await node.ask("noria_child", kind=_VerdictJson)
+    verdict = await node.ask("noria_child", kind=NodeStanding)
     if verdict.fault is not None or verdict.safe < state.last:
         raise ChainAccessError(f"it has not accepted all {state.batches} batches")
     await prove_code(node, state, account)
