@@ -133,7 +133,7 @@ async def observe(
     for reply in replies:
         if reading.error and isinstance(reply, FetchError) and reply.rule in LOCAL_RULES:
             raise CannotObserve(str(reply))
-    return replace(reading, stale=tuple(stale))
+    return replace(reading, stale=tuple(stale)) if stale else reading
 
 
 def _pages_among(replies: Sequence[Page | FetchError | None]) -> tuple[Page | None, ...]:

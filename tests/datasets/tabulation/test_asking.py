@@ -70,7 +70,7 @@ def test_a_table_is_paid_once_however_it_is_written_and_has_every_form(study):
         "sex      count  95% interval  mean sbp    95% interval",
         "F          400    389 to 411     110.0  105.8 to 114.2",
         "M          100     89 to 111       150      133 to 167",
-        "(other)     -1       0 to 11         -               -",
+        "(other)     -1      -1 to 11         -               -",
     ]
     assert "the noise only" in done.stderr
     assert study.ask("--again").stdout == done.stdout

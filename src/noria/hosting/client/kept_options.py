@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import asdict, replace
 
-from noria.hosting.version import OPTIONS, InvalidVersion, Read, Settings, read_file
+from noria.hosting.version import KEPT_HOME, OPTIONS, InvalidVersion, Read, Settings, read_file
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 
@@ -28,8 +28,6 @@ KEPT_OPTIONS: Final = {
     "keep-home": "keeps_home",
 }
 """The field of `KeptOptions` for each option's name."""
-KEPT_HOME: Final = {"HOME": "/data/.home", "XDG_CACHE_HOME": "/.home/.cache"}
-"""The variables that ``--keep-home`` gives a service. Caches stay in the jail, so that they fill no copy."""
 
 
 class KeptOptions(msgspec.Struct, frozen=True, omit_defaults=True):

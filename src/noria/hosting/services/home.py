@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from noria.hosting.client.kept_options import KEPT_HOME
+from noria.hosting.version import KEPT_HOME
 
 MARKER: Final = ".home/.noria"
 """A file of the version, without which the kept home folder would not exist at first."""

@@ -8,13 +8,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from noria.hosting.client.kept_options import KEPT_HOME, NOTHING_KEPT
+from noria.hosting.client.kept_options import NOTHING_KEPT
 from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.packing import ServiceOptions, pack_service
 from noria.hosting.services.client.versions import ServiceVersion
 from noria.hosting.services.home import MARKER
 from noria.hosting.services.messages import GetService, ServiceStatus
-from noria.hosting.version import FILES
+from noria.hosting.version import FILES, KEPT_HOME
 from tests.cli.command import noria
 from tests.hosting.services.client.service_visits import network as network
 from tests.hosting.services.client.service_visits import says

@@ -12,7 +12,7 @@ from msgspec import UNSET
 
 from noria.hosting.client.first_version import Say
 from noria.hosting.client.ignored import ignored_files
-from noria.hosting.client.kept_options import KEPT_HOME, NOTHING_KEPT, KeptOptions
+from noria.hosting.client.kept_options import NOTHING_KEPT, KeptOptions
 from noria.hosting.client.packing import (
     about_files,
     about_ignored,
@@ -42,7 +42,7 @@ from noria.hosting.services.settings import (
     ServiceSettings,
     Visitors,
 )
-from noria.hosting.version import CHUNK_BYTES, FILES, OPTIONS, SETTINGS, CannotHost, Settings
+from noria.hosting.version import CHUNK_BYTES, FILES, KEPT_HOME, OPTIONS, SETTINGS, CannotHost, Settings
 from noria.native.calls import InvalidCall, check_env
 from noria.native.client.functions import PYTHON
 from noria.native.connections.destinations import InvalidDestination, parse_destinations

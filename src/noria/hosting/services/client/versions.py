@@ -10,11 +10,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from noria.hosting.client.first_version import Say
-from noria.hosting.client.kept_options import KEPT_HOME, KeptOptions, format_memory
+from noria.hosting.client.kept_options import KeptOptions, format_memory
 from noria.hosting.client.owner import Owner
 from noria.hosting.services.client.packing import files_for_kept_home, with_file, with_settings
 from noria.hosting.services.settings import SERVICE, VISITORS, ServiceSettings, Visitors
-from noria.hosting.version import OPTIONS, SETTINGS, InvalidVersion, Read, Settings, Update
+from noria.hosting.version import KEPT_HOME, OPTIONS, SETTINGS, InvalidVersion, Read, Settings, Update
 from noria.primitives.types import Address
 from noria.work.files.manifest import Folder
 from noria.work.units.ids import BlobId
