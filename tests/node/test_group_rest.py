@@ -9,11 +9,11 @@ import pytest
 from noria.bindings.market.calls import update_call
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.sending import TransactionReverted
-from noria.chain import resting_pace
+from noria.chain import idle_pace, last_use, resting_pace
 from noria.chain.pruning import Retention
 from noria.execution.accounts import dev_accounts
 from noria.execution.consensus_state import ConsensusState
-from noria.execution.contract import Hosting
+from noria.execution.contract import ChainHub, Hosting
 from noria.market.registry_changes import send_change
 from noria.node.group.genesis import PARAMETERS
 from noria.operate.miner.onboarding import HALTED_SLOTS
@@ -24,7 +24,7 @@ BUSY_BLOCKS = 20
 
 
 async def rest(group, monkeypatch):
-    monkeypatch.setattr(resting_pace, "BUSY_BLOCKS", BUSY_BLOCKS)
+    monkeypatch.setattr(last_use, "BUSY_BLOCKS", BUSY_BLOCKS)
     await group.on(*range(len(group.nodes)))
     await busy_time(group)
 
@@ -52,7 +52,7 @@ def test_the_turns_of_an_epoch_keep_the_head_young():
 
 def test_the_full_pace_outlasts_the_draw_of_a_jury():
     court = (Path(__file__).parents[2] / "contracts/Court.vy").read_text()
-    assert int(re.search(r"^DRAW_WITHIN: .* = (\d+)", court, re.M)[1]) <= resting_pace.BUSY_BLOCKS
+    assert int(re.search(r"^DRAW_WITHIN: .* = (\d+)", court, re.M)[1]) <= last_use.BUSY_BLOCKS
 
 
 @pytest.mark.long
@@ -133,6 +133,42 @@ def test_a_group_with_reporters_or_children_does_not_rest(tmp_path, monkeypatch)
         assert await blocks_in_an_epoch(group) > 8
 
     play(tmp_path, story, 1)
+
+
+@pytest.mark.long
+def test_a_child_keeps_a_group_awake_only_until_it_retires(tmp_path, monkeypatch):
+    async def story(group):
+        await rest(group, monkeypatch)
+        sender = group.nodes[0].sender
+        for _ in range(2):
+            await sender.send_call(ChainHub.address, ChainHub.encode("create"), group.spec.hub.bond_min_wei)
+        await sender.send_call(ChainHub.address, ChainHub.encode("halt", 1))
+        await busy_time(group)
+        assert await blocks_in_an_epoch(group) > 8
+        await sender.send_call(ChainHub.address, ChainHub.encode("halt", 2))
+        await busy_time(group)
+        assert await blocks_in_an_epoch(group) == 3
+
+    play(tmp_path, story, 1)
+
+
+@pytest.mark.long
+def test_a_miner_rests_after_its_longer_branch_has_lost(tmp_path, monkeypatch):
+    monkeypatch.setattr(idle_pace, "QUIET_RATIO", 10**6)
+
+    async def story(group):
+        await rest(group, monkeypatch)
+        group.cut_off(0)
+        await group.epochs(25)
+        loser, winner = group.nodes[:2]
+        lost_height = loser.chain.head.node.height
+        group.cut_off()
+        await group.run_until(lambda: loser.final == winner.final)
+        await busy_time(group)
+        assert [await blocks_in_an_epoch(group) for _ in range(3)] == [3, 3, 3]
+        assert loser.chain.head.node.height < lost_height
+
+    play(tmp_path, story, 4)
 
 
 @pytest.mark.long

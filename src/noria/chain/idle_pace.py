@@ -1,8 +1,8 @@
 """Lets a group's proposer skip most empty blocks while finality stalls (protocol 4.7).
 
 Nothing is pruned in a stall, and even an empty block adds over 10 kB of state. The pause between blocks
-therefore grows with the time since the last *activity*: a justification, a transaction, a miner's return or
-an owner's declaration. A waiting transaction ends the pause at once.
+therefore grows with the time since the last *activity*: a justification, a use (`noria.chain.last_use`), a
+miner's return or an owner's declaration. A waiting transaction ends the pause at once.
 
 With finality, `noria.chain.resting_pace` applies instead.
 """
@@ -15,11 +15,11 @@ from typing import Final
 from noria.chain.blocks.tree import KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
 from noria.chain.group_consent import LostMiners, read_lost
+from noria.chain.last_use import last_use
 from noria.chain.resting_pace import RestingPace
 from noria.chain.vote_pool import VotePool
 from noria.consensus.slots import IDLE_PAUSE_SLOTS, epoch_of, first_slot
 from noria.consensus.votes import SignedVote
-from noria.execution.contract import MinerRegistry
 from noria.primitives.types import Address, Hash32
 
 QUIET_RATIO: Final = 64
@@ -48,7 +48,6 @@ class IdlePace:
         self._journal = journal
         self._resting = RestingPace(chain)
         self._active_slot = 0
-        self._searched_slot = 0
         self._pause_max = 0
         self._reviewed: tuple[int, Hash32] | None = None
         self._lost: LostMiners = {}
@@ -89,28 +88,16 @@ class IdlePace:
     async def _review(self, head: KnownBlock, slot: int) -> None:
         """Look for activity in the new blocks and in the owner's declaration, and limit the pause."""
         thread = self._chain.importer.thread
-        since = max(self._active_slot, self._searched_slot)
-        used_slot = await thread(self._last_used_slot, head, since)
-        self._searched_slot = head.node.slot
-        self._active_slot = max(self._active_slot, used_slot)
+        use = await thread(last_use, self._chain, head, self._active_slot)
+        # A miner may have returned during the search.
+        self._active_slot = max(self._active_slot, use.slot)
         if (lost := await thread(read_lost, self._journal)) != self._lost:
             self._lost = lost
             self._active_slot = slot
-        self._pause_max = await thread(self._longest_pause, head, epoch_of(self._parameters, slot))
+        epoch = epoch_of(self._parameters, slot)
+        self._pause_max = await thread(self._longest_pause, head, epoch, use.is_followed)
 
-    def _last_used_slot(self, head: KnownBlock, since: int) -> int:
-        """Return the latest slot after `since` with a transaction other than the routine ``wake``, or 0."""
-        chain = self._chain
-        wake = MinerRegistry.function("wake").selector
-        known: KnownBlock | None = head
-        while known is not None and known.node.slot > since:
-            transactions = chain.execution.engine.transactions(known.payload_hash) or ()
-            if any(each.to != MinerRegistry.address or wake not in each.raw for each in transactions):
-                return known.node.slot
-            known = chain.tree.get(known.node.parent_root)
-        return 0
-
-    def _longest_pause(self, head: KnownBlock, epoch: int) -> int:
+    def _longest_pause(self, head: KnownBlock, epoch: int, is_followed: bool) -> int:
         parameters = self._parameters
         view = self._chain.tree.view(head.root)
         if view is None or (snapshot := view.snapshot(epoch)) is None:
@@ -119,7 +106,7 @@ class IdlePace:
         if 4 * passed >= 3 * parameters.epoch_slots:
             # The registry is closed in an epoch's last quarter, and callers estimate their gas at the head.
             return parameters.epoch_slots - passed
-        if view.state.contracts.has_reporters_or_children:
+        if is_followed:
             return FOLLOWED_PAUSE_SLOTS
         present = self._pool.voters_since(epoch - 1) | {self._miner}
         if any(row.miner not in present for row in snapshot.rows):

@@ -7,18 +7,11 @@ than the half epoch after which commands and nodes begin to suspect a halt.
 
 from __future__ import annotations
 
-from typing import Final
-
-from noria._core import Transaction
-from noria.chain.blocks.tree import KnownBlock
 from noria.chain.consensus_chain import ConsensusChain
+from noria.chain.last_use import last_use
 from noria.consensus.parameters import ChainParameters
 from noria.consensus.slots import epoch_of, first_slot
-from noria.execution.contract import Hosting
 from noria.primitives.types import Hash32
-
-BUSY_BLOCKS: Final = 128
-"""The blocks at the full pace after any use. A jury can be drawn for so long, and needs six in one epoch."""
 
 
 def latest_turn(parameters: ChainParameters, slot: int) -> int:
@@ -39,41 +32,23 @@ class RestingPace:
 
     def __init__(self, chain: ConsensusChain) -> None:
         self._chain = chain
-        self._busy_height = chain.execution.engine.start_block
+        self._active_slot = 0
         self._reviewed: Hash32 | None = None
+        self._rests = False
 
     async def skips(self, slot: int) -> bool:
         """Return whether the group rests, and already has the block of its latest turn."""
         chain = self._chain
         parameters = chain.rules.parameters
         head = chain.head
-        height = head.node.height
         # Any delay of finality counts as use, so a minority's longer branch soon meets the full pace.
         if head.node.finalised.epoch < epoch_of(parameters, slot) - 2:
-            self._busy_height = height
-        if height >= self._busy_height + BUSY_BLOCKS and head.root != self._reviewed:
-            self._busy_height = await chain.importer.thread(self._last_used_height, head)
+            self._active_slot = slot
+            self._rests = False
+        elif head.root != self._reviewed:
+            # A clock that was ahead must not keep the group awake once it has been corrected.
+            use = await chain.importer.thread(last_use, chain, head, min(self._active_slot, slot))
+            self._active_slot = use.slot
+            self._rests = not (use.is_recent or use.is_followed)
             self._reviewed = head.root
-        if height < self._busy_height + BUSY_BLOCKS:
-            return False
-        return head.node.slot >= latest_turn(parameters, slot)
-
-    def _last_used_height(self, head: KnownBlock) -> int:
-        """Return the height of the latest use, or the height below the last `BUSY_BLOCKS`."""
-        height = head.node.height
-        view = self._chain.tree.view(head.root)
-        # Reporters need a recent head, and the periods of a child's disputes expect a block in six seconds.
-        if view is None or view.state.contracts.has_reporters_or_children:
-            return height
-        engine = self._chain.execution.engine
-        for number in range(height, height - BUSY_BLOCKS, -1):
-            block_hash = engine.canonical_hash(number)
-            transactions = None if block_hash is None else engine.transactions(block_hash)
-            if transactions is None or not all(map(_collects_rent, transactions)):
-                return number
-        return height - BUSY_BLOCKS
-
-
-def _collects_rent(transaction: Transaction) -> bool:
-    """Each host does this hourly for each application, and nobody waits for the blocks after it."""
-    return transaction.to == Hosting.address and Hosting.function("collect").selector in transaction.raw
+        return self._rests and head.node.slot >= latest_turn(parameters, slot)

@@ -10,17 +10,17 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import takewhile
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from noria._core import CallResult
 from noria.execution.contract import (
-    ChainHub,
     Consensus,
     Contract,
     MinerRegistry,
     ReporterRegistry,
     WorkLedger,
 )
+from noria.execution.hub_children import StateReader, read_children
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
@@ -35,14 +35,6 @@ _WORD: Final = 32
 
 class ContractStateError(Error):
     """A system contract call failed: the state is not from a Noria chain, or the store is damaged."""
-
-
-class StateReader(Protocol):
-    """The part of `noria._core.Engine` that `ConsensusState` uses."""
-
-    def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:
-        """Run a call on the state after a block."""
-        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -347,8 +339,9 @@ class ConsensusState:
 
     @cached_property
     def has_reporters_or_children(self) -> bool:
-        """Whether the chain has an oracle's reporter or a child. A missing contract answers nothing."""
-        return any(self._call(ReporterRegistry, "counts").output + self._call(ChainHub, "count").output)
+        """Whether the chain has an oracle's reporter or a running child. A missing contract has none."""
+        has_reporters = any(self._call(ReporterRegistry, "counts").output)
+        return has_reporters or any(each.is_running for each in read_children(self._reader, self._block_hash))
 
     @cached_property
     def _indices(self) -> int:

@@ -12,6 +12,7 @@ import pytest
 from noria._core import Engine, HistoryRemoved, InvalidRequest
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
+from noria.chain.blocks.store import BlockStore
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
@@ -21,6 +22,7 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.execution import hub_history
 from noria.execution.accounts import dev_accounts
 from noria.execution.dev.chain import DevChain
+from noria.execution.spec.chain_spec import GROUP_KIND
 from noria.execution.spec.forks import FORKS_AT_GENESIS
 from noria.execution.spec.hub_parameters import MAIN_HUB
 from noria.execution.system_contracts import CHAIN_HUB, GATEWAY
@@ -128,28 +130,34 @@ async def joined(network, name):
     return node
 
 
-async def leave_through(made, folder):
-    """Rebuild the child over a stopped node's RPC, and withdraw without an operator."""
-    with closing(Engine(str(folder / "engine"), made.spec.engine_json(), sync=False)) as engine:
+@asynccontextmanager
+async def served(spec, folder):
+    """Yield an access to a stopped node's RPC."""
+    with closing(Engine(str(folder / "engine"), spec.engine_json(), sync=False)) as engine:
         now = engine.head.timestamp
-        async with DevChain(engine, made.spec, clock=lambda: now) as execution:
+        async with DevChain(engine, spec, clock=lambda: now) as execution:
             chain = await open_chain(execution, folder / "blocks.sqlite", wall=lambda: now, runner=None)
             with closing(chain.store):
                 async with (
                     RpcServer(Backend(execution, "noria/0"), RpcConfig(port=0)) as server,
                     RpcAccess(server.http_url) as access,
-                    await Replica.open(access, 1, folder / "user") as replica,
                 ):
-                    await withdraw(replica, TransactionSender(access, USER))
-                    assert await access.balance(PAYEE) == NOR
-                    with pytest.raises(ChainAccessError, match=str(engine.first_block)):
-                        await access.logs([CHAIN_HUB, PAYEE], [], 0, made.busy)
+                    yield access
 
 
-async def withdraw(replica, sender):
-    await replica.sync()
-    assert replica.engine.account(replica.safe.hash, USER.address).balance == 2 * NOR
-    raw = Thief(replica, sender).sign(USER, GATEWAY, NOR, calls.send_call(0, PAYEE))
+async def leave_through(made, folder):
+    """Rebuild the child over a stopped node's RPC, and withdraw without an operator."""
+    async with served(made.spec, folder) as access, await Replica.open(access, 1, folder / "user") as replica:
+        await replica.sync()
+        assert replica.engine.account(replica.safe.hash, USER.address).balance == 2 * NOR
+        await force_withdrawal(replica, TransactionSender(access, USER), NOR)
+        assert await access.balance(PAYEE) == NOR
+        with pytest.raises(ChainAccessError, match=r"keeps blocks from \d+"):
+            await access.logs([CHAIN_HUB, PAYEE], [], 0, made.busy)
+
+
+async def force_withdrawal(replica, sender, wei):
+    raw = Thief(replica, sender).sign(USER, GATEWAY, wei, calls.send_call(0, PAYEE))
     await sender.send_call(CHAIN_HUB, calls.force_call(1, raw, 50_000), NOR)
     await Follower(replica, sender, LEAVER_DUTIES).settle()
     proof = replica.message_proof(0)
@@ -275,3 +283,54 @@ def test_whole_blocks_that_an_earlier_version_kept_join_the_extracts(made, tmp_p
         assert engine.prune(horizon.first_state, deposit + 1, 10_000, list(range(deposit + 1)))
     assert compact_chain(folder, LEAST, lambda *_: None).horizon.first_block > made.busy
     asyncio.run(leave_through(made, folder))
+
+
+@pytest.mark.parametrize("left_wei", [10**12, NOR // 2])
+def test_a_group_keeps_the_headers_after_a_retired_child_only_for_its_money(made, tmp_path, left_wei):
+    is_empty = left_wei < hub_history.DUST_WEI
+
+    async def story():
+        network = network_in(tmp_path)
+        network.spec = replace(network.spec, extra_data=GROUP_KIND)
+        network.retention[0] = LEAST
+        node = await started(network, 0, mines=True, name="old")
+        access = NodeAccess(node.chain, None)
+        sender = TransactionSender(access, USER)
+        await sender.send_call(CHAIN_HUB, calls.create_call(), 1_000 * NOR)
+        await sender.send_call(CHAIN_HUB, calls.deposit_call(1, USER.address), NOR)
+        await sender.send_call(CHAIN_HUB, calls.halt_call(1))
+        async with await Replica.open(access, 1, tmp_path / "leaver") as replica:
+            await Follower(replica, sender, LEAVER_DUTIES).settle()
+            await force_withdrawal(replica, sender, NOR - left_wei)
+        retired = node.engine.head.number
+        logs = node.engine.logs_range_json(0, retired, [CHAIN_HUB], [], 100)
+        await network.run_until(lambda: node.engine.first_block > retired + 40, slots=3_000)
+        history = node.execution.hub_history
+        assert history.logs_json(0, node.engine.first_block, [], 100) == logs
+        later = [history.extract(number) for number in range(retired + 1, retired + 40)]
+        assert not any(later) if is_empty else all(later)
+
+        new = await joined(network, "new")
+        assert new.execution.hub_history.is_complete()
+        if is_empty:
+            with pytest.raises(HistoryRemoved):
+                new.execution.hub_history.logs_json(0, retired, [], 100)
+        await network.stop()
+        return network.spec
+
+    async def rebuild(spec, folder):
+        async with served(spec, folder) as access, await Replica.open(access, 1, folder / "user") as replica:
+            await replica.sync()
+            return replica.engine.account(replica.safe.hash, USER.address).balance
+
+    spec = run_virtually(story())
+    assert 0 <= left_wei - asyncio.run(rebuild(spec, tmp_path / ("old" if is_empty else "new"))) < 10**12
+
+
+def test_a_gap_hides_no_lost_extract(tmp_path):
+    with closing(BlockStore(tmp_path / "blocks.sqlite", bytes(32))) as store:
+        for left_out in ([1, 2, 5], [2, 3], [6, 9], [5]):
+            store.put_extracts([], left_out)
+        assert list(filter(store.is_in_extract_gap, range(12))) == [1, 2, 3, 5, 6, 9]
+        store.clear()
+        assert not store.is_in_extract_gap(1)
