@@ -4,10 +4,12 @@ import os
 import shutil
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from noria.cli.mining.sharing import SharingOptions
+from noria.node.services import market
 from noria.operate.miner import suspension
 from noria.primitives.machine.keep_awake import LINGER_SECONDS, RENEW_SECONDS, SleepInhibitor
 
@@ -68,6 +70,14 @@ async def test_a_refusal_is_told_once_and_ends_with_its_cause(program, capsys):
     lock = program("systemd-inhibit", HOLD)
     await inhibitor.update(2 * RENEW_SECONDS)
     assert (inhibitor.problem, is_held(lock)) == ("", False)
+
+
+@pytest.mark.parametrize("defers_pay", [True, False])
+def test_an_idle_miner_stays_awake_until_its_planned_commit(defers_pay, monkeypatch):
+    monkeypatch.setattr(market, "SleepInhibitor", inhibitor := Mock())
+    market._keep_awake(Mock(), Mock(native=None, status=lambda: Mock(running=0), defers_pay=defers_pay))
+    is_busy, _ = inhibitor.call_args.args
+    assert is_busy() == defers_pay
 
 
 def test_the_lock_dies_with_a_killed_node(program):

@@ -104,6 +104,7 @@ class Miner:
     runtimes: RuntimeOffers = field(default_factory=lambda: RuntimeOffers({}))
     commit_seconds: int | None = None
     """By default a group's interval on the real contracts, and none on a `FakeChain`."""
+    steady_commit_seconds: int = 0
     service: MinerService = field(init=False)
     journal: MinerJournal = field(init=False)
     work: WorkArchive = field(init=False)
@@ -138,6 +139,7 @@ class Miner:
             rules=RULES,
             pinned=frozenset(self.programs),
             commit_seconds=usual_seconds if self.commit_seconds is None else self.commit_seconds,
+            steady_commit_seconds=self.steady_commit_seconds,
             clock=lambda: self.chain.times[-1],
             enclave=self.enclave,
             pause=Pause(self.folder) if self.can_pause else None,

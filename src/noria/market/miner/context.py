@@ -43,8 +43,8 @@ class MinerContext:
         The miner's keys, the chain's EIP-712 domain and its market parameters.
     pinned
         Programs that the chain specification pins.
-    commit_seconds
-        The least time between two commits of a running job.
+    commit_seconds, steady_commit_seconds
+        The least time between two commits of a running job, and a longer one while no closing is in sight.
     clock
         Returns the time in Unix seconds.
     enclave
@@ -89,6 +89,7 @@ class MinerContext:
     rules: MarketRules
     pinned: frozenset[ProgramId]
     commit_seconds: float = 0
+    steady_commit_seconds: float = 0
     clock: Callable[[], float] = time.time
     enclave: Enclave | None = None
     models: ModelOffers | None = None

@@ -158,6 +158,11 @@ class MinerService:
         """Why the miner cannot use its journal, with the file and the remedy; normally empty."""
         return self._context.journal.problem
 
+    @property
+    def defers_pay(self) -> bool:
+        """Whether a commit is planned, which the miner would miss if its machine went to sleep."""
+        return any(active.settler.defers_pay for active in self._assignments)
+
     def requesters(self) -> list[str]:
         """Return the peers that act for the open assignments."""
         return [active.assignment.peer for active in self._assignments if active.assignment.peer]

@@ -27,7 +27,7 @@ from noria.market.miner.context import MinerContext
 from noria.market.miner.contract_client import MinerContracts
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
-from noria.market.miner.payment.batching import interval_seconds
+from noria.market.miner.payment.batching import GROUP_STEADY_SECONDS, interval_seconds
 from noria.market.miner.payment.refunds import RefundDuty
 from noria.market.miner.runtimes import RuntimeOffers
 from noria.market.miner.service import MinerService
@@ -174,6 +174,7 @@ async def start_market(
         rules=market_rules,
         pinned=frozenset(ProgramId(program) for program in node.spec.programs),
         commit_seconds=interval_seconds(rules.parameters.epoch_slots * rules.parameters.slot_seconds),
+        steady_commit_seconds=GROUP_STEADY_SECONDS if node.spec.is_group else 0,
         enclave=None if node.enclave is None else node.enclave.supervisor,
         models=models,
         pause=pause,
@@ -209,7 +210,9 @@ async def start_market(
 def _keep_awake(node: FullNode, service: MinerService) -> None:
     def is_busy() -> bool:
         # A resumable call that has outlived its job counts only in the load.
-        return bool(service.status().running or (service.native and service.native.load))
+        is_working = bool(service.status().running or (service.native and service.native.load))
+        # The job may close while the machine sleeps.
+        return is_working or service.defers_pay
 
     node.inhibitor = SleepInhibitor(
         is_busy, lambda problem: _log.warning("keep_awake_refused", reason=problem)

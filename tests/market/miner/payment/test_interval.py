@@ -8,19 +8,22 @@ from collections.abc import AsyncIterator
 import pytest
 
 from noria.execution.spec.parameters import DEVNET, mainnet_parameters
-from noria.market.miner.payment.batching import CommitInterval, interval_seconds
+from noria.market.miner.payment.batching import GROUP_STEADY_SECONDS, CommitInterval, interval_seconds
 from noria.node.group.genesis import PARAMETERS as GROUP
 from tests.market.miner.fake_chain import PRICE
 from tests.market.miner.world import Miner, Requester, a_miner
 
 pytestmark = pytest.mark.slow
 INTERVAL = 64
+STEADY = 2 * INTERVAL
 
 
 @pytest.fixture
 async def requester(tmp_path, pool, pinned, echo) -> AsyncIterator[Requester]:
     """A job on a chain with free gas, where every receipt is worth a commit."""
-    async with a_miner(tmp_path, pool, pinned, commit_seconds=INTERVAL) as miner:
+    async with a_miner(
+        tmp_path, pool, pinned, commit_seconds=INTERVAL, steady_commit_seconds=STEADY
+    ) as miner:
         miner.chain.open(program=echo)
         requester = Requester(miner, echo)
         await requester.hello()
@@ -65,6 +68,19 @@ def test_the_interval_of_each_kind_of_network() -> None:
     assert [interval_seconds(seconds) for seconds in epochs] == [32, 64, 600]
 
 
+def test_a_groups_long_interval_yields_to_each_sign_of_a_closing() -> None:
+    interval = CommitInterval(INTERVAL, 0, GROUP_STEADY_SECONDS)
+    interval.on_commit(0, ends_flush=True)
+
+    def first_due(**signs) -> int:
+        return next(now for now in range(1_000) if interval.is_due(now, **signs))
+
+    assert first_due(flush=False) == first_due(flush=False, deadline=10_000) == 600
+    assert first_due(flush=True) == first_due(flush=False, deadline=500) == INTERVAL
+    assert first_due(flush=False, deadline=700) == 100
+    assert first_due(flush=False, deadline=40) == 24
+
+
 def test_a_clock_that_was_set_back_delays_no_commit() -> None:
     assert CommitInterval(INTERVAL, 10**9).is_due(10**9 - 3600, flush=False)
 
@@ -75,11 +91,14 @@ async def test_a_running_job_commits_one_approved_batch_in_each_interval(request
     for intervals in (1, 2):
         for _ in range(3):
             await work(requester)
-            await pass_seconds(miner, 20)
+            await pass_seconds(miner, 40)
             assert (await requester.collect(0)).offers == []
-        await pass_seconds(miner, 4)
+            assert miner.service.defers_pay
+        await pass_seconds(miner, 8)
+        assert not miner.service.defers_pay
         await approve_all(requester)
         assert await all_committed(requester) == [(3, True)] * intervals
+        await miner.wait_until(lambda: not miner.service.defers_pay)
 
 
 async def test_the_flush_before_a_close_commits_before_the_miner_sees_the_close(requester: Requester) -> None:

@@ -33,6 +33,9 @@ APPROVAL_WAIT_BLOCKS: Final = 4
 """Blocks to wait for an approval before committing without it."""
 INTERVAL_EPOCHS: Final = 2
 INTERVAL_SECONDS_MAX: Final = 600
+GROUP_STEADY_SECONDS: Final = 600
+"""The time between a group's commits while no closing is in sight. Two of its epochs would cost every member
+over a gigabyte a year for each busy machine."""
 LAST_PART: Final = 4
 """Receipts do not wait in the last quarter of an interval before a job's deadline."""
 
@@ -93,7 +96,7 @@ class BatchingState:
 
 
 def interval_seconds(epoch_seconds: int) -> int:
-    """Return the time between two commits of a running job."""
+    """Return the least time between two commits of a running job."""
     return min(INTERVAL_EPOCHS * epoch_seconds, INTERVAL_SECONDS_MAX)
 
 
@@ -104,11 +107,13 @@ class CommitInterval:
     commit due early, so that the commit does not depend on how soon this miner's node sees the ``close``.
     Only one flush in each interval has this effect, because each commit adds lasting state.
 
-    On a group's chain, a busy assignment adds about 5,300 storage words a day, and 111,000 without the timer.
+    A longer `steady_seconds` applies only while neither a flush nor a deadline announces a closing, so it
+    puts no pay at risk that the miner could see coming.
     """
 
-    def __init__(self, seconds: float, now: float) -> None:
+    def __init__(self, seconds: float, now: float, steady_seconds: float = 0) -> None:
         self._seconds = seconds
+        self._steady_seconds = max(seconds, steady_seconds)
         self._last_commit = now
         self._last_flush = -math.inf
 
@@ -118,8 +123,9 @@ class CommitInterval:
             # No flush precedes a deadline, and the commit after it cannot wait for an approval.
             return True
         since = self._last_flush if flush else self._last_commit
+        may_close = flush or (deadline and now >= deadline - self._steady_seconds)
         # A clock that was set back must not delay the payment.
-        return abs(now - since) >= self._seconds
+        return abs(now - since) >= (self._seconds if may_close else self._steady_seconds)
 
     def skip(self) -> None:
         """Allow the next commit at once."""

@@ -101,7 +101,7 @@ class Settler:
         self._domain = context.domain
         self._rules = context.rules
         self._clock = context.clock
-        self.interval = CommitInterval(context.commit_seconds, context.clock())
+        self.interval = CommitInterval(context.commit_seconds, context.clock(), context.steady_commit_seconds)
         self.is_stopping = False
         self._on_refresh = on_refresh
         self._batches = list(batches)
@@ -133,6 +133,11 @@ class Settler:
         assignment = self.assignment
         is_open = assignment.is_canonical and self._ending is None
         return is_open and assignment.record.earned > assignment.on_chain.committed
+
+    @property
+    def defers_pay(self) -> bool:
+        """Whether uncommitted pay waits for its interval. Pay below its gas can wait longer than that."""
+        return self.has_uncommitted_pay and not self.interval.is_due(self._clock(), flush=False)
 
     @property
     def is_expected_back(self) -> bool:
