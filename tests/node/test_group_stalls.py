@@ -9,12 +9,14 @@ from itertools import combinations, count
 import pytest
 
 from noria.bindings.market.views import read_miner_terms
+from noria.bindings.sending import TransactionReverted
 from noria.chain import consensus_chain, idle_pace, recovery
 from noria.chain.absence_guard import SYNC_WAIT_EPOCHS
 from noria.chain.group_consent import consents, declare_lost, read_lost, withdraw_lost
+from noria.chain.owner_word import word_file
 from noria.chain.pruning import Retention
 from noria.consensus.weight import Snapshot, SnapshotRow
-from noria.execution.contract import MinerRegistry
+from noria.execution.contract import Hosting, MinerRegistry
 from noria.network.messages import decode_blocks, encode_status
 from noria.node.group.genesis import PARAMETERS
 from noria.node.stall import read_stall
@@ -37,8 +39,15 @@ def snapshot_of(weights, epoch=5):
 
 def stall_of(node, machines=None, connected=()):
     return read_stall(
-        node.chain, node.operations.votes, read_lost(node.journal.path), machines or {}, connected
+        node.chain, node.operations.votes, read_lost(node.journal.path), machines or {}, connected, node.miner
     )
+
+
+async def stall_among(group, node):
+    """Return the stall as a node sees it that is connected to all running machines."""
+    running = [each for each in group.nodes if each.running]
+    peers = {(await read_miner_terms(node.access, address(each.number))).peer for each in running}
+    return stall_of(node, connected=peers)
 
 
 async def begin(group):
@@ -133,7 +142,7 @@ def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_pa
         await group.epochs(3)
         await group.on(0, 1)
         await group.epochs(5)
-        assert "or once the others have run without them" in str(stall_of(node))
+        assert "if the others keep running" in str(stall_of(node))
         front = chain.head.state.finality.pair.front
         assert await group.finality(2 * DAY) is not None
         await chain.prune()
@@ -150,6 +159,82 @@ def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_pa
         assert fewer.keys() < snapshots.keys()
 
     play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("off_epochs", [5, 3 * DAY])
+def test_status_tells_two_rebooted_founders_of_three_when_finality_returns(tmp_path, off_epochs):
+    async def story(group):
+        await begin(group)
+        await group.all_off(off_epochs * 16)
+        await group.on(0, 1)
+        await group.epochs(4)
+        stall = await stall_among(group, group.nodes[0])
+        assert [each.is_running for each in stall.silent].count(True) == 2
+        assert "have 66 % of the weight, and finality lacks another 1 %" in str(stall)
+        assert "Finality returns with the absent machines, or within about" in str(stall)
+        promised = stall.to_json()["returnsInSeconds"]
+        assert promised - 3 * 16 <= await group.finality(2 * DAY) <= promised
+
+    play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.long
+def test_status_tells_a_rebooted_survivor_each_step_to_finality(tmp_path):
+    async def story(group):
+        await begin(group)
+        node = group.nodes[0]
+        await group.all_off(5 * 16)
+        await group.on(0)
+        await group.epochs(3)
+        stall = await stall_among(group, node)
+        assert "lacks another 17 %. Finality waits until enough of them vote" in str(stall)
+
+        declare_lost(node.journal.path, [address(1)], group.epoch)
+        for _ in range(2):
+            stall = await stall_among(group, node)
+            assert "does not vote until others return or you run `noria miner resume-signing`" in str(stall)
+            assert stall.to_json()["returnsInSeconds"] is None
+            assert await group.finality(DAY) is None
+        assert "finality returns within minutes" in str(stall := await stall_among(group, node))
+        word_file(node.journal.path).write_text(str(group.wall()))
+        assert await group.finality(DAY) <= stall.wait_seconds
+
+    play(tmp_path, story, 2, **SHORT)
+
+
+@pytest.mark.long
+def test_status_neither_promises_finality_to_a_restored_founder_nor_lets_it_vouch(tmp_path):
+    async def story(group):
+        await begin(group)
+        node = group.nodes[0]
+        await group.all_off(5 * 16)
+        node.journal.path.unlink()
+        await group.on(0, 1)
+        await group.epochs(4)
+        stall = await stall_among(group, node)
+        assert "This machine does not vote, and" in str(stall)
+        assert stall.to_json()["returnsInSeconds"] is None
+
+    play(tmp_path, story, 3, **SHORT)
+
+
+@pytest.mark.long
+def test_rent_does_not_end_the_slow_pace_of_a_stall(tmp_path, monkeypatch):
+    monkeypatch.setattr(idle_pace, "QUIET_RATIO", 8)
+
+    async def story(group):
+        await begin(group)
+        node = group.nodes[0]
+        await group.on(0)
+        await group.epochs(20)
+        with pytest.raises(TransactionReverted):
+            await node.sender.send_call(Hosting.address, Hosting.function("collect").selector, gas=100_000)
+        height = node.chain.head.node.height
+        await group.epochs(4)
+        assert node.chain.head.node.height - height <= 5
+
+    play(tmp_path, story, 2, epoch_slots=16)
 
 
 @pytest.mark.long

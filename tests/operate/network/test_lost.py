@@ -82,6 +82,12 @@ def test_the_outlook_names_what_finality_still_awaits(node):
     node.silent = [AWAY, OTHER]
     assert node.declaration(AWAY).make() == f"Finality still waits for {checksum_address(OTHER)}."
     assert "finality returns" in node.declaration(OTHER).make()
+    node.changes = {
+        "stall": GroupStall(
+            600, 86_400, (SilentMiner(OTHER, None, True),), True, False, wait_seconds=7_200
+        ).to_json()
+    }
+    assert "finality returns within about 2 h" in node.declaration(OTHER).make()
     node.changes = {"miner": {"address": checksum_address(OWN), "held": "this miner was away"}}
     assert "this miner was away" in node.declaration(OTHER).make()
     node.declaration(AWAY).withdraw()

@@ -15,6 +15,7 @@ from noria.operate.network.group.folder import Member, command_for, running_pid
 from noria.operate.network.group.process import refuse_old_node
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import OperationError
+from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 
 SHARE_MIN: Final = 100
@@ -72,11 +73,16 @@ class LossDeclaration:
             status = self._status()
         except OperationError as error:
             return f"Its effect is unknown, because {error}."
+        stall = status["stall"]
+        # Older nodes give no time.
+        if stall and (seconds := stall.get("returnsInSeconds")):
+            return f"Keep the machines running: finality returns within about {format_duration(seconds)}."
         if status["miner"] and (held := status["miner"]["held"]):
             return f"Finality still waits, because {held}."
-        stall = status["stall"]
         if stall and not stall["endsWithoutThem"]:
-            others = ", ".join(each["miner"] for each in stall["awaited"] if not each["lost"])
+            others = ", ".join(
+                each["miner"] for each in stall["awaited"] if not (each["lost"] or each["running"])
+            )
             return f"Finality still waits for {others or 'a member that knows the earlier voters'}."
         return "Keep this machine running: finality returns once the group has run for a day without them."
 
