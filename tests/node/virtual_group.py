@@ -168,7 +168,8 @@ class Group(Networked):
     """Founders of equal weight, which are all off at first.
 
     The periods are a real group's, unless `day` shortens LEAK and WINDOW to so many epochs. Laptops use the
-    separate network `light`, so they reach both sides of a partition. `warnings` collects what they say.
+    separate network `light`, so they reach both sides of a partition. `warnings` collects what they say,
+    and `is_believed` tells whether the last `laptop_job` took a member's word.
     """
 
     nodes: list[Member]
@@ -199,6 +200,7 @@ class Group(Networked):
         self.light = MemoryNetwork((), (), delay=(0.02, 0.02))
         self.skipped = 0.0
         self.warnings: list[str] = []
+        self.is_believed = False
         for number in range(founders):
             self.member_type(self, number)
 
@@ -298,7 +300,9 @@ class Group(Networked):
         """Open a job through a `laptop`. Return "opened" or the error."""
         try:
             async with await self.laptop(*arguments, **options) as access:
-                return await self.job(access)
+                outcome = await self.job(access)
+                self.is_believed = access._tracker.chain.is_believed
+                return outcome
         except Error as error:
             return str(error)
 

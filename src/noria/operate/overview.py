@@ -14,7 +14,7 @@ import msgspec
 
 from noria.bindings.access import HistoryAccess
 from noria.bindings.views import UndecodableReturnData
-from noria.client.providers.network_access import RequesterAccess
+from noria.client.providers.network_access import RequesterAccess, finality_problem
 from noria.client.providers.node_errors import CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import load_network
@@ -88,6 +88,9 @@ class UserOverview:
     async def read_network(self, access: RequesterAccess) -> None:
         """Read the head, and all that the wallet has on this chain."""
         self.block = (await access.head()).number
+        if access.facts.is_group and not isinstance(access, RpcAccess):
+            # A member's fuller account replaces this, if its RPC answers.
+            self.stall = await finality_problem(access) or None
         await self._part("the state of finality", self._read_finality(access))
         if access.facts.is_group:
             await self._part("the invitation", self._read_invitation(access))

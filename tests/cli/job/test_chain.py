@@ -51,7 +51,7 @@ def market(tmp_path, monkeypatch):
     async def opened(node, warn):
         return Access(market)
 
-    async def no_problem(access):
+    async def no_problem(*_):
         return ""
 
     for name in ("XDG_STATE_HOME", "XDG_DATA_HOME"):

@@ -1,9 +1,13 @@
 """A group that stalls and goes on, with real processes on loopback."""
 
 import json
+import os
+import re
 import socket
+import subprocess
 import sys
 import tarfile
+from functools import partial
 
 import pytest
 
@@ -45,6 +49,73 @@ def test_status_names_a_lost_founder_and_one_command_ends_the_wait(computer):
     assert "only one side" in declared.stderr
     assert "finality returns" in declared.stdout
     wait_for("finality", lambda: first.status()["finalized_epoch"] > epoch, 5)
+
+
+SCRIPT = """
+import time
+
+import joblib
+import noria
+import noria.joblib
+
+with noria.Executor(progress=False) as executor:
+    print(list(executor.map(abs, [-1, -2])))
+    # The watch of finality needs two polls.
+    time.sleep(12)
+with noria.Pool() as pool:
+    print(pool.map(abs, [-3]))
+with joblib.parallel_config("noria"):
+    print(joblib.Parallel(n_jobs=2)(joblib.delayed(abs)(each) for each in (-4, -5)))
+"""
+
+
+def test_jobs_open_pay_and_close_in_a_stall_without_a_warning(computer, tmp_path):
+    first, second, desktop, laptop = map(computer, ("first", "second", "desktop", "laptop"))
+    quick = [sys.executable, "-c", QUICK_FOUNDER]
+    creating = first.start("create", "uni", "--machines", "3", *LOCAL, program=quick)
+    line = line_with(creating, "noria network join").split()[-1]
+    joining = [each.start("join", line, *LOCAL, program=quick) for each in (second, desktop)]
+    for command in (*joining, creating):
+        assert command.wait(LIMIT_SECONDS) == 0, command.communicate()
+    laptop.output("use", line)
+    wait_for("finality", lambda: first.status()["finalized_epoch"], 5)
+    desktop.output("down")
+    wait_for("the stall", lambda: (at := first.status())["epoch"] > at["finalized_epoch"] + 6, 10)
+    final = first.status()["finalized_epoch"]
+
+    def run(machine, *words):
+        done = noria(*words, environment=machine.environment)
+        assert done.returncode == 0, done
+        assert "warning" not in done.stderr, done
+        return done.stdout
+
+    def are_closed(machine):
+        jobs = json.loads(run(machine, "job", "list", "--json"))["jobs"]
+        return {job["state"] for job in jobs} == {"closed"}
+
+    def is_paid(member):
+        totals = json.loads(run(member, "miner", "earnings", "--json"))["totals"]
+        return int(totals["paidWei"]) == int(totals["earnedWei"]) > 0
+
+    (tmp_path / "script.py").write_text(SCRIPT)
+    for machine in (laptop, first):
+        script = [sys.executable, "script.py"]
+        environment = os.environ | machine.environment
+        done = subprocess.run(
+            script, env=environment, capture_output=True, text=True, timeout=600, check=False
+        )
+        assert (done.stdout, done.stderr) == ("[1, 2]\n[3]\n[4, 5]\n", ""), done
+        wait_for("the refunds", partial(are_closed, machine), 5)
+        run(machine, "wallet", "balance")
+    assert is_paid(first)
+    assert is_paid(second)
+    shown = " ".join(run(laptop, "status").split())
+    assert "finality lacks another 1 %. Finality returns with the absent machines, or within about" in shown
+    assert first.status()["finalized_epoch"] == final
+    for member in (first, second):
+        log = member.output("logs", "--lines", "5000")
+        assert "market_transaction" in log
+        assert re.findall(r"(?im)^.*\b(?:warning|error)\b.*$", log) == []
 
 
 def test_the_group_of_release_six_goes_on(computer, tmp_path):

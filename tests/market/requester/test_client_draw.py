@@ -522,3 +522,17 @@ def test_the_network_and_the_options_select_the_rule(start, close_blocks, forks,
     rules = config.draw
     kind = rules and ("first" if not rules.is_lot else "plain" if rules.floor is None else "discarding")
     assert (config.choose, kind) == (choose, draw)
+
+
+def test_a_group_whose_members_mostly_sleep_causes_no_warning(start):
+    world = start(50)
+    world.chain.is_group = True
+    for miner in world.miners[5:]:
+        miner.is_up = False
+
+    async def story():
+        async with world.job():
+            assert await world.finishes()
+
+    run_virtually(story())
+    assert world.warnings == []

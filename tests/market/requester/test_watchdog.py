@@ -129,3 +129,18 @@ def test_a_slow_draw_is_not_a_shortage_of_miners() -> None:
         assert runs.runs == 0
 
     run_virtually(scenario())
+
+
+@pytest.mark.parametrize(("are_up", "warnings"), [((True, True, False), 0), ((False, False), 2)])
+def test_a_groups_sleeping_member_is_no_news_while_others_work(are_up, warnings: int, monkeypatch) -> None:
+    monkeypatch.setattr("noria.market.requester.job.is_in_group", lambda access: True)
+
+    async def scenario() -> None:
+        missing: list[str] = []
+        async with running_job(miners(*are_up), missing=missing) as job:
+            job.chain.block_seconds = 0.5
+            job.order(b"unit")
+            await asyncio.sleep(8)
+            assert len(missing) == warnings
+
+    run_virtually(scenario())

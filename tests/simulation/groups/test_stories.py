@@ -161,12 +161,12 @@ async def weekend(world, late_epochs):
             await live(group, Laptop(beside=0))
         await live(group, Wait(1))
     assert server.final < friday
-    assert group.warnings
+    assert group.is_believed
     if late_epochs:
         await live(group, Partition((0,)), Start(EVERYBODY), Wait(late_epochs))
     await meet(group)
     await live(group, Laptop(beside=0))
-    assert not group.warnings, "the laptop still takes a node's word"
+    assert not group.is_believed, "the laptop still takes a node's word"
 
 
 @pytest.mark.parametrize("late_epochs", [soak(0), 5], ids=["with a link", "before the link"])

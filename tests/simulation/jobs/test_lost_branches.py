@@ -146,7 +146,7 @@ async def a_detached_script_can_leave_in_a_stall(world):
     steps = StallFinality(math.inf), Run(2, leaves=True), Wait(15)
     user = await begin(world, Sweep(seconds=(19, 19), cores=(1,)), *steps)
     assert user.programs[0].left_until
-    assert has_said(user, detached_job.NOT_FINAL)
+    assert not has_said(user, detached_job.NOT_FINAL)
 
 
 async def a_sender_gets_past_lost_transactions_that_it_cannot_repeat(world):

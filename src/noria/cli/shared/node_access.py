@@ -126,12 +126,12 @@ async def in_use(
 ) -> AsyncIterator[None]:
     """Give the remarks of `connected` for an open connection, and close it on exit."""
     from noria.cli.shared.paid_chain import name_chain
-    from noria.client.providers.network_access import finality_problem
+    from noria.client.providers.network_access import USUAL_STALL_SECONDS, finality_problem
 
     try:
         if pays:
             await name_chain(node, access.url, access.facts, child)
-        if problem := await finality_problem(access):
+        if problem := await finality_problem(access, USUAL_STALL_SECONDS):
             warn(problem)
         yield
     finally:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import math
 import re
 import shlex
 from collections.abc import Callable, Sequence
@@ -22,9 +23,10 @@ from noria.client.providers.local_network import (
     find_networks,
     local_networks,
 )
-from noria.client.providers.rpc_access import NodeUnreachable, RpcAccess
+from noria.client.providers.rpc_access import LOGGER, NodeUnreachable, RpcAccess
 from noria.client.providers.saved_network import NODES_MAX, GroupNetwork, SavedNetworkError, save_nodes
 from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.times import DAY_SECONDS, format_duration
 
 if TYPE_CHECKING:
     from noria.client.providers.light.access import LightAccess
@@ -34,6 +36,8 @@ ADVISORY_SECONDS: Final = 3.0
 FINALITY_LAG_MAX: Final = 4
 """Epochs without a final block that are still normal. A node's health check has the same limit."""
 FINALITY_POLL_SECONDS: Final = 10.0
+USUAL_STALL_SECONDS: Final = 3 * DAY_SECONDS
+"""A group whose desktops sleep has no finality for a night or a weekend, and that needs no remedy."""
 _REPORTED_URL: Final = re.compile(r"http://(?:([0-9.]{7,15})|\[([0-9a-fA-F]*:[0-9a-fA-F:]*)\]):([0-9]{1,5})")
 
 RequesterAccess: TypeAlias = "RpcAccess | LightAccess"
@@ -234,8 +238,11 @@ def _is_usable(url: str, source: str) -> bool:
 # ---------------------------------------------------------------- finality
 
 
-async def finality_problem(access: RequesterAccess) -> str:
-    """Return a warning if finality has stopped or cannot be verified; empty if the node does not say."""
+async def finality_problem(access: RequesterAccess, usual_seconds: float = 0) -> str:
+    """Return a warning if finality has stopped or cannot be verified; empty if the node does not say.
+
+    A group's stall of up to `usual_seconds` is only logged. Callers that need no finality pass them.
+    """
     if isinstance(access, TrailingAccess):
         observer = "this machine"
         lag = access.finality_lag_epochs
@@ -256,6 +263,17 @@ async def finality_problem(access: RequesterAccess) -> str:
         observer = access.url
     if lag <= FINALITY_LAG_MAX:
         return ""
+    if access.is_group:
+        seconds = lag * access.facts.epoch_seconds
+        problem = (
+            f"finality has stopped: {observer} has seen no block become final for "
+            f"{format_duration(seconds)}. Jobs still run, but payments can be reverted. On a member, "
+            "`noria status` says whom to start"
+        )
+        if seconds > usual_seconds:
+            return problem
+        LOGGER.debug("%s", problem)
+        return ""
     return (
         f"finality has stopped: {observer} has seen no block become final for {lag} epochs. Jobs "
         "still run, but payments can be reverted: if any miners are offline, bring them back"
@@ -265,10 +283,11 @@ async def finality_problem(access: RequesterAccess) -> str:
 async def watch_finality(access: RequesterAccess, warn: Callable[[str], None]) -> None:
     """Call `warn` once and return, as soon as two polls in a row find that finality has stopped.
 
-    One poll does not suffice, because a machine that has just woken has not seen the latest blocks.
+    One poll does not suffice, because a machine that has just woken has not seen the latest blocks. A
+    group's stall causes no warning: jobs open, pay and close in it, and a script cannot end it.
     """
     before = ""
-    while not ((problem := await finality_problem(access)) and before):
+    while not ((problem := await finality_problem(access, math.inf)) and before):
         before = problem
         await asyncio.sleep(FINALITY_POLL_SECONDS)
     warn(problem)

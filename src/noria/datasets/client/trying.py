@@ -15,7 +15,7 @@ from typing import Any, Final
 from noria.bindings.access import ChainAccessError
 from noria.client.loop_thread import LoopThread
 from noria.client.providers.local_network import NoNode
-from noria.client.providers.network_access import finality_problem, open_requester_access
+from noria.client.providers.network_access import USUAL_STALL_SECONDS, finality_problem, open_requester_access
 from noria.datasets.client.inquiry import DataSet, ScriptInquiry
 from noria.datasets.client.table_inquiry import TableInquiry
 from noria.datasets.errors import DataError, NoDataMarket
@@ -143,7 +143,7 @@ async def _unconfirmed(
         async with asyncio.timeout(CHAIN_SECONDS):
             access = await open_requester_access(node, warn)
             try:
-                if problem := await finality_problem(access):
+                if problem := await finality_problem(access, USUAL_STALL_SECONDS):
                     warn(problem)
                 for data_set in data_sets:
                     listing = data_set.listing

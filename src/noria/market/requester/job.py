@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.assignment.exchange import exchange_messages
@@ -120,6 +121,7 @@ class JobRunner:
             patience=config.patience,
             notices=notices,
             clock=clock,
+            is_group=is_in_group(chain.access),
         )
         self._is_draining = False
 

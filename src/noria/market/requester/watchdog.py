@@ -59,6 +59,7 @@ class Watchdog:
     """Watches one job. The arguments belong to its `JobRunner`, which calls `tick` periodically.
 
     `exhaustion` returns why no further miner can be drawn, or an empty string while one may come.
+    `is_group` says that the miners are a group's members, whose machines often sleep.
     """
 
     def __init__(
@@ -71,7 +72,9 @@ class Watchdog:
         patience: float,
         notices: JobNotices,
         clock: Callable[[], float],
+        is_group: bool = False,
     ) -> None:
+        self._is_group = is_group
         self._scheduler = scheduler
         self._assignments = assignments
         self._view = view
@@ -150,6 +153,8 @@ class Watchdog:
         longest = 0.0
         reasons = set()
         absent = 0
+        # While others work, a member that is off needs no remedy. `noria job explain` still names it.
+        is_usual = self._is_group and any(each.is_usable for each in self._assignments)
         for assignment in self._assignments:
             channel = assignment.channel
             if channel.state is ChannelState.UNREACHABLE and channel.down_since is not None:
@@ -160,7 +165,7 @@ class Watchdog:
                 if not channel.workers:
                     absent += 1
                 is_due = seconds >= REPORT_SECONDS and (channel.workers or absent <= ABSENT_REPORTS_MAX)
-                if is_due and self._may_name(channel, channel.down_since):
+                if is_due and not is_usual and self._may_name(channel, channel.down_since):
                     miner = checksum_address(assignment.claimant.miner)
                     self._report(miner, f"miner {miner} gets no calls: {reason}")
         if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):

@@ -10,6 +10,7 @@ from noria.bindings.access import ChainAccessError
 from noria.client.providers.light import reads
 from noria.client.providers.light.belief import STUCK_SLOTS, WORD_SECONDS
 from noria.client.providers.light.folder import Memory
+from noria.client.providers.network_access import USUAL_STALL_SECONDS, finality_problem, watch_finality
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.light import headers
@@ -47,7 +48,8 @@ def stop_proposing(node):
     node.frozen = node.wall()
 
 
-def test_a_laptop_works_through_weeks_without_finality_and_then_verifies_again(tmp_path, monkeypatch):
+def test_a_laptop_works_through_weeks_without_finality_and_then_verifies_again(tmp_path, monkeypatch, caplog):
+    caplog.set_level("INFO", "noria.jobs")
     # The stall outgrows both limits, as a real weekend does.
     monkeypatch.setattr(headers, "HEADERS_MAX", 32)
     monkeypatch.setattr(reads, "HISTORY_BLOCKS", 16)
@@ -64,8 +66,8 @@ def test_a_laptop_works_through_weeks_without_finality_and_then_verifies_again(t
             final = await laptop.finalised_number()
             assert (await laptop.head()).number > final + 32
             assert (await laptop.block(final)).number == final
-            [warning] = [line for line in group.warnings if "believes" in line]
-            assert f"believes member {group.nodes[0].light_id} without proof" in warning
+            assert not any("believes" in line for line in group.warnings)
+            assert f"believes member {group.nodes[0].light_id} without proof" in caplog.text
             assert await group.laptop_job("new") == "opened"
 
             await group.on(0, 1)
@@ -77,6 +79,27 @@ def test_a_laptop_works_through_weeks_without_finality_and_then_verifies_again(t
             assert heights == sorted(heights)
             assert await laptop.finalised_number() > final + 32
             assert await group.job(laptop) == "opened"
+
+    play(tmp_path, story, 2, **SHORT)
+
+
+def test_a_night_without_finality_warns_nobody_but_a_week_warns_commands(tmp_path):
+    async def story(group):
+        await group.on(0, 1)
+        await group.finality(8)
+        await group.all_off(14 * HOUR)
+        await group.on(0)
+        await group.epochs(4)
+        async with await group.laptop() as laptop:
+            script = asyncio.create_task(watch_finality(laptop, group.warnings.append))
+            assert await group.job(laptop) == "opened"
+            assert "final for 14 h" in await finality_problem(laptop)
+            assert not await finality_problem(laptop, USUAL_STALL_SECONDS)
+            group.skipped += 7 * 24 * HOUR
+            await asyncio.sleep(30)
+            assert "whom to start" in await finality_problem(laptop, USUAL_STALL_SECONDS)
+            assert script.cancel()
+        assert not group.warnings
 
     play(tmp_path, story, 2, **SHORT)
 
@@ -123,7 +146,7 @@ def test_a_laptop_stays_on_one_branch_until_its_node_leaves_or_is_stuck(tmp_path
             )
             await asyncio.sleep(WORD_SECONDS)
             assert await follows(laptop, first)
-            assert len(group.warnings) == 3
+            assert not group.warnings
 
     play(tmp_path, story, 3, **SHORT)
 

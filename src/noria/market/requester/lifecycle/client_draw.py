@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.errors import MinersUnreachable, NoMiners, first_of
 from noria.market.requester.job_config import JobConfig
@@ -54,6 +55,7 @@ class ClientDraw:
         self._plan = config.plan
         self._is_patient = config.patience > PATIENCE_SECONDS
         self._warn = warn
+        self._is_group = is_in_group(access)
         self._clock = clock
         self._outcome = DrawOutcome(())
 
@@ -132,7 +134,8 @@ class ClientDraw:
 
     def _warn_if_thin(self) -> None:
         outcome = self._outcome
-        if outcome.is_thin:
+        # Most of a group's machines may sleep in every night, and its users trust its members.
+        if outcome.is_thin and not self._is_group:
             self._warn(
                 f"only {outcome.answered} of {outcome.asked} draws found a miner that is ready to work, so "
                 "dishonest miners need a smaller share of the network to get all replicas of a call: "

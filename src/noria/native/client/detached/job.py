@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import logging
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
@@ -46,6 +47,7 @@ PRESUMED_SECONDS: Final = 30.0
 CHAIN_SECONDS: Final = 0.5
 GROUP_FINALITY_SECONDS: Final = 180.0
 """A group's blocks are final after about a minute. Finality that takes this long may stand still for days."""
+LOGGER: Final = logging.getLogger("noria.jobs")
 NOT_FINAL: Final = (
     "the job's payments do not become final, so leaving no longer waits for that. If the group loses this "
     "branch, the unfinished calls may wait until you run the script again"
@@ -414,7 +416,8 @@ class DetachedJob:
     def _on_stalled_finality(self) -> None:
         if self._awaits_finality and is_in_group(self._context.chain.access):
             self._awaits_finality = False
-            self._context.notices.miners(NOT_FINAL)
+            # A group stalls whenever its desktops sleep, so this is no warning.
+            LOGGER.info(NOT_FINAL)
 
     @property
     def _caps(self) -> tuple[int, ...]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -138,7 +139,8 @@ def absent_founders(folder: Path, node: Endpoint) -> list[str]:
 async def _answering_url(report: Report) -> str:
     access = await open_access(None, partial(report, "warning"))
     try:
-        if problem := await finality_problem(access):
+        # The status itself describes a group's stall.
+        if problem := await finality_problem(access, math.inf):
             report("warning", problem)
         return access.url
     finally:
