@@ -13,7 +13,7 @@ from noria.oracle.observer import Reading, observe
 from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import SourceDocument
-from noria.oracle.sources.staleness import panel_freshness
+from noria.oracle.sources.staleness import PANEL_FRESHNESS
 from noria.primitives.concurrency.priority_semaphore import PrioritySemaphore
 from noria.work.units.ids import ProgramId
 
@@ -44,8 +44,9 @@ class PageReader:
         turns = self._path_turns if source.function is None else self._function_turns
         turn = turns[priority].hold(rank)
         sandbox = self._sandboxes[priority]
-        freshness = panel_freshness(is_request=priority is Priority.REQUEST)
-        return await observe(source, args, time, fetch, sandbox, turn, request=request, freshness=freshness)
+        return await observe(
+            source, args, time, fetch, sandbox, turn, request=request, freshness=PANEL_FRESHNESS
+        )
 
     async def close(self) -> None:
         """Stop the workers."""

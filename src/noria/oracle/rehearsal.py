@@ -23,7 +23,7 @@ from noria.oracle.request_names import RequestName
 from noria.oracle.sources.checks import first_difference
 from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern, SourceDoubt
-from noria.oracle.sources.staleness import panel_freshness
+from noria.oracle.sources.staleness import PANEL_FRESHNESS
 from noria.oracle.sources.values import show_leaf
 from noria.oracle.terms import DEFAULT_SPREAD
 from noria.work.units.ids import ProgramId
@@ -111,7 +111,7 @@ class Rehearsal:
             self._turn,
             request=request,
             # A trial has no request. It counts stale pages, so that its warnings can name them.
-            freshness=panel_freshness(is_request=True) if request else None,
+            freshness=PANEL_FRESHNESS if request else None,
         )
 
 

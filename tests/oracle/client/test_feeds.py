@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 
 import pytest
 
@@ -97,7 +98,12 @@ def test_the_chances_of_a_draw():
 
 
 @pytest.mark.long
-async def test_accepting_a_stale_page_does_not_hide_that_the_panel_drops_it(world):
-    world.site.pages["/price"] = {"last": 5, "updated": "2020-01-01T00:00:00Z"}
-    opened = await world.run("feed", world.source()[0], "--panel", "--fund", "1 NOR", "--accept", "stale")
-    assert (opened.returncode, "max-stale" in opened.stderr) == (0, True), opened.stderr
+@pytest.mark.parametrize("count", [1, 3])
+async def test_a_feed_warns_if_the_panel_will_drop_an_accepted_page(world, tmp_path, count):
+    old = {"last": 5, "updated": "2020-01-01T00:00:00Z"}
+    world.site.pages |= {"/a": old, "/b": {"last": 5, "updated": int(time.time())}, "/c": {"last": 5}}
+    get = [{"url": f"https://api.test/{name}", "path": "$.last"} for name in "abc"[:count]]
+    fields = {"noria": "source/1", "title": "Copper", "returns": "number", "decimals": 2, "get": get}
+    (file := tmp_path / "copper.json").write_text(json.dumps(fields))
+    opened = await world.run("feed", file, "--panel", "--fund", "1 NOR", "--accept", "stale", "--force")
+    assert (opened.returncode, "max-stale" in opened.stderr) == (0, count == 3), opened.stderr

@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 from noria.bindings.access import MinerContact
 from noria.bindings.sending import TransactionSender
 from noria.execution.system_contracts import ORACLE_HUB, REPORTER_REGISTRY
-from noria.oracle.fetching.page import FetchError, Page, Priority
+from noria.oracle.fetching.page import FetchError, Page
 from noria.oracle.hub import calls, views
 from noria.oracle.observer import observe
 from noria.oracle.panel.choice import collectors
@@ -22,7 +22,7 @@ from noria.oracle.panel.reporter import Reporter
 from noria.oracle.panel.signer import enlistment, signer_keys
 from noria.oracle.panel.view import PanelView
 from noria.oracle.sources.document import build_source
-from noria.oracle.sources.staleness import panel_freshness
+from noria.oracle.sources.staleness import PANEL_FRESHNESS
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR
 from tests.network.memory import MemoryNetwork
@@ -32,7 +32,7 @@ from tests.oracle.events import decode_event, topic_of
 from tests.virtual_time import run_virtually
 
 BLOCK_SECONDS = 2
-GET = [{"url": "https://api.test/price", "path": "$.last"}]
+GET = [{"url": "https://api.test/price", "path": "$.last", "headers": {"Cache-Control": "max-stale=300"}}]
 PRICE = build_source({"title": "Price", "returns": "number", "decimals": 0, "get": GET})
 WORD = build_source({"title": "Word", "returns": "text", "get": GET})
 
@@ -128,7 +128,7 @@ class Member:
 
     async def _observe(self, source, args, time, priority, rank, request):
         request = request if self.names_requests else None
-        freshness = panel_freshness(is_request=priority is Priority.REQUEST) if self.drops_stale else None
+        freshness = PANEL_FRESHNESS if self.drops_stale else None
         return await observe(source, args, time, self._fetch, None, request=request, freshness=freshness)
 
     async def _fetch(self, url, headers):

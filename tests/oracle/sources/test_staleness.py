@@ -12,8 +12,8 @@ from noria.oracle.fetching.page import Page, Priority
 from noria.oracle.observer import replay
 from noria.oracle.page_reader import PageReader
 from noria.oracle.sources.document import build_source
-from noria.oracle.sources.staleness import Freshness
-from tests.oracle.sources.making import FIELDS, NOW, with_paths
+from noria.oracle.sources.staleness import PANEL_FRESHNESS, Freshness
+from tests.oracle.sources.making import FIELDS, NOW, with_function, with_paths
 
 THREE = with_paths("$.p", "$.p", "$.p", decimals=0)
 TOO_FEW = b"too few pages gave a value"
@@ -49,14 +49,22 @@ def test_frozen_pages_neither_move_nor_outvote_fresh_ones(priority):
     assert reported(THREE, priority, page(80), page(100, 7200), page(100, 7200)).error == TOO_FEW
 
 
-def test_a_feed_needs_fresh_pages_but_a_request_may_ask_about_the_past():
-    pages = page(5, 10**6), page(5, 10**6), {"p": 5}
-    assert reported(THREE, Priority.FEED, *pages).error == TOO_FEW
-    assert reported(THREE, Priority.REQUEST, *pages).number == 5
+@pytest.mark.parametrize("priority", Priority)
+def test_pages_that_are_all_old_count_because_they_may_be_meant(priority):
+    assert reported(THREE, priority, page(5, 10**6), page(5, 10**6), {"p": 5}).number == 5
+
+
+def test_a_function_gets_a_daily_page_beside_a_live_one():
+    source = with_function("def f(pages, args, time): return 1", pages=2)
+    contents = [json.dumps(page(5, age)).encode() for age in (0, 86_400)]
+    pages = [Page("https://api0.test/", 200, NOW, bytes(32), content) for content in contents]
+    assert Freshness().stale_pages(source, pages, NOW).keys() == {1}
+    assert PANEL_FRESHNESS.stale_pages(source, pages, NOW) == {}
 
 
 def test_a_feed_takes_no_page_from_an_old_cache():
-    source = with_paths("$.p", decimals=0)
+    get = [{"url": "https://api0.test/", "path": "$.p", "headers": {"Cache-Control": "max-stale=300"}}]
+    source = build_source({**FIELDS, "decimals": 0, "get": get})
     assert reported(source, Priority.FEED, page(5), age=300).number == 5
     assert reported(source, Priority.FEED, page(5), age=301).error == TOO_FEW
 
@@ -67,7 +75,7 @@ def test_a_feed_takes_no_page_from_an_old_cache():
         ("max-stale", True),
         ("no-transform, Max-Stale=90000", True),
         ("max-stale=80000", False),
-        ("no-cache", False),
+        ("no-cache", True),
     ],
 )
 def test_a_source_can_allow_a_page_an_age(header, counts):

@@ -31,8 +31,7 @@ from noria.cli.shared.output import CliOutput
 from noria.cli.shared.quantities import parse_value
 from noria.oracle.client.feeds import open_feed, post_value
 from noria.oracle.client.names import find_feed
-from noria.oracle.sources.checks import stale_pages
-from noria.oracle.sources.staleness import ALLOW_OLD_PAGE
+from noria.oracle.sources.staleness import PANEL_FRESHNESS
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address
@@ -40,7 +39,8 @@ from noria.primitives.errors import BadArgument
 from noria.primitives.types import ZERO_HASH, Address
 
 PANEL_DROPS_STALE: Final = (
-    "the panel counts a stale page as a failed one, even with --accept stale, so this feed may get no report"
+    "warning: the panel drops a stale page of this source, even with --accept stale, so the feed may get no "
+    'report: to allow the page an age in seconds, give it "headers": {"Cache-Control": "max-stale=172800"}'
 )
 
 app = typer.Typer()
@@ -102,8 +102,8 @@ async def feed(
         purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
         reading = await check_source(source, args, checks, purpose, expect=expect, spread=terms.spread)
         # The panel does not know --accept, and the feed's money is never returned.
-        if panel and stale_pages(source, reading, int(time.time())):
-            await announce_step(f"warning: {PANEL_DROPS_STALE}; {ALLOW_OLD_PAGE}", yes=checks.force)
+        if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, int(time.time())):
+            await announce_step(PANEL_DROPS_STALE, yes=checks.force)
     async with paying_account(key, node) as account:
         await open_feed(account, definition, source, money)
     return CliOutput(checksum_address(definition.address), {"feed": definition.address})

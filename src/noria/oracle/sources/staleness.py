@@ -22,9 +22,6 @@ from noria.primitives.times import DAY_SECONDS
 
 CACHED_SECONDS_MAX: Final = 300
 CONTENT_SECONDS_MAX: Final = 3600
-ALLOW_OLD_PAGE: Final = (
-    'to allow a page an age in seconds, give it "headers": {"Cache-Control": "max-stale=172800"}'
-)
 _MAX_STALE: Final = re.compile(r"\s*max-stale(?:=([0-9]{1,18}))?\s*", re.IGNORECASE)
 
 
@@ -37,27 +34,31 @@ class Freshness:
     max_age
         Lowers both limits, in seconds. A panel cannot use a feed's, because it signs once for all feeds of a
         source, and a stranger could open one with any terms.
-    may_be_past
-        Whether the question may be about the past, such as the result of a match. Old pages are then right.
-        They count as stale only beside a page that gives the value a recent time.
+    may_be_old
+        Whether old pages may be meant, such as daily rates or the result of a match. A page is then stale
+        only if it exceeds an age that its source states, or if another page dates the same value recently.
     """
 
     max_age: float = math.inf
-    may_be_past: bool = False
+    may_be_old: bool = False
 
     def stale_pages(self, source: SourceDocument, pages: Sequence[Page | None], now: int) -> dict[int, str]:
         """Return the sign of age of each stale page by its index. `now` is a Unix time."""
+        written = source.as_written
         signs = {}
-        is_about_now = not self.may_be_past
-        for index, (rule, page) in enumerate(zip(source.as_written.pages, pages, strict=True)):
+        has_recent_page = False
+        for index, (rule, page) in enumerate(zip(written.pages, pages, strict=True)):
             if page is None:
                 continue
             stamp = _last_update(page, rule, now)
             if sign := self._sign_of_age(page, stamp, _allowed_age(rule), now):
                 signs[index] = sign
             elif stamp and page.status == 200 and abs(now - stamp[0]) <= CONTENT_SECONDS_MAX:
-                is_about_now = True
-        return signs if is_about_now else {}
+                has_recent_page = True
+        # A function may combine a live price with a daily rate. Only pages with paths give the same value.
+        if not self.may_be_old or (has_recent_page and written.function is None):
+            return signs
+        return {index: signs[index] for index in signs if _allowed_age(written.pages[index]) is not None}
 
     def _sign_of_age(self, page: Page, stamp: Stamp | None, allowed: float | None, now: int) -> str:
         cached_max = min(CACHED_SECONDS_MAX, self.max_age - 1) if allowed is None else allowed
@@ -76,9 +77,8 @@ class Freshness:
         return ""
 
 
-def panel_freshness(*, is_request: bool) -> Freshness:
-    """Return the rule of a panel's reporters. A feed states a present value, but a request need not."""
-    return Freshness(may_be_past=is_request)
+PANEL_FRESHNESS: Final = Freshness(may_be_old=True)
+"""A panel cannot know whether a source's author has accepted old pages, on which contracts may rely."""
 
 
 def _allowed_age(rule: PageRule) -> float | None:
