@@ -18,6 +18,7 @@ from noria.childchain.replica import kept_blocks
 from noria.childchain.replica.pruning import KEEP_SECONDS
 from noria.childchain.replica.store import ReplicaError
 from noria.childchain.rules import MAX_KEPT_BYTES
+from noria.network.state import sources
 from noria.primitives.hexes import format_data
 from noria.primitives.types import NOR
 from tests.childchain.keepers.shop import KEEPERS, answering, call_method, proposal_of, silent, url_of
@@ -91,12 +92,12 @@ async def test_a_keeper_that_signs_on_top_of_a_withheld_batch_still_challenges_a
     assert node.replica.history.challenge(loot.batch, 1).challenger == KEEPERS[0].address
 
 
-async def test_one_honest_node_suffices_beside_a_silent_one_and_a_liar(shop):
+async def test_one_honest_node_suffices_beside_a_silent_one_and_a_liar(shop, monkeypatch):
     proposal = proposal_of(*await (await shop.thief()).draft())
     await shop.ask_to_sign(2, proposal)
     await shop.commit_kept(proposal)
     shop.directory.nodes |= {url_of(0): silent, url_of(1): answering("0xc0")}
-    kept_blocks.STAGGER_SECONDS = 0.01  # The shop restores it.
+    monkeypatch.setattr(sources, "QUICK_SECONDS", 0.02)
     async with shop.follower() as follower:
         root = format_data(proposal.batch.blocks_root)
         served = await call_method(follower, "noria_keptBlocks", 1, root, kind=str)

@@ -8,5 +8,6 @@ gives the results which it claims. The replica stops before the first false one,
 ``outbox.py`` keeps the withdrawals and their Merkle paths in the database (``store.py``). ``capacity.py``
 warns if this machine may fall too far behind to challenge in time. ``checked.py`` records the true batches,
 ``portal_records.py`` keeps what unfinished letters and requests need, and ``pruning.py`` deletes old history.
-``kept_blocks.py`` finds the blocks that the main chain lacks. A keeper has its own in ``signed_batches.py``.
+``kept_blocks.py`` finds the blocks that the main chain lacks, and ``kept_pages.py`` transfers them. A keeper
+has its own in ``signed_batches.py``.
 """

@@ -17,21 +17,22 @@ from noria.childchain.hub.keepers import summarise_blocks
 from noria.childchain.messages import Batch, BlocksSummary
 from noria.childchain.parent import ParentHistory
 from noria.childchain.replica.checks import TrueBlock
+from noria.childchain.replica.kept_pages import MISMATCH, KeptDownload
 from noria.childchain.replica.signed_batches import SignedBatches
 from noria.childchain.replica.store import store_errors
 from noria.childchain.rules import MAX_KEPT_BYTES
 from noria.childchain.snapshots.sources import ChildRpc
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.concurrency.staggered import AllFailed, first_success
-from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import Address
 
 SIGNED_FILE: Final = "signed.sqlite"
 STAGGER_SECONDS: Final = 2.0
-"""A source's head start over the next. A line of 16 Mbit/s carries the largest answer in this time."""
+"""The head start of the child's nodes over this machine's own chain, or the other way round."""
 EXECUTIONS_MAX: Final = 8
 """Signed batches whose results stay in memory. An operator commits four at once."""
 _OWN_CHAIN: Final = "this machine's chain"
+_NODES: Final = "the child's nodes"
 
 
 class MissingBlocks(ChainAccessError):
@@ -79,7 +80,9 @@ class KeptBlocks:
         self._path = history.path.with_name(SIGNED_FILE)
         self._signed: SignedBatches | None = None
         self._executions: dict[Batch, list[TrueBlock]] = {}
-        self._last_source: str | None = None
+        self._unfinished: KeptDownload | None = None
+        self._waits: dict[str, float] = {}
+        """How long each node took when it was last asked. The quickest is asked first."""
         self._failure: MissingBlocks | None = None
         self._retry_time = 0.0
 
@@ -136,36 +139,49 @@ class KeptBlocks:
             raise self._failure.with_traceback(None)
         sources = await self._sources(batch)
 
-        async def attempt(name: str) -> tuple[str, bytes]:
+        async def attempt(name: str) -> bytes:
             blocks = await sources[name]()
             if blocks is None:
                 raise ChainAccessError(f"{name} lacks them")
             if not await self._in_thread(_matches, blocks, summary):
-                raise ChainAccessError(f"the bytes from {name} do not match what the keepers have signed")
-            return name, blocks
+                raise ChainAccessError(f"the bytes from {name} {MISMATCH}")
+            return blocks
 
         # An operator's proofs must not wait for others. For a follower, fetching costs less than executing.
-        best = self._last_source if self.operator is None else _OWN_CHAIN
+        best = _NODES if self.operator is None else _OWN_CHAIN
         names = sorted(sources, key=lambda name: name != best)
         try:
-            self._last_source, blocks = await first_success(
-                names, attempt, ChainAccessError, stagger_seconds=STAGGER_SECONDS
-            )
+            return await first_success(names, attempt, ChainAccessError, stagger_seconds=STAGGER_SECONDS)
         except AllFailed as failed:
             # Silent nodes must leave about half of the time to the duties for earlier batches.
             spent_seconds = loop_time() - began
             self._retry_time = loop_time() + spent_seconds - STAGGER_SECONDS
             self._failure = MissingBlocks(batch, str(failed), offers_skipping=self.offers_skipping)
             raise self._failure from failed
-        return blocks
 
     async def _sources(self, batch: Batch) -> dict[str, Callable[[], Awaitable[bytes | None]]]:
         sources: dict[str, Callable[[], Awaitable[bytes | None]]] = {}
         if self.directory is not None:
             nodes = await nodes_of(self.directory, self._access, batch.child, is_trusted=self.is_own_roster)
-            sources = {node.url: partial(_download, node, batch) for node in nodes}
+            if nodes:
+                sources[_NODES] = partial(self._download, nodes, batch)
         sources[_OWN_CHAIN] = partial(self._rebuild, batch)
         return sources
+
+    async def _download(self, nodes: list[ChildRpc], batch: Batch) -> bytes:
+        # The download is taken away while it runs, because a proof may need blocks at the same time.
+        download = self._unfinished
+        self._unfinished = None
+        if download is None or download.batch != batch:
+            download = KeptDownload(batch)
+        waits = {node.url: self._waits.get(node.url, 0) for node in nodes}
+        try:
+            return await download.run(sorted(nodes, key=lambda node: waits[node.url]))
+        except ChainAccessError:
+            self._unfinished = download
+            raise
+        finally:
+            self._waits = waits | download.waits
 
     async def _rebuild(self, batch: Batch) -> bytes | None:
         """Recover the posted form of stored blocks. It includes their work, so they must run again."""
@@ -185,14 +201,6 @@ class KeptBlocks:
                 return None
             header = self._engine.header(header.parent_hash)
         return b"".join(reversed(posted))
-
-
-async def _download(node: ChildRpc, batch: Batch) -> bytes | None:
-    answer = await node.ask("noria_keptBlocks", batch.n, format_data(batch.blocks_root), kind=str | None)
-    try:
-        return None if answer is None else parse_data(answer, max_bytes=MAX_KEPT_BYTES)
-    except ValueError as error:
-        raise ChainAccessError(f"the answer of {node.url} is malformed or too long") from error
 
 
 def _matches(blocks: bytes, summary: BlocksSummary) -> bool:

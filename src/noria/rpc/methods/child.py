@@ -16,6 +16,7 @@ from noria.childchain.keepers.rotation import sign_rotation
 from noria.childchain.node import view
 from noria.childchain.node.service import ChildNode
 from noria.childchain.operator.signed_blocks import SignedBlock
+from noria.childchain.replica.kept_pages import answer_page
 from noria.childchain.rules import BASE_FEE_WEI
 from noria.network.errors import Refusal
 from noria.portal.records import PortalRecord, stored_record
@@ -36,6 +37,7 @@ from noria.rpc.params import (
     CountArg,
     DataArg,
     HashArg,
+    OptionalCountArg,
     OverridesArg,
     PercentilesArg,
     TextArg,
@@ -137,9 +139,13 @@ def _as_keeper(context: Context) -> Iterator[Keeper]:
 
 
 @registry.method("noria_keptBlocks", nullable(DATA))
-def kept_blocks(context: Context, batch: CountArg, blocks_root: HashArg) -> str | None:
-    """Return the blocks of a kept batch in their posted form."""
+def kept_blocks(
+    context: Context, batch: CountArg, blocks_root: HashArg, first: OptionalCountArg = None
+) -> str | None:
+    """Return the blocks of a kept batch in their posted form, or the page that begins at a position."""
     blocks = _child(context).replica.kept.held(batch, blocks_root)
+    if blocks is not None and first is not None:
+        blocks = answer_page(blocks, first)
     return None if blocks is None else format_data(blocks)
 
 
