@@ -29,7 +29,7 @@ class Withholder:
         shop.directory.nodes["withholder"] = self._serve
         shop.directory.given = [shop.directory.named("withholder")]
 
-    async def _serve(self, method, n, root, *, kind):
+    async def _serve(self, method, n, root, *first, kind):
         return format_data(self.replica.kept.held(n, bytes.fromhex(root[2:]))) if n <= self.released else None
 
     async def commit(self, blocks=3):

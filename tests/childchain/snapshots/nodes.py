@@ -2,11 +2,12 @@
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.portal import calls as portal_calls
+from noria.childchain.hub.calls import send_call
 from noria.childchain.replica.chain import Replica
 from noria.childchain.snapshots.download import load_snapshot
 from noria.childchain.snapshots.server import SnapshotServer
 from noria.execution.contract import Portal
-from noria.execution.system_contracts import PORTAL
+from noria.execution.system_contracts import GATEWAY, PORTAL
 from noria.network.errors import Refusal
 from noria.primitives import rlp
 from tests.childchain.follower.world import ALICE, CHILD, MALLORY, NOR, PAYEE
@@ -27,6 +28,32 @@ class Node:
         except Refusal as error:
             raise ChainAccessError(str(error)) from error
         return "0x" + self.alter.get(part, bytes)(answer).hex()
+
+
+class OldNode(Node):
+    """Knows only the parts of release 0.7.0, and refuses others with its words."""
+
+    async def ask(self, method, part, request, *, kind):
+        if part not in ("offer", "state", "ancestors", "preimages", "messages"):
+            raise ChainAccessError("a snapshot has no such part: ask for one of offer, state")
+        return await super().ask(method, part, request, kind=kind)
+
+
+def flood_code(to) -> bytes:
+    """Return initialisation code that withdraws its balance to an account, wei by wei."""
+    data = send_call(0, to)
+    stores = b"".join(
+        b"\x7f" + data[i : i + 32].ljust(32, b"\0") + bytes([0x60, i, 0x52]) for i in (0, 32, 64)
+    )
+    # PUSH0, PUSH0, PUSH1 68, PUSH0, PUSH1 1, PUSH20 Gateway, GAS, CALL, POP.
+    send = bytes.fromhex("5f5f60445f600173") + GATEWAY + bytes.fromhex("5af150")
+    # JUMPDEST, the call, SELFBALANCE, PUSH1 start, JUMPI: it ends when the balance is gone.
+    return stores + b"\x5b" + send + bytes([0x47, 0x60, len(stores), 0x57])
+
+
+def flood(operator, key, to, count, ahead=0) -> bytes:
+    """Sign a transaction with which a new contract makes `count` withdrawals of 1 wei, at most 250."""
+    return operator.sign(key, b"", count, flood_code(to), 8_500_000, ahead)
 
 
 def rows(change):

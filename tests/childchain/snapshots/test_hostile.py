@@ -39,8 +39,8 @@ LIES = [
     ("state", flip(-1), "state"),
     ("ancestors", flip(-1), "ancestors"),
     ("offer", flip(-5), "transaction"),
-    ("preimages", flip(-1), "Portal's state"),
-    ("preimages", rows(lambda found: found * 2), "repeated"),
+    ("scan", flip(-2), "Portal's state"),
+    ("scan", rows(lambda found: found * 2), "repeated"),
     ("messages", rows(lambda found: [[*row[:3], b"\x07", row[4]] for row in found]), "outbox root"),
     ("messages", rows(lambda found: [[*row[:4], row[4][1:]] for row in found]), "wrong hash"),
     ("messages", rows(lambda found: found[:1]), "wrong number"),
@@ -65,7 +65,7 @@ async def test_an_omitted_request_or_letter_is_noticed_and_another_node_supplies
     source = await busy_history(world)
     for kind in (PreimageKind.REQUEST, PreimageKind.LOCAL):
         replica = await opened(world, kind.name)
-        liar = Node(source, "http://liar.invalid", preimages=without(kind))
+        liar = Node(source, "http://liar.invalid", scan=without(kind))
         with pytest.raises(SnapshotUnavailable, match="withholds"):
             await load_snapshot(replica, [liar])
         assert await load_snapshot(replica, [liar, Node(source)])
@@ -80,7 +80,7 @@ async def test_one_honest_node_among_silent_and_lying_ones_suffices(world, monke
     monkeypatch.setattr(sources, "QUICK_SECONDS", 0.02)
     source = await busy_history(world)
     silent = SimpleNamespace(url="http://silent.invalid", ask=lambda *_, kind: asyncio.Event().wait())
-    lies = dict.fromkeys(("state", "ancestors", "preimages", "messages"), flip(-1))
+    lies = dict.fromkeys(("state", "ancestors", "scan", "messages"), flip(-1))
     replica = await started(world, Node(source, "http://liar.invalid", **lies), Node(source), silent)
     assert contents(replica) == contents(source)
 
@@ -101,7 +101,7 @@ async def test_a_server_refuses_bad_requests_and_floods(world):
     source = await finalised(world)
     server = SnapshotServer(source)
     block = source.final.hash
-    for part in ("other", "state", "ancestors", "messages"):
+    for part in ("other", "state", "ancestors", "messages", "prefixes", "account"):
         for request in (b"", block + b"junk", bytes(REQUEST_BYTES_MAX + 1)):
             with pytest.raises(Refusal):
                 await server.answer("client", part, request)

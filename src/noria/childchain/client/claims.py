@@ -82,9 +82,13 @@ async def claim(session: Session, index: int | None = None, *, wait: bool = Fals
     check_index(session, index)
     if index is not None and (paid := session.history.claimed_in(index)) is not None:
         raise ClaimRefused(f"withdrawal {index} was already claimed in 0x{paid.hex()}")
+    if index is not None:
+        await session.read_skipped(index)
     has_forced = wait and index is None and await await_inbox(session)
     if wait and not has_forced:
         await _await_batch(session, index)
+    if index is None and not session.holdings.unclaimed():
+        await session.read_skipped()
     indices = [each.index for each in session.holdings.unclaimed()] if index is None else [index]
     if not indices:
         if has_forced:
@@ -121,6 +125,7 @@ async def advance_claim(session: Session, follower: Follower, index: int) -> Cla
     """Take the next step towards the payment of a message."""
     replica = session.replica
     child = session.child.number
+    await session.read_skipped(index)
     if (proof := replica.message_proof(index)) is None:
         if replica.message(index) is not None:
             raise ClaimRefused(f"withdrawal {index} has a false outbox root: claim it after the next batch")

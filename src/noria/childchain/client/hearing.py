@@ -110,7 +110,7 @@ async def _fault_after_snapshot(
             await Replica.open(access, child.number, Path(folder), directory=directory) as replica,
         ):
             try:
-                if not await load_snapshot(replica, [directory.named(url)], progress):
+                if not await load_snapshot(replica, [directory.named(url)], progress, may_skip_messages=True):
                     return None
             except SnapshotUnavailable:
                 return None

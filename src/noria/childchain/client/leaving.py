@@ -6,7 +6,7 @@ key can continue after an interruption.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from noria.childchain.client.claims import Claim, advance_claim, read_claim
@@ -14,8 +14,10 @@ from noria.childchain.client.entries import entry_price
 from noria.childchain.client.errors import ClaimRefused, LeftOut
 from noria.childchain.client.forcing import USUAL_ROOM, await_entry, enqueue, sign_forced
 from noria.childchain.client.missing_batches import past_missing_batch
+from noria.childchain.client.old_withdrawals import ALL_OPTION, describe_skipped
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Session
+from noria.childchain.client.tokens import read_tokens
 from noria.childchain.client.withdrawals import SEND_GAS
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.follower.waits import Wait
@@ -48,11 +50,14 @@ class Departure:
         The balance that stays on the child.
     problems
         Why money stays that would be worth withdrawing; empty if none does.
+    doubt
+        Why an old withdrawal could be unclaimed although no problem is known, and how to find out.
     """
 
     claims: tuple[Claim, ...]
     remaining: Wei
     problems: tuple[str, ...]
+    doubt: str | None = None
 
 
 async def leave(session: Session, *, challenge_missing: bool = False) -> Departure:
@@ -67,6 +72,18 @@ async def leave(session: Session, *, challenge_missing: bool = False) -> Departu
 
 async def take_money_out(session: Session) -> Departure:
     """Do the work of `leave`, for a caller that has dealt with a missing batch."""
+    departure = await session.until(_LeaveProcedure(session).advance, LEAVER_DUTIES)
+    return await _account_for_skipped(session, departure)
+
+
+async def _account_for_skipped(session: Session, departure: Departure) -> Departure:
+    """Never take the nodes' word that an account has nothing, and otherwise say what they could hide."""
+    if not (skipped := session.replica.skipped_messages):
+        return departure
+    account = session.key.address
+    if departure.claims or departure.problems or (await read_tokens(session.replica, account)).staying:
+        return replace(departure, doubt=describe_skipped(len(skipped), session.command("status", ALL_OPTION)))
+    await session.read_skipped()
     return await session.until(_LeaveProcedure(session).advance, LEAVER_DUTIES)
 
 

@@ -31,5 +31,5 @@ async def open_session(
         async with LightSession(access, child, key, report, ask=ask, wanted=wanted) as session:
             yield session
     else:
-        async with open_replica(access, child, report, wanted) as replica:
+        async with open_replica(access, child, report, wanted, key.address) as replica:
             yield Session(replica, child, key, report, time.time, ask, wanted)

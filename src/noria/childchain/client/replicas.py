@@ -15,6 +15,7 @@ from typing import Final
 from noria._core import StoreLocked
 from noria.bindings.access import ParentAccess
 from noria.childchain.client.directory import RpcDirectory
+from noria.childchain.client.errors import StateUnknown
 from noria.childchain.client.folders import (
     checked_batches,
     copy_replica,
@@ -30,6 +31,7 @@ from noria.childchain.client.history_choice import (
 )
 from noria.childchain.client.known_faults import folder_with_fault, remember_fault
 from noria.childchain.client.names import KnownChild
+from noria.childchain.client.old_withdrawals import read_all, read_own
 from noria.childchain.client.progress import Step
 from noria.childchain.client.session import Report, final_child
 from noria.childchain.directory import nodes_of
@@ -38,6 +40,7 @@ from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.checks import Fault
 from noria.childchain.snapshots.download import load_snapshot
 from noria.childchain.snapshots.sources import SnapshotUnavailable
+from noria.primitives.types import Address
 
 LONG_REPLAY_SECONDS: Final = 5.0
 """A replay that lasts longer names the option that skips it. A shorter one is not worth losing its checks."""
@@ -77,10 +80,14 @@ async def open_replica(
     child: KnownChild,
     report: Report,
     wanted: HistoryChoice = USUAL_HISTORY,
+    account: Address | None = None,
     *,
     offers_skipping: bool = True,
 ) -> AsyncIterator[Replica]:
-    """Open and update this user's replica of a child, or a temporary copy while another command holds it."""
+    """Open and update this user's replica of a child, or a temporary copy while another command holds it.
+
+    A replica for one `account` may skip the old withdrawals of others.
+    """
     state = await final_child(access, child)
     choice = await choose_history(access, child, wanted)
     whole = whole_folder(child)
@@ -89,7 +96,7 @@ async def open_replica(
     progress = _progress(child, report, offers_skipping=offers_skipping)
     async with RpcDirectory(choice.urls) as directory, AsyncExitStack() as stack:
         opening = partial(
-            _open_folder, access, child, directory, report, progress, offers_skipping=offers_skipping
+            _open_folder, access, child, directory, report, progress, account, offers_skipping=offers_skipping
         )
         false_root = None
         if choice.skips and (faulty := await folder_with_fault(access, child)) is not None:
@@ -118,6 +125,7 @@ async def _open_folder(
     directory: RpcDirectory,
     report: Report,
     progress: Progress,
+    account: Address | None,
     folder: Path,
     *,
     offers_skipping: bool,
@@ -143,8 +151,15 @@ async def _open_folder(
             replica.home = folder
             replica.take_turn = nullcontext
             if jumps:
-                await load_snapshot(replica, await nodes_of(directory, access, child.number), progress)
+                nodes = await nodes_of(directory, access, child.number)
+                await load_snapshot(replica, nodes, progress, may_skip_messages=account is not None)
             await replica.sync(progress)
+            try:
+                await (
+                    read_all(replica, progress) if account is None else read_own(replica, account, progress)
+                )
+            except StateUnknown as unknown:
+                report(Step("warning", str(unknown)))  # The balance can leave without them.
         if copy is None:
             replica.take_turn = take_turn
         yield replica

@@ -17,6 +17,7 @@ from noria.childchain.client.errors import ChildError, ChildNotFinal, StateUnkno
 from noria.childchain.client.history_choice import USUAL_HISTORY, HistoryChoice
 from noria.childchain.client.holdings import Holdings
 from noria.childchain.client.names import KnownChild
+from noria.childchain.client.old_withdrawals import read_all
 from noria.childchain.client.progress import Step
 from noria.childchain.follower.service import HESITATION_SECONDS_MAX, HESITATION_SHARE, Duty, Follower
 from noria.childchain.follower.waits import KEEPERS_STEP, Wait, describe_missing, removal_wait
@@ -149,9 +150,9 @@ class BaseSession(ABC):
         """Return whether a period is over, even if an idle main chain has no block that shows it."""
         return self.now() >= deadline.time and self.head.number >= deadline.number
 
-    def command(self, verb: str) -> str:
+    def command(self, verb: str, *options: str) -> str:
         """Quote a customer's command for this child, with the user's options about history, for a remedy."""
-        words = ["noria", "child", verb, self.child.reference]
+        words = ["noria", "child", verb, self.child.reference, *options]
         if self.wanted.skips is not None:
             words.append("--skip-history" if self.wanted.skips else "--no-skip-history")
         for url in self.wanted.urls:
@@ -299,6 +300,16 @@ class Session(BaseSession):
         """Return the error for a replica that lacks a batch."""
         reason = describe_missing(self.replica)
         return StateUnknown(f"the state of {self.child.label} is unknown, because {reason}")
+
+    async def read_skipped(self, index: int | None = None) -> bool:
+        """Download the old withdrawals that the replica has skipped, and return whether there were any.
+
+        With an `index`, do so only if that one is missing among them. Raise `StateUnknown` if it fails.
+        """
+        replica = self.replica
+        if index is not None and (index not in replica.skipped_messages or replica.message(index)):
+            return False
+        return await read_all(replica, lambda line: self.report(Step(f"rebuilding {self.child.label}", line)))
 
     async def code(self, account: Address) -> bytes:
         """Return an account's code after the last true batch."""

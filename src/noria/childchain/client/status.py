@@ -59,6 +59,8 @@ class ChildStatus:
         Says that keepers report a false batch, which this machine cannot check. Deposits are refused.
     warnings
         Says that too few keepers answer, or that a report of a false batch is not confirmed.
+    unread_withdrawals
+        The number of old withdrawals among which only the child's nodes have looked for the account's.
     """
 
     number: int
@@ -92,6 +94,7 @@ class ChildStatus:
     keeper_reports: tuple[KeeperReport, ...] = ()
     suspicion: str | None = None
     warnings: tuple[str, ...] = ()
+    unread_withdrawals: int = 0
 
 
 async def read_status(
@@ -169,4 +172,5 @@ async def read_status(
         keeper_reports=hearing.reports,
         suspicion=hearing.suspicion,
         warnings=hearing.warnings,
+        unread_withdrawals=len(replica.skipped_messages),
     )

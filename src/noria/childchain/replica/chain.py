@@ -229,6 +229,13 @@ class Replica:
         return self.checked.start_batch
 
     @property
+    def skipped_messages(self) -> range:
+        """The indices among which a customer's snapshot has left out messages. `messages` omits those."""
+        whole = self.outbox.whole_count
+        start = self.checked.last(self.start_batch)
+        return range(0) if whole is None or start is None else range(whole, start.outbox)
+
+    @property
     def final_check(self) -> CheckedBatch | None:
         """The batch that ends with `final`."""
         history = self.history
@@ -249,7 +256,8 @@ class Replica:
 
     def message(self, index: int) -> Message | None:
         """Return a message of a true batch."""
-        return next(iter(self.messages(start=index, limit=1)), None) if index >= 0 else None
+        found = self.messages(start=index, limit=1) if index >= 0 else []
+        return found[0] if found and found[0].index == index else None
 
     def messages(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Container, Sequence
 from typing import Final
 
 from msgspec.json import decode, encode
@@ -11,6 +12,8 @@ from noria._core import Engine
 from noria.bindings.access_json import LogJson, decode_log
 from noria.childchain.hub.events import decode_message
 from noria.childchain.messages import EMPTY_ROOTS, OUTBOX_DEPTH, Message
+from noria.childchain.replica.portal_records import LETTER_RECIPIENT, LETTER_SENDER
+from noria.childchain.replica.store import SPARSE_VERSION, mark_partial
 from noria.childchain.rules import MAX_WORK
 from noria.execution.contract import Gateway
 from noria.execution.system_contracts import GATEWAY
@@ -23,6 +26,17 @@ CREATE INDEX IF NOT EXISTS messages_by_sender ON messages (sender);
 CREATE INDEX IF NOT EXISTS messages_by_recipient ON messages (recipient);
 CREATE TABLE IF NOT EXISTS nodes (
     level INTEGER, position INTEGER, hash BLOB, PRIMARY KEY (level, position)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS whole_messages (count INTEGER, goal BLOB);
+CREATE TABLE IF NOT EXISTS skipped_batch_ends (count INTEGER PRIMARY KEY ON CONFLICT IGNORE);
+"""
+_INVOLVING: Final = f"""
+SELECT message FROM messages WHERE id IN (
+    SELECT id FROM messages WHERE sender = ?1 AND id >= ?2 AND id < ?3
+    UNION SELECT id FROM messages WHERE recipient = ?1 AND id >= ?2 AND id < ?3
+    UNION SELECT message FROM preimages WHERE {LETTER_SENDER} = ?1 AND message >= ?2 AND message < ?3
+    UNION SELECT message FROM preimages WHERE {LETTER_RECIPIENT} = ?1 AND message >= ?2 AND message < ?3
+    ORDER BY 1 LIMIT ?4
+) ORDER BY id
 """
 
 
@@ -33,27 +47,99 @@ def block_messages(engine: Engine, block_hash: bytes) -> list[Message]:
     return [message for message in map(decode_message, logs) if message is not None]
 
 
+def subtrees(indices: range) -> list[tuple[int, int]]:
+    """Return the levels and positions of the fewest complete subtrees that hold these messages, in order."""
+    found = []
+    start = indices.start
+    while start < indices.stop:
+        level = (indices.stop - start).bit_length() - 1
+        while start % (1 << level):
+            level -= 1
+        found.append((level, start >> level))
+        start += 1 << level
+    return found
+
+
 class Outbox:
     """Stores messages and the roots of complete subtrees.
 
     Readers say how many messages count. A rollback therefore deletes nothing: later messages overwrite.
+
+    A customer's snapshot may skip messages. The tree then has the roots of their subtrees, which suffice to
+    extend it, and the paths of those messages that `put_proven` adds.
     """
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
         database.executescript(_SCHEMA)
 
+    @property
+    def whole_count(self) -> int | None:
+        """The number of first messages that a download has left without a gap, or None before any."""
+        row = self._database.execute("SELECT count FROM whole_messages").fetchone()
+        return None if row is None else int(row[0])
+
+    def begin_download(self, known: int, goal: bytes, final_roots: Container[bytes]) -> None:
+        """Set `whole_count` for a download from `known` messages to the root `goal`. Use a transaction.
+
+        An interrupted download counts if its goal is still final, which a reset of the main chain can undo.
+        """
+        row = self._database.execute("SELECT count, goal FROM whole_messages").fetchone()
+        count = max(known, row[0]) if row and row[1] in final_roots else known
+        self._database.execute("DELETE FROM skipped_batch_ends WHERE count > ?", (count,))
+        self._database.execute("DELETE FROM whole_messages")
+        self._database.execute("INSERT INTO whole_messages VALUES (?, ?)", (count, goal))
+
+    def mark_whole(self, count: int, goal: bytes) -> None:
+        """Record that a download towards the root `goal` has stored so many first messages."""
+        self._database.execute("UPDATE whole_messages SET count = ?, goal = ?", (count, goal))
+
+    def skip_from(self, start: int) -> None:
+        """Delete the messages that removed batches may have left, because nothing will overwrite them."""
+        mark_partial(self._database, SPARSE_VERSION)
+        self._database.execute("DELETE FROM messages WHERE id >= ?", (start,))
+
     def put(self, message: Message) -> None:
         """Store a message after all earlier ones."""
-        row = (message.index, message.sender, message.to, encode(message))
-        self._database.execute("REPLACE INTO messages VALUES (?, ?, ?, ?)", row)
-        node = message.leaf
-        for level in range(OUTBOX_DEPTH):
-            position = message.index >> level
-            self._database.execute("REPLACE INTO nodes VALUES (?, ?, ?)", (level, position, node))
-            if position % 2 == 0:
-                break
-            node = keccak256(self._node(level, position - 1, message.index) + node)
+        self._put_row(message)
+        self.put_subtree(0, message.index, message.leaf)
+
+    def put_subtree(self, level: int, position: int, node: Hash32) -> None:
+        """Store the root of a complete subtree after all earlier ones, and the roots that it completes."""
+        self._put_node(level, position, node)
+        if position % 2:
+            left = self.node(level, position - 1, position << level)
+            self.put_subtree(level + 1, position // 2, keccak256(left + node))
+
+    def put_proven(self, message: Message, path: Sequence[Hash32], count: int) -> None:
+        """Store a skipped message with its path in the tree of the first `count` messages."""
+        self._put_row(message)
+        for level, sibling in enumerate(path):
+            position = (message.index >> level) ^ 1
+            if (position + 1) << level <= count:
+                self._put_node(level, position, sibling)
+
+    def put_batch_end(self, count: int) -> None:
+        """Record that a final batch before a snapshot ends with so many messages."""
+        self._database.execute("INSERT INTO skipped_batch_ends VALUES (?)", (count,))
+
+    def batch_ends(self, indices: range, limit: int = -1) -> list[int]:
+        """Return the first numbers of messages with which batches end strictly inside a range."""
+        query = (
+            "SELECT outbox FROM checks WHERE outbox > ?1 AND outbox < ?2 "
+            "UNION SELECT count FROM skipped_batch_ends WHERE count > ?1 AND count < ?2 ORDER BY 1 LIMIT ?3"
+        )
+        return [count for (count,) in self._database.execute(query, (indices.start, indices.stop, limit))]
+
+    def involving(self, account: Address, indices: range, limit: int) -> list[Message]:
+        """Return the first messages in a range that name an account, or whose letters may."""
+        rows = self._database.execute(_INVOLVING, (account, indices.start, indices.stop, limit))
+        return [decode(row[0], type=Message) for row in rows]
+
+    def is_claimed(self, index: int, through: int) -> bool:
+        """Return whether a message was claimed up to a main-chain block."""
+        query = "SELECT 1 FROM claims WHERE id = ? AND block <= ?"
+        return self._database.execute(query, (index, through)).fetchone() is not None
 
     def find(
         self, indices: range, sender: Address | None, to: Address | None, unclaimed: bool, limit: int
@@ -76,17 +162,25 @@ class Outbox:
 
     def root(self, count: int) -> Hash32:
         """Return the root of the first `count` messages."""
-        return self._node(OUTBOX_DEPTH, 0, count)
+        return self.node(OUTBOX_DEPTH, 0, count)
 
     def path(self, index: int, count: int) -> tuple[Hash32, ...]:
         """Return a message's siblings, from the leaf up, in the tree of the first `count` messages."""
-        return tuple(self._node(level, (index >> level) ^ 1, count) for level in range(OUTBOX_DEPTH))
+        return tuple(self.node(level, (index >> level) ^ 1, count) for level in range(OUTBOX_DEPTH))
 
-    def _node(self, level: int, position: int, count: int) -> Hash32:
+    def node(self, level: int, position: int, count: int) -> Hash32:
+        """Return the root of a subtree in the tree of the first `count` messages."""
         if position << level >= count:
             return EMPTY_ROOTS[level]
         if (position + 1) << level > count:
-            left, right = (self._node(level - 1, 2 * position + side, count) for side in (0, 1))
+            left, right = (self.node(level - 1, 2 * position + side, count) for side in (0, 1))
             return keccak256(left + right)
         query = "SELECT hash FROM nodes WHERE level = ? AND position = ?"
         return Hash32(self._database.execute(query, (level, position)).fetchone()[0])
+
+    def _put_row(self, message: Message) -> None:
+        row = (message.index, message.sender, message.to, encode(message))
+        self._database.execute("REPLACE INTO messages VALUES (?, ?, ?, ?)", row)
+
+    def _put_node(self, level: int, position: int, node: Hash32) -> None:
+        self._database.execute("REPLACE INTO nodes VALUES (?, ?, ?)", (level, position, node))

@@ -30,13 +30,20 @@ PAGE_BLOCKS: Final = 32
 """Blocks whose logs are in memory at once. One block can log about a megabyte."""
 PAGE_ROWS: Final = 1_000
 _LETTER_ID: Final = slice(96, 128)
-_SCHEMA: Final = """
+LETTER_SENDER: Final = "substr(body, 141, 20)"
+LETTER_RECIPIENT: Final = "substr(body, 173, 20)"
+"""The addresses in a letter's fifth and sixth word. SQL counts bytes from 1."""
+_SCHEMA: Final = f"""
 CREATE TABLE IF NOT EXISTS preimages (
     hash BLOB PRIMARY KEY, kind INTEGER, id BLOB, message INTEGER, ended INTEGER, body BLOB);
 CREATE INDEX IF NOT EXISTS preimages_by_id ON preimages (id) WHERE id IS NOT NULL;
 CREATE INDEX IF NOT EXISTS preimages_by_end ON preimages (ended) WHERE ended IS NOT NULL;
 CREATE INDEX IF NOT EXISTS sent_preimages ON preimages (message) WHERE message IS NOT NULL;
 CREATE INDEX IF NOT EXISTS local_preimages ON preimages (hash) WHERE kind != 0;
+CREATE INDEX IF NOT EXISTS letters_by_sender ON preimages ({LETTER_SENDER}, message)
+    WHERE message IS NOT NULL;
+CREATE INDEX IF NOT EXISTS letters_by_recipient ON preimages ({LETTER_RECIPIENT}, message)
+    WHERE message IS NOT NULL;
 """
 
 
@@ -99,12 +106,17 @@ class PortalRecords:
         )
         return [letter for letter in map(Letter.decode, failed) if letter is not None]
 
-    def needed_by(self, state: PortalState, after: bytes = b"") -> Iterator[tuple[int, bytes]]:
+    def needed_by(self, state: PortalState) -> Iterator[tuple[int, bytes]]:
         """Yield the kinds and the bodies that a state needs, in the order of their hashes."""
-        query = "SELECT hash, kind, body FROM preimages WHERE kind != 0 AND hash > ? ORDER BY hash LIMIT ?"
-        while rows := self._database.execute(query, (after, PAGE_ROWS)).fetchall():
+        after = b""
+        while rows := self.candidates(after, PAGE_ROWS):
             yield from ((kind, body) for _, kind, body in rows if state.needs(kind, body))
             after = rows[-1][0]
+
+    def candidates(self, after: bytes, limit: int) -> list[tuple[bytes, int, bytes]]:
+        """Return the hashes, kinds and bodies that a state may need, in the order of the hashes."""
+        query = "SELECT hash, kind, body FROM preimages WHERE kind != 0 AND hash > ? ORDER BY hash LIMIT ?"
+        return self._database.execute(query, (after, limit)).fetchall()
 
     def _bodies(self, kind: PreimageKind, key: Hash32 | None) -> Iterator[bytes]:
         return (self.body(found) for found, _ in self._find(f"kind = {kind.value}", key))

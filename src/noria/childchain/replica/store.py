@@ -15,6 +15,8 @@ from noria.primitives.errors import Error
 VERSION: Final = 1
 PARTIAL_VERSION: Final = 2
 """The version once old batches are skipped or pruned. Older releases would misread such a file."""
+SPARSE_VERSION: Final = 3
+"""The version once messages are skipped too. Older releases would miss withdrawals in such a file."""
 LAST_COPY: Final = (
     "if the child has keepers, move files away instead of deleting them: they may be the last copy"
 )
@@ -37,9 +39,9 @@ def store_errors(path: Path) -> Iterator[None]:
         raise ReplicaError(f"cannot use {path}: {error}; {remedy(error, advice)}") from error
 
 
-def mark_partial(database: sqlite3.Connection) -> None:
-    """Record that the file may lack old batches."""
-    database.execute("UPDATE identity SET version = ?", (PARTIAL_VERSION,))
+def mark_partial(database: sqlite3.Connection, version: int = PARTIAL_VERSION) -> None:
+    """Record that the file may lack old batches, or with `SPARSE_VERSION` also old messages."""
+    database.execute("UPDATE identity SET version = max(version, ?)", (version,))
 
 
 def open_store(path: Path, genesis_root: bytes, child: int) -> sqlite3.Connection:
@@ -53,7 +55,7 @@ def open_store(path: Path, genesis_root: bytes, child: int) -> sqlite3.Connectio
         found = database.execute("SELECT * FROM identity").fetchone()
         if found is None:
             database.execute("INSERT INTO identity VALUES (?, ?, ?)", expected)
-        elif found not in (expected, (PARTIAL_VERSION, genesis_root, child)):
+        elif found[0] not in (VERSION, PARTIAL_VERSION, SPARSE_VERSION) or found[1:] != expected[1:]:
             raise ReplicaError(f"{path} belongs to another child, network or version: use another folder")
         on_failure.pop_all()
     return database

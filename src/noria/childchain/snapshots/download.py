@@ -5,25 +5,28 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import Final
 
 from noria._core import Engine, InvalidBlock, InvalidProof, StateTransfer, StoreError
 from noria.childchain.genesis import child_engine_json
 from noria.childchain.hub.views import read_child
+from noria.childchain.messages import OUTBOX_DEPTH, Batch
 from noria.childchain.parent_logs import Progress
 from noria.childchain.replica.chain import Replica
-from noria.childchain.replica.checks import read_gateway
+from noria.childchain.replica.checks import GatewayState, read_gateway
 from noria.childchain.replica.portal_state import PortalState
 from noria.childchain.replica.store import store_errors
 from noria.childchain.snapshots.offers import SnapshotOffer, collect_offers
 from noria.childchain.snapshots.outbox import fetch_messages
+from noria.childchain.snapshots.prefixes import fetch_prefixes
 from noria.childchain.snapshots.preimages import fetch_preimages
 from noria.childchain.snapshots.sources import PATIENCE_SECONDS, ChildRpc, RpcPeers, SnapshotUnavailable
 from noria.network.peers import PeerId
 from noria.network.state.download import StateDownload
 from noria.network.state.errors import StateTooLarge, StateUnavailable
+from noria.primitives.disk.databases import transaction
 from noria.primitives.types import ZERO_HASH, Hash32
 
 ROUNDS_MAX: Final = 4
@@ -33,14 +36,21 @@ LAG_SECONDS: Final = 2.0
 PROGRESS_SECONDS: Final = 5.0
 DISK_SHARE: Final = 3
 """A state may take a third of the free space, because it exists twice while the replica adopts it."""
+SHORT_OUTBOX: Final = 512
+"""A customer takes so many messages too. They cost little beside the state, and no node can hide one then."""
 
 
 async def load_snapshot(
-    replica: Replica, nodes: Sequence[ChildRpc], progress: Progress | None = None
+    replica: Replica,
+    nodes: Sequence[ChildRpc],
+    progress: Progress | None = None,
+    *,
+    may_skip_messages: bool = False,
 ) -> bool:
     """Skip the final batches that a replica lacks, and return whether it has moved. Call `Replica.sync` next.
 
     A replica that moves loses its older blocks. One that stands before a false batch stays there.
+    One that serves nobody `may_skip_messages`, and then has `Replica.skipped_messages`.
 
     Raises
     ------
@@ -51,7 +61,9 @@ async def load_snapshot(
     """
     async with replica.syncing:
         with store_errors(replica.history.path):
-            return await _Jump(replica, RpcPeers(nodes), progress or (lambda _: None)).run()
+            return await _Jump(
+                replica, RpcPeers(nodes), progress or (lambda _: None), may_skip_messages
+            ).run()
 
 
 async def try_snapshot(replica: Replica, nodes: Sequence[ChildRpc], progress: Progress | None) -> None:
@@ -66,15 +78,31 @@ async def try_snapshot(replica: Replica, nodes: Sequence[ChildRpc], progress: Pr
             progress(f"warning: executing the history instead, because {error}")
 
 
+def throttled(progress: Progress) -> Callable[[object], None]:
+    """Return a function that passes on one line in `PROGRESS_SECONDS`."""
+    reported = time.monotonic()
+
+    def report(line: object) -> None:
+        nonlocal reported
+        if time.monotonic() >= reported + PROGRESS_SECONDS:
+            reported = time.monotonic()
+            progress(str(line))
+
+    return report
+
+
 class _Jump:
     """One call of `load_snapshot`."""
 
-    def __init__(self, replica: Replica, peers: RpcPeers, progress: Progress) -> None:
+    def __init__(
+        self, replica: Replica, peers: RpcPeers, progress: Progress, may_skip_messages: bool
+    ) -> None:
         self._replica = replica
         self._peers = peers
         self._progress = progress
         self._folder = replica.history.path.with_name("snapshot")
-        self._reported = time.monotonic()
+        self._report = throttled(progress)
+        self._may_skip_messages = may_skip_messages
         self._failed: set[tuple[PeerId, int]] = set()
         stored = replica.checked.last_stored(replica.engine)
         self._count = 0 if stored is None else stored.batch.n
@@ -102,10 +130,9 @@ class _Jump:
                     self._failed.add((offer.peer, offer.batch.n))
                     is_gone = isinstance(error, StateUnavailable)
                     peers.problems.setdefault(offer.peer, "it lacks a part" if is_gone else error.args[-1])
-        problems = "; ".join(f"{peer}: {problem}" for peer, problem in peers.problems.items())
         raise SnapshotUnavailable(
             f"no node has delivered a snapshot of child {self._replica.child} "
-            f"({problems or 'none is known'}): name another node of the child with --child-node"
+            f"({peers.describe_problems()}): name another node of the child with --child-node"
         )
 
     async def _read_history(self, offer: SnapshotOffer) -> bool:
@@ -177,11 +204,49 @@ class _Jump:
         if (gateway.inbox, gateway.inbox_hash) != (batch.inbox, batch.inbox_hash):
             raise InvalidProof(f"batch {batch.n} is false: its state has another inbox")
         portal = PortalState(engine, batch.last_hash, replica.child)
-        await fetch_preimages(replica, self._peers, offer.peer, portal)
-        false_root = await fetch_messages(replica, self._peers, batch, gateway, self._report)
+        await fetch_preimages(replica, self._peers, offer.peer, portal, self._report)
+        false_root = await self._fill_outbox(batch, gateway)
         replica.checked.add_snapshot(batch, gateway, false_root)
 
-    def _report(self, line: object) -> None:
-        if time.monotonic() >= self._reported + PROGRESS_SECONDS:
-            self._reported = time.monotonic()
-            self._progress(str(line))
+    async def _fill_outbox(self, batch: Batch, state: GatewayState) -> int | None:
+        """Extend the outbox, and return the first skipped batch whose final root belongs to no prefix of it.
+
+        The hub pays invented withdrawals against such a root for ever.
+        """
+        replica = self._replica
+        outbox = replica.outbox
+        last = replica.checked.last()
+        known = 0 if last is None else last.outbox
+        if not known <= state.outbox <= 2**OUTBOX_DEPTH:
+            raise InvalidProof(f"batch {batch.n} is false: its outbox has an impossible length")
+        roots = replica.history.final_roots(replica.safe_count, batch.n)
+        roots.pop(outbox.root(known), None)
+        if not replica.skipped_messages:
+            with transaction(replica.history.database):
+                outbox.begin_download(known, state.outbox_root, roots)
+        if self._may_skip_messages and await self._skip_messages(known, state, list(roots)):
+            roots.clear()
+        else:
+            await fetch_messages(replica, self._peers, state.outbox, state.outbox_root, roots, self._report)
+            for count in (*outbox.batch_ends(range(known, state.outbox)), state.outbox):
+                roots.pop(outbox.root(count), None)
+        if outbox.root(state.outbox) != state.outbox_root:
+            raise InvalidProof(f"batch {batch.n} is false: its outbox does not match its own root")
+        return min(roots.values(), default=None)
+
+    async def _skip_messages(self, known: int, state: GatewayState, roots: list[bytes]) -> bool:
+        """Extend only the outbox's tree, and return whether that has shown all `roots` to be true."""
+        replica = self._replica
+        whole = replica.outbox.whole_count or 0
+        if state.outbox - whole <= SHORT_OUTBOX:
+            return False
+        if known == state.outbox:
+            return not roots
+        inner = [root for root in roots if root != state.outbox_root]
+        try:
+            await fetch_prefixes(replica, self._peers, known, state, inner, self._report)
+        except StateUnavailable:
+            # The nodes may be too old or lie, or a root is false. Only the messages tell these apart.
+            return False
+        replica.outbox.skip_from(max(known, whole))
+        return True

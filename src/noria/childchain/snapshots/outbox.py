@@ -1,6 +1,6 @@
 """Transfers the outbox in pages, each of which proves itself.
 
-A request is a block's hash, the first index and the outbox's length, in 32, 8 and 8 bytes. An answer is
+A request is 32 unused bytes, the first index and the outbox's length, in 8 bytes each. An answer is
 ``rlp([[[sender, chain, to, value, letter], …], path of the last message])``. Every page but the last is full,
 so a node cannot prolong a download with tiny answers.
 """
@@ -8,16 +8,15 @@ so a node cannot prolong a download with tiny answers.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from noria._core import InvalidProof, InvalidRequest
-from noria.childchain.messages import EMPTY_ROOTS, OUTBOX_DEPTH, Batch, Message
+from noria.childchain.messages import EMPTY_ROOTS, OUTBOX_DEPTH, Message
 from noria.childchain.parent_logs import Progress
 from noria.childchain.replica.chain import Replica
-from noria.childchain.replica.checks import GatewayState
 from noria.childchain.replica.outbox import Outbox
 from noria.childchain.replica.portal_records import PortalRecords
 from noria.childchain.replica.portal_state import PreimageKind
@@ -28,7 +27,7 @@ from noria.network.state.messages import GONE
 from noria.primitives import rlp
 from noria.primitives.disk.databases import transaction
 from noria.primitives.hashes import keccak256
-from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, Address
+from noria.primitives.types import ADDRESS_BYTES, HASH_BYTES, ZERO_HASH, Address, Hash32
 
 PAGE_MESSAGES: Final = 256
 """With the longest letters, a page has about a megabyte."""
@@ -44,73 +43,93 @@ class _ProvenMessage:
     root: bytes
 
 
+def encode_range(indices: range) -> bytes:
+    """Return the request for the messages from an index to the outbox's end."""
+    return _REQUEST.pack(ZERO_HASH, indices.start, indices.stop)
+
+
+def decode_range(request: bytes) -> range:
+    """Return the indices that a request names, or raise `InvalidRequest`."""
+    if len(request) != _REQUEST.size:
+        raise InvalidRequest(f"a request names its range of messages in {_REQUEST.size} bytes")
+    _, start, count = _REQUEST.unpack(request)
+    return range(start, count)
+
+
+def letter_of(message: Message, records: PortalRecords) -> bytes:
+    """Return the letter that a message carries, or no bytes."""
+    return records.body(message.chain.to_bytes(32)) if message.sender == PORTAL else b""
+
+
+def encode_message(message: Message, letter: bytes) -> rlp.RlpItem:
+    """Return a message's row."""
+    chain = rlp.integer_to_bytes(message.chain)
+    return [message.sender, chain, message.to, rlp.integer_to_bytes(message.value), letter]
+
+
+def split_hashes(data: bytes) -> list[Hash32]:
+    """Return the hashes that were joined."""
+    return [Hash32(data[at : at + HASH_BYTES]) for at in range(0, len(data), HASH_BYTES)]
+
+
 def answer_messages(outbox: Outbox, records: PortalRecords, final_messages: int, request: bytes) -> bytes:
     """Return a page. It needs no state, so it stays available however long a download takes."""
-    if len(request) != _REQUEST.size:
-        raise InvalidRequest(f"a request for messages has {_REQUEST.size} bytes")
-    _, start, count = _REQUEST.unpack(request)
-    if not start < count <= final_messages:
+    indices = decode_range(request)
+    if not indices or indices.stop > final_messages:
         return GONE
-    rows: list[rlp.RlpItem] = []
-    for each in outbox.find(range(start, count), None, None, False, PAGE_MESSAGES):
-        letter = records.body(each.chain.to_bytes(32)) if each.sender == PORTAL else b""
-        rows.append(
-            [each.sender, rlp.integer_to_bytes(each.chain), each.to, rlp.integer_to_bytes(each.value), letter]
-        )
-    return rlp.encode([rows, b"".join(outbox.path(start + len(rows) - 1, count))])
+    found = outbox.find(indices, None, None, False, PAGE_MESSAGES)
+    rows = [encode_message(each, letter_of(each, records)) for each in found]
+    return rlp.encode([rows, b"".join(outbox.path(indices.start + len(rows) - 1, indices.stop))])
 
 
 async def fetch_messages(
-    replica: Replica, peers: RpcPeers, batch: Batch, state: GatewayState, progress: Progress
-) -> int | None:
-    """Store the messages that the replica lacks up to a batch, or raise `StateUnavailable` or `InvalidProof`.
+    replica: Replica,
+    peers: RpcPeers,
+    count: int,
+    root: bytes,
+    final_roots: Container[bytes],
+    progress: Progress,
+) -> None:
+    """Continue the outbox's download up to `count` messages with this root, or raise `StateUnavailable`.
 
-    Return the first skipped batch whose final root belongs to no prefix of the messages. The hub pays
-    invented withdrawals against such a root for ever.
+    It records the ends of the prefixes that have one of the `final_roots`.
     """
     outbox = replica.outbox
-    history = replica.history
-    last = replica.checked.last()
-    known = 0 if last is None else last.outbox
-    if not known <= state.outbox <= 2**OUTBOX_DEPTH:
-        raise InvalidProof(f"batch {batch.n} is false: its outbox has an impossible length")
-    unmatched = history.final_roots(replica.safe_count, batch.n)
-    unmatched.pop(outbox.root(known), None)
     sources = peers.sources("the outbox")
-    for start in range(known, state.outbox, PAGE_MESSAGES):
-        progress(f"loading message {start + 1:,} of {state.outbox:,}")
-        verify = partial(_verify, state, start, outbox.path(start, start))
-        page = await sources.fetch(MESSAGES, _REQUEST.pack(batch.last_hash, start, state.outbox), verify)
-        with transaction(history.database):
+    for start in range(outbox.whole_count or 0, count, PAGE_MESSAGES):
+        progress(f"loading message {start + 1:,} of {count:,}")
+        indices = range(start, count)
+        verify = partial(_verify, indices, root, outbox.path(start, start))
+        page = await sources.fetch(MESSAGES, encode_range(indices), verify)
+        with transaction(replica.history.database):
             for each in page:
                 outbox.put(each.message)
-                unmatched.pop(each.root, None)
+                if each.root in final_roots:
+                    outbox.put_batch_end(each.message.index + 1)
                 if each.letter:
                     replica.portal.put(PreimageKind.SENT, each.letter, each.message.index)
-    if outbox.root(state.outbox) != state.outbox_root:
-        raise InvalidProof(f"batch {batch.n} is false: its outbox does not match its own root")
-    return min(unmatched.values(), default=None)
+            outbox.mark_whole(start + len(page), root)
 
 
-def _verify(state: GatewayState, start: int, path: Sequence[bytes], answer: bytes) -> list[_ProvenMessage]:
+def _verify(indices: range, root: bytes, path: Sequence[bytes], answer: bytes) -> list[_ProvenMessage]:
     """Check a page. `path` has the left siblings of its first message."""
     fields = Reader.open(answer, "messages", max_bytes=ANSWER_BYTES_MAX)
     left = list(path)
     page = []
-    for index, row in enumerate(fields.lists("messages", max_items=PAGE_MESSAGES), start):
-        message, letter = _read_message(index, row)
+    for index, row in enumerate(fields.lists("messages", max_items=PAGE_MESSAGES), indices.start):
+        message, letter = read_message(index, row)
         page.append(_ProvenMessage(message, letter, _append(message, left, EMPTY_ROOTS)))
-    if len(page) != min(PAGE_MESSAGES, state.outbox - start):
+    if len(page) != min(PAGE_MESSAGES, len(indices)):
         raise InvalidProof("a page of the outbox has the wrong number of messages")
-    siblings = fields.fixed("path", OUTBOX_DEPTH * HASH_BYTES)
+    right = split_hashes(fields.fixed("path", OUTBOX_DEPTH * HASH_BYTES))
     fields.close()
-    right = [siblings[at : at + HASH_BYTES] for at in range(0, len(siblings), HASH_BYTES)]
-    if _append(page[-1].message, left, right) != state.outbox_root:
+    if _append(page[-1].message, left, right) != root:
         raise InvalidProof("the messages do not match the outbox root")
     return page
 
 
-def _read_message(index: int, row: Reader) -> tuple[Message, bytes]:
+def read_message(index: int, row: Reader) -> tuple[Message, bytes]:
+    """Return a row's message and letter, or raise `InvalidMessage` or `InvalidProof`."""
     sender = Address(row.fixed("sender", ADDRESS_BYTES))
     chain = row.integer("chain", 256)
     to = Address(row.fixed("to", ADDRESS_BYTES))

@@ -12,10 +12,22 @@ from noria.childchain.replica.checked import CheckedBatch
 from noria.childchain.replica.outbox import Outbox
 from noria.childchain.replica.portal_records import PortalRecords
 from noria.childchain.replica.portal_state import PortalState
+from noria.childchain.snapshots.account import answer_account
 from noria.childchain.snapshots.offers import encode_offer
 from noria.childchain.snapshots.outbox import answer_messages
-from noria.childchain.snapshots.preimages import answer_preimages
-from noria.childchain.snapshots.sources import ANCESTORS, MESSAGES, OFFER, PREIMAGES, STATE
+from noria.childchain.snapshots.prefixes import answer_prefixes
+from noria.childchain.snapshots.preimages import answer_preimages, answer_scan
+from noria.childchain.snapshots.sources import (
+    ACCOUNT,
+    ANCESTORS,
+    MESSAGES,
+    NO_SUCH_PART,
+    OFFER,
+    PREFIXES,
+    PREIMAGES,
+    SCAN,
+    STATE,
+)
 from noria.network.errors import Refusal
 from noria.network.state.answers import ReadQueue, answer_ancestors, answer_state
 from noria.network.state.messages import GONE, PART_NAME_BYTES_MAX, PARTS_MAX
@@ -23,7 +35,7 @@ from noria.primitives.disk.databases import open_database
 from noria.primitives.types import HASH_BYTES
 
 REQUEST_BYTES_MAX: Final = HASH_BYTES + PARTS_MAX * PART_NAME_BYTES_MAX
-_PARTS: Final = (OFFER, STATE, ANCESTORS, PREIMAGES, MESSAGES)
+_PARTS: Final = (OFFER, STATE, ANCESTORS, SCAN, PREIMAGES, MESSAGES, PREFIXES, ACCOUNT)
 
 
 class SnapshotServer:
@@ -36,15 +48,17 @@ class SnapshotServer:
     async def answer(self, client: str, part: str, request: bytes) -> bytes:
         """Return a part, or no bytes if it is missing. Raise `Refusal` for a bad or excessive request."""
         if part not in _PARTS:
-            raise Refusal(f"a snapshot has no such part: ask for one of {', '.join(_PARTS)}")
+            raise Refusal(f"{NO_SUCH_PART}: ask for one of {', '.join(_PARTS)}")
         if len(request) > REQUEST_BYTES_MAX:
             raise Refusal(f"a request for a snapshot has at most {REQUEST_BYTES_MAX:,} bytes")
         if self._replica.history.database.in_transaction:
             raise Refusal("this node's disk is full, so its files may be incomplete: ask another node")
-        if (final := self._replica.final_check) is None:
+        if (final := self._replica.final_check) is None or self._replica.skipped_messages:
             return GONE
         if part == OFFER:
             self._replica.retention.hold(final.batch.last)
+        if part == PREIMAGES:
+            return await answer_preimages(partial(self.answer, client, SCAN), request)
         # A client that hangs up must not free its turn while its thread still runs.
         return await asyncio.shield(self._queue.answer(partial(self._read, final, part), client, request))
 
@@ -63,5 +77,10 @@ class SnapshotServer:
             records = PortalRecords(database, engine, replica.child)
             if part == MESSAGES:
                 return answer_messages(Outbox(database), records, final.outbox, request)
+            if part == PREFIXES:
+                return answer_prefixes(Outbox(database), final.outbox, request)
+            if part == ACCOUNT:
+                final_number = replica.history.final_number
+                return answer_account(Outbox(database), records, final.outbox, final_number, request)
             state = PortalState(engine, request[:HASH_BYTES], replica.child)
-            return answer_preimages(records, state, request[HASH_BYTES:])
+            return answer_scan(records, state, request[HASH_BYTES:])

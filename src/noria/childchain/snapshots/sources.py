@@ -7,7 +7,7 @@ from typing import Any, Final, Protocol
 
 from noria.bindings.access import ChainAccessError
 from noria.childchain.replica.store import ReplicaError
-from noria.network.errors import AnswerMalformed, RequestRefused
+from noria.network.errors import AnswerMalformed, ProtocolUnsupported, RequestRefused
 from noria.network.peers import PeerId
 from noria.network.state.messages import PARTS_BYTES_MAX, protocols
 from noria.network.state.sources import Sources
@@ -18,8 +18,15 @@ OFFER: Final = "offer"
 STATE: Final = "state"
 ANCESTORS: Final = "ancestors"
 PREIMAGES: Final = "preimages"
+SCAN: Final = "scan"
 MESSAGES: Final = "messages"
+PREFIXES: Final = "prefixes"
+ACCOUNT: Final = "account"
 """The first arguments of ``noria_snapshot``."""
+NO_SUCH_PART: Final = "a snapshot has no such part"
+"""These words of a refusal are released. Only they show that a node is too old for a part."""
+SCAN_ROWS: Final = 10_000
+"""The most rows that a server reads in one turn, however many a stranger has added. They take about 0.3 s."""
 BODY_BYTES_MAX: Final = 4_384
 """The longest letter that `Portal` writes. Requests are shorter."""
 ANSWER_BYTES_MAX: Final = 4 << 20
@@ -50,20 +57,29 @@ class RpcPeers:
     ----------
     problems
         The last failure of each node.
+    outdated
+        The nodes that have not known a part.
     """
 
     def __init__(self, nodes: Sequence[ChildRpc]) -> None:
         self._nodes = {PeerId(node.url): node for node in nodes}
         self.problems: dict[PeerId, str] = {}
+        self.outdated: set[PeerId] = set()
 
     def ids(self) -> list[PeerId]:
         """Return all nodes."""
         return list(self._nodes)
 
-    def sources(self, subject: str, only: PeerId | None = None) -> Sources:
+    def describe_problems(self) -> str:
+        """Return the last failure of each node, in one line."""
+        return "; ".join(f"{peer}: {problem}" for peer, problem in self.problems.items()) or "none is known"
+
+    def sources(
+        self, subject: str, only: PeerId | None = None, patience_seconds: float | None = None
+    ) -> Sources:
         """Return a scheduler for requests to all nodes, or to one."""
         ids = self.ids() if only is None else [only]
-        sources = Sources(self, lambda: ids, PATIENCE_SECONDS)
+        sources = Sources(self, lambda: ids, patience_seconds or PATIENCE_SECONDS)
         sources.turn_to(subject)
         return sources
 
@@ -74,6 +90,9 @@ class RpcPeers:
             answer = await self._nodes[peer].ask("noria_snapshot", part, format_data(data), kind=str)
             return parse_data(answer, max_bytes=PARTS_BYTES_MAX if part == STATE else ANSWER_BYTES_MAX)
         except ChainAccessError as error:
+            if NO_SUCH_PART in str(error):
+                self.outdated.add(peer)
+                raise ProtocolUnsupported(str(error)) from error
             self.problems[peer] = str(error)
             raise RequestRefused(str(error)) from error
         except ValueError as error:

@@ -22,18 +22,18 @@ from noria.primitives.errors import bad_argument
 from noria.primitives.keys import PrivateKey
 from noria.primitives.system.keyboard import ask_yes_or_no
 from noria.primitives.text import one_line
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32
 
 
 @asynccontextmanager
 async def opened_child(
-    reference: str, parent: str | None, history: HistoryOptions
+    reference: str, parent: str | None, history: HistoryOptions, account: Address | None
 ) -> AsyncIterator[tuple[Replica, KnownChild]]:
-    """Connect to the main chain, and bring this user's copy of a child up to date."""
+    """Connect to the main chain, and bring this user's copy of a child up to date, for one account or all."""
     configure_logging("warning")
     async with connected(parent, child=reference) as access:
         child = find_child(access.genesis_root, reference)
-        async with open_replica(access, child, print_step, history.read()) as replica:
+        async with open_replica(access, child, print_step, history.read(), account) as replica:
             yield replica, child
 
 

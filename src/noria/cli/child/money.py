@@ -242,8 +242,11 @@ async def leave(
     if left.remaining:
         because = "" if left.problems else ", less than a withdrawal costs"
         lines.append(f"{exact_amount(left.remaining)} stays on the child{because}")
+    if left.doubt:
+        lines.append(left.doubt)
     fields = {
         "claims": [claim_fields(each) for each in left.claims],
+        "doubt": left.doubt,
         "remaining_wei": str(left.remaining),
         "transfers": [transfer_fields(each) for each in moved],
         "remaining_tokens": [token_fields(*each) for each in staying],

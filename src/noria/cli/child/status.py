@@ -12,6 +12,7 @@ import typer
 from noria.childchain.client.consent import describe_keeper, describe_trust
 from noria.childchain.client.listing import LISTED_MAX, name_child, read_children
 from noria.childchain.client.names import check_name
+from noria.childchain.client.old_withdrawals import ALL_OPTION, describe_skipped
 from noria.childchain.client.progress import print_step
 from noria.childchain.client.status import ChildStatus, read_status
 from noria.childchain.hub.keepers import Roster
@@ -52,6 +53,10 @@ async def status(
     account: Annotated[
         str | None, typer.Option(help="Account to show.", metavar="ADDRESS", show_default="the wallet")
     ] = None,
+    all_withdrawals: Annotated[
+        bool,
+        typer.Option(ALL_OPTION, help="Also read the old withdrawals of others, so that none is hidden."),
+    ] = False,
     history: HistoryOptions,
     parent: ParentOption = None,
 ) -> CliOutput:
@@ -62,7 +67,7 @@ async def status(
     if child is None:
         return await _list(parent)
     address = open_wallet(report=note).address if account is None else address_option(account, "--account")
-    async with opened_child(child, parent, history) as (replica, known):
+    async with opened_child(child, parent, history, None if all_withdrawals else address) as (replica, known):
         found = await read_status(replica, known, address, time.time(), history.read(), print_step)
         debts = await read_debts(replica, address)
         stuck = await stuck_transfers(replica.access, found.transfers)
@@ -96,7 +101,7 @@ async def read_child_status(
     parent: str | None, reference: str, account: Address, history: HistoryOptions
 ) -> ChildStatus:
     """Rebuild a child from the main chain, and read its state and an account's money."""
-    async with opened_child(reference, parent, history) as (replica, child):
+    async with opened_child(reference, parent, history, account) as (replica, child):
         return await read_status(replica, child, account, time.time(), history.read(), print_step)
 
 
@@ -144,6 +149,8 @@ def _rows(found: ChildStatus, stuck: dict[Hash32, str]) -> Iterator[tuple[str, s
     for message, seconds in found.withdrawals:
         due = f"final in {format_duration(seconds)}" if seconds else "ready for `noria child claim`"
         yield "withdrawal", f"number {message.index}, {exact_amount(message.value)}: {due}"
+    if found.unread_withdrawals:
+        yield "unread", describe_skipped(found.unread_withdrawals, ALL_OPTION)
     for token, amount in found.tokens:
         yield "token", f"{token.format(amount)}, at {checksum_address(token.child_address)} on the child"
     for each in found.transfers:

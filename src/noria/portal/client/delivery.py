@@ -312,11 +312,15 @@ class _Delivery:
             with suppress(ChildError):
                 async with reach_operator(session.child, session.replica.engine.chain_id) as operator:
                     status = await locate(self._id, {MAIN: session.access, session.child.number: operator})
+                    if status and status.message and await session.read_skipped(status.message.index):
+                        return None
                     if not (status and status.is_proven) and await operator.result(self._id) is None:
                         # The operator does not know it either, so no batch will bring it. End the wait at
                         # once.
                         self._deadlines["batch"] = 0
         wait = None if session.history.operator is None else self._await_batch("batch", "its block")
+        if wait is None and await session.read_skipped():
+            return None
         if wait is None and doubtful:
             self._fail(
                 "a false child can copy an id, and no letter is shown to own this one. If yours is not "

@@ -15,6 +15,7 @@ from noria.childchain.client.history_choice import NODE_OPTION
 from noria.childchain.client.holdings import is_worth_claiming
 from noria.childchain.client.light.proofs import ProvenMessage, list_unclaimed, prove_message
 from noria.childchain.client.light.session import LightSession
+from noria.childchain.client.old_withdrawals import ALL_OPTION
 from noria.childchain.client.withdrawals import Sent, commit_wait
 from noria.childchain.follower.waits import Wait
 from noria.childchain.hub.batch_search import find_batch
@@ -75,8 +76,8 @@ async def claim(session: LightSession, index: int | None, *, wait: bool) -> list
         )
         raise ClaimRefused(
             f"a node of {session.child.label} lists no {what} in its batches. A new one appears with the "
-            f"next batch. A node can hide one: {session.command('status')} shows all, and {NODE_OPTION} "
-            "asks another node"
+            f"next batch. A node can hide one: {session.command('status', ALL_OPTION)} shows all, and "
+            f"{NODE_OPTION} asks another node"
         )
 
     async def claim_one(each: int) -> Claim:

@@ -90,7 +90,7 @@ class LightSession(BaseSession):
     async def rebuilt(self) -> Session:
         """Return a session with a current replica, which the first call starts from a snapshot."""
         if self._rebuilt is None:
-            opening = open_replica(self.access, self.child, self.report, self.wanted)
+            opening = open_replica(self.access, self.child, self.report, self.wanted, self.key.address)
             replica = await self._resources.enter_async_context(opening)
             self._rebuilt = Session(
                 replica, self.child, self.key, self.report, self._clock, self.ask, self.wanted
@@ -107,7 +107,9 @@ class LightSession(BaseSession):
         """Return a false batch that this machine has found before. Otherwise warn that none is looked for."""
         if await folder_with_fault(self.access, self.child) is not None:
             # The session's own replica may have skipped the batch before another command found it.
-            async with open_replica(self.access, self.child, self.report, self.wanted) as replica:
+            async with open_replica(
+                self.access, self.child, self.report, self.wanted, self.key.address
+            ) as replica:
                 return replica.first_fault
         if self.state.batches and await is_kept(self.access, self.child.number):
             try:
