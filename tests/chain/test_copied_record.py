@@ -65,10 +65,10 @@ def test_a_record_of_a_release_without_seals_is_no_copy(tmp_path):
 
 
 @settings(max_examples=40)
-@given(st.lists(st.integers(1, 6), min_size=2, max_size=5))
-def test_witnesses_suffice_exactly_if_the_silent_miners_are_no_majority_with_the_restored_one(weights):
+@given(st.lists(st.integers(1, 6), min_size=2, max_size=5), st.booleans())
+def test_witnesses_suffice_exactly_if_the_silent_and_the_restored_miner_are_no_majority(weights, is_listed):
     rows = (SnapshotRow(bytes([n]) * 20, bytes(48), 0, 0, weight, weight) for n, weight in enumerate(weights))
-    snapshot = Snapshot(1, tuple(rows))
+    snapshot = Snapshot(1, tuple(row for row in rows if is_listed or row.miner != MINER))
     others = {row.miner for row in snapshot.rows} - {MINER}
     for size in range(len(others) + 1):
         for silent in map(set, combinations(others, size)):

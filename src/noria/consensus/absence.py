@@ -103,13 +103,11 @@ class MinerAbsence:
         return bool(shared)
 
     def rules_out_majority(self, source_epoch: int, snapshot: Snapshot) -> bool:
-        """Return whether each majority that includes the miner and another one also includes a witness.
+        """Return whether each majority of a snapshot includes a witness, unless it is the miner alone.
 
         Witnesses with half of the whole weight meet every majority. If the miner itself has more than half,
-        only all the others do.
+        only all the others do. The snapshot need not list the miner, which may have joined a majority later.
         """
-        if snapshot.row(self._miner) is None:
-            return True
         weight = self._agreeing_weight(source_epoch, snapshot)
         return 2 * weight >= snapshot.total_weight or weight == self.weight_of_others(snapshot)
 

@@ -46,7 +46,7 @@ class FinalityAuditor:
             }
 
     def imported(self, block: Block, known: KnownBlock) -> None:
-        """Only final blocks matter."""
+        self._node.network.justified.add(known.node.justified)
 
     def forwardable(self, block: Block) -> None:
         """Only final blocks matter."""

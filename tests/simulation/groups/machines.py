@@ -8,6 +8,7 @@ from unittest import mock
 
 from noria.chain.pruning import Retention
 from noria.consensus.state import MinerRecord
+from noria.consensus.votes import Checkpoint, SignedVote
 from noria.execution.spec.chain_spec import GenesisAccount
 from noria.node.sync.checkpoint.start import StartOptions
 from noria.primitives.types import NOR
@@ -47,6 +48,7 @@ class Machine(Member):
         self.lines: list[str] = []
         self.backup = self.folder.with_suffix(".backup")
         self.restored_epoch: int | None = None
+        self.voted_targets: set[Checkpoint] = set()
 
     def __str__(self) -> str:
         if not self.is_awake:
@@ -71,6 +73,12 @@ class Machine(Member):
             return False
         vote = self.journal.record.vote
         return vote is None or vote.target.epoch <= self.restored_epoch
+
+    @property
+    def has_missed_justification(self) -> bool:
+        """Whether it has left between its vote and the block that justified the target with it."""
+        known = self.chain.head.node.justified.epoch
+        return any(target.epoch > known for target in self.voted_targets & self.network.justified)
 
     def wall(self) -> float:
         return self.network.genesis_seconds + trace.now()
@@ -121,9 +129,14 @@ class Machine(Member):
             await JoiningNode.prepare(self)
         await super().start()
         self.chain.listeners.append(FinalityAuditor(self))
+        self.operations.vote_listeners.append(self._note_vote)
         self.serve_newcomers()
         if not self.is_founder:
             self.chain.spawn(errands.stay_registered(self))
+
+    def _note_vote(self, vote: SignedVote) -> None:
+        if vote.miner == self.address:
+            self.voted_targets.add(vote.vote.target)
 
 
 class SimulatedGroup(Group):
@@ -151,6 +164,8 @@ class SimulatedGroup(Group):
         self.sides: tuple[tuple[int, ...], ...] = ()
         self.final_blocks: dict[int, tuple[bytes, str]] = {}
         """For each height, the root that became final first, and on which machine."""
+        self.justified: set[Checkpoint] = set()
+        """The checkpoints that any machine has seen justified."""
         self.majority_holders: set[bytes] = set()
         """The members that have ever had more than half of a final epoch's weight."""
 

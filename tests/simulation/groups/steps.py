@@ -192,16 +192,18 @@ class Restore:
 
 @dataclass(frozen=True)
 class GuidedRestore(Restore):
-    """Restore a machine and start it, within the two limits that the guide sets."""
+    """Restore a machine and start it, within the limits that the guide sets."""
 
     async def play(self, group: SimulatedGroup) -> None:
         for node in group.machines(self.member):
             if waiting := [each.peer for each in group.nodes if each is not node and each.awaits_first_vote]:
                 say("one at a time:", waiting, "has not voted since its restore")
                 return
-            needs_everybody = node.address in group.majority_holders
+            # Such a witness would vouch for a source below a forgotten one, which costs the bond.
+            has_false_witness = any(each.has_missed_justification for each in group.nodes if each is not node)
+            needs_everybody = has_false_witness or node.address in group.majority_holders
             if needs_everybody:
-                say("it may have finalised alone, so all machines meet")
+                say("witnesses would not suffice, so all machines meet")
                 await _gather(group)
             await super().play(group)
             await node.start()

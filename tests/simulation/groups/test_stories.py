@@ -50,6 +50,26 @@ STORIES = {
     # The third founder has most of the others' weight, but the first two are a majority without it.
     "keys": forgotten_majority((14, 10, 13), from_keys=True),
     "folder": forgotten_majority((10, 10, 10), from_keys=False),
+    # The backup's voters lack the third founder, which has voted since. The later member knows none of it.
+    "inactive in the backup": [
+        Founders((12, 11, 10)),
+        Wait(2.4),
+        Partition((2,)),
+        Wait(2 * DAY),
+        Join(3, bonds=8),
+        Wait(0.7),
+        Partition(),
+        Wait(3),
+        BackUp(2),
+        Start((2,)),
+        Wait(0.5),
+        Sleep((3,)),
+        Wait(DAY + 8),
+        ShutDown((0, 1)),
+        Restore(2),
+        Start((2, 3)),
+        Wait(DAY + 8),
+    ],
     # The first founder has a majority of what remains without the third, but not of the whole group.
     "shrink": [
         Founders((11, 10, 14), pruning=EVERYBODY),
@@ -120,7 +140,7 @@ def soak(*values):
         "keys",
         "folder",
         "exit in a stall",
-        *map(soak, ("idle weeks", "restore apart", "holiday", "stall")),
+        *map(soak, ("idle weeks", "inactive in the backup", "restore apart", "holiday", "stall")),
     ],
 )
 def test_the_group_ends_with_one_chain_all_voters_and_whole_bonds(story):
@@ -139,6 +159,7 @@ def test_the_group_ends_with_one_chain_all_voters_and_whole_bonds(story):
         soak("restore", "records_are_trusted", invariants.ONE_CHAIN),
         soak("restore apart", "records_are_trusted", invariants.BONDS),
         soak("keys", "restores_are_restarts", invariants.ONE_CHAIN),
+        soak("inactive in the backup", "restores_are_restarts", invariants.BONDS),
         soak("folder", "copies_pass_unnoticed", invariants.ONE_CHAIN),
         soak("holiday", "nobody_wakes", invariants.VOTERS),
         soak("stall", "nobody_is_a_witness", invariants.FINALITY),
