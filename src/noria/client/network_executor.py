@@ -526,6 +526,9 @@ class Executor(BudgetFirst, futures.Executor):
     def top_up(self, amount: str | int) -> None:
         """Add to the budget (``"1 NOR"``, or wei as an integer) and wait until a block includes the payment.
 
+        In a group, it also returns if the issuer or the chain is late. The job then fetches the money when
+        calls need it.
+
         Raises
         ------
         InvalidAmount

@@ -41,7 +41,10 @@ async def test_money_from_elsewhere_does_not_raise_an_adopters_budget(world):
     await world.call()
     assert int(world.view().budget) == BUDGET
     await world.contract.raise_cap(1, 0, BUDGET)
-    await world.until(lambda: "exceed this budget" in world.view().problem)
+    budget = world.kind.job.lifecycle.budget
+    await world.until(lambda: budget.assignments[0].on_chain > BUDGET)
+    await world.call()
+    assert budget.assignments[0].cap <= budget.limit == BUDGET + budget.earlier
 
 
 async def test_any_other_term_needs_a_new_job(world):

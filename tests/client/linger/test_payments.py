@@ -157,6 +157,6 @@ async def test_an_adopter_whose_wallet_is_emptied_asks_the_faucet_for_its_refill
     await world.spend(await world.contract.balance() - world.cost // 2)
     job = world.kind.job
     job.budget.begin_raise(0, job.budget.available)
-    await job.lifecycle.refill()
+    await job.lifecycle.escrow.refill()
     job.budget.assignments[0].raising = 0
     assert (await world.contract.job(1)).free == job.budget.free

@@ -228,6 +228,30 @@ async def test_without_events_a_search_finds_the_job_or_fails(chain, monkeypatch
         await chain.contract.find(OpenedJob(1, 2), SESSION.address)
 
 
+async def test_searches_for_a_missing_job_read_each_other_job_once_on_a_branch(chain, monkeypatch):
+    async def read_and_note(access, number):
+        read.append(number)
+        return await read_job(access, number)
+
+    async def find():
+        read.clear()
+        return await chain.contract.find(OpenedJob(99, chain.market.block + 1_000), SESSION.address)
+
+    read = []
+    monkeypatch.setattr(job_search, "read_job", read_and_note)
+    chain.is_group = True
+    chain.open(session_key=OTHER_KEY)
+    before = chain.mark()
+    for _ in range(9):
+        chain.open(session_key=OTHER_KEY)
+    assert (await find(), sorted(read)) == (None, [*range(1, 11), 99])
+    chain.open(session_key=OTHER_KEY)
+    assert (await find(), sorted(read)) == (None, [11, 99])
+    chain.return_to(before)
+    chain.open()
+    assert (await find()).number == 2
+
+
 async def test_a_search_reaches_64_blocks_below_the_opening(chain):
     chain.open(STRANGER)
     chain.open()

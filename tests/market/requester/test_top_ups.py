@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from noria.market.requester.errors import JobStalled, TopUpRefused
-from noria.market.requester.lifecycle import top_ups
+from noria.market.requester.lifecycle import patience
 from noria.primitives.types import NOR
 from tests.market.requester.fakes import PRICE, UNIT_FUEL_MAX, Behaviour, FakeMiner, truth
 from tests.market.requester.jobs import running_job
@@ -67,7 +67,7 @@ async def test_a_refusal_fails_the_calls():
 @pytest.mark.parametrize(("off_seconds", "expected"), [(30, set()), (120, {JobStalled})])
 @virtual
 async def test_calls_wait_a_limited_time_for_a_silent_sponsor(monkeypatch, off_seconds, expected):
-    monkeypatch.setattr(top_ups, "wait_seconds", lambda _: 50)
+    monkeypatch.setattr(patience, "wait_seconds", lambda _: 50)
     async with poor_job(patience=10) as job:
         await empty_wallet(job)
         job.chain.allowance = NOR

@@ -19,7 +19,7 @@ from noria.market.call_usage import CallUsage
 from noria.market.miner import assignment as miners_assignment
 from noria.market.requester.errors import FundingUnknown, JobClosed, JobStalled, NotFunded
 from noria.market.requester.journal import JobJournal
-from noria.market.requester.lifecycle import top_ups
+from noria.market.requester.lifecycle import patience, top_ups
 from noria.market.requester.transfer.uploads import Uploader
 from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.detached import job
@@ -111,7 +111,8 @@ async def test_a_job_without_a_budget_waits_for_its_sponsor_until_it_refuses(gro
     async def obtain(*_):
         raise failures.pop() if len(failures) > 1 else failures[0]
 
-    monkeypatch.setattr(top_ups, "RETRY_SECONDS", 0.1)
+    for module in (patience, top_ups):
+        monkeypatch.setattr(module, "RETRY_SECONDS", 0.1)
     monkeypatch.setattr(top_ups.AutomaticTopUps, "_obtain", obtain)
     await group.start(1)
     group.tops_up = True

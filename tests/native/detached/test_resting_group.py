@@ -11,7 +11,7 @@ from noria.native.client.detached.watchdog import DetachedWatchdog
     ("is_group", "block_seconds", "stalls"), [(True, 45, True), (True, 120, False), (False, 45, False)]
 )
 def test_only_an_outage_renews_the_patience_with_absent_miners(is_group, block_seconds, stalls):
-    lifecycle = Mock(roster=Mock(current=[]), top_ups=Mock(excused_at=-1), config=Mock(patience=120))
+    lifecycle = Mock(roster=Mock(current=[]), excused_at=-1, config=Mock(patience=120))
     lifecycle.clock.return_value = 0
     chain = Mock(access=Mock(is_group=is_group), confirmation_wait_seconds=0)
     watchdog = DetachedWatchdog(lifecycle, Mock(chain=chain), 3_600)

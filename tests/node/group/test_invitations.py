@@ -32,7 +32,7 @@ from noria.client.wallet import GroupDeclines, Wallet, faucet
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.market.requester.errors import FundingUnknown, NotFunded
-from noria.market.requester.lifecycle import top_ups
+from noria.market.requester.lifecycle import patience
 from noria.market.sponsorship import CONTEXT, Declined, Outcome, Paid, Pay, Pending, Sponsor, Unconfirmed
 from noria.node.group import issued as store
 from noria.node.group import payer
@@ -367,7 +367,7 @@ async def test_a_default_budget_gives_way_to_a_small_allowance(
 def laptop(issuer: Issuer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Wallet:
     """An empty wallet in a group, which has saved no sponsor yet."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    monkeypatch.setattr(top_ups, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(patience, "RETRY_SECONDS", 0.01)
     issuer.chain.is_group = True
     return Wallet(PrivateKey(b"l" * 32))
 

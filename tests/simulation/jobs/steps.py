@@ -254,7 +254,8 @@ class Reorganise:
                 deadline=0,
             )
             nonce = await access.nonce(STRANGER.address)
-            fields = {"tip": 1, "fee": 10**9, "gas": 10**6, "to": JOB_MARKET, "value": 1, "data": data}
+            # The tip lets it overtake the transactions that have returned to the mempool.
+            fields = {"tip": 10**8, "fee": 10**9, "gas": 10**6, "to": JOB_MARKET, "value": 1, "data": data}
             await access.send(sign_transaction(STRANGER, chain_id=access.chain_id, nonce=nonce, **fields))
 
         user.note_trouble(user.chain.process.computer, "reorganisation", 0)

@@ -6,7 +6,7 @@ import reprlib
 import signal
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import Future, as_completed, wait
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -240,7 +240,7 @@ class User:
             program.executor = executor
             futures = {self._submit(executor, program, number): number for number in self.numbers}
             if run.top_up and wait(futures, timeout=4).not_done:
-                executor.top_up(round(run.top_up * LIMIT))
+                self._top_up(executor, futures, round(run.top_up * LIMIT))
             if run.leaves and self.sweep.kind == "detached":
                 executor.leave()
                 held = executor.stats().detached
@@ -248,6 +248,9 @@ class User:
                 return
             for future in as_completed(futures):
                 self._take(program, futures[future], future)
+
+    def _top_up(self, executor: Executor | NativeExecutor, futures: Collection[Future], wei: int) -> None:
+        executor.top_up(wei)
 
     @property
     def numbers(self) -> range:

@@ -12,7 +12,7 @@ from noria.execution.system_contracts import JOB_MARKET
 from noria.market.miner.payment import settlement
 from noria.market.requester.errors import BudgetSpent, JobNotOpened
 from noria.market.requester.job_contract import JobContract
-from noria.market.requester.lifecycle.job import LOST_OPENINGS_MAX
+from noria.market.requester.lifecycle.opening import LOST_OPENINGS_MAX
 from noria.native.client import executor
 from noria.native.client.detached import job as detached_job
 from tests.hosting.chain import OWNER, STRANGER

@@ -22,6 +22,8 @@ from tests.simulation.kernel.processes import Process
 from tests.simulation.kernel.trace import EPOCH, now, say
 
 FINAL_DEPTH = 6
+RESTING_SECONDS = 30
+"""The time between a resting group's blocks."""
 
 
 class Chain:
@@ -40,6 +42,9 @@ class Chain:
         self.views: dict[tuple, bytes] = {}
         """The results of calls by block, because all processes ask the same."""
         self.dice = dice
+        self.rests = False
+        """Whether blocks become rare once the last transaction is `FINAL_DEPTH` deep."""
+        self._used_number = 0
         self._congested_until = 0.0
         self._unfinal_until = 0.0
         self._reorganisation: tuple[int, Callable[[], Awaitable[object]] | None] | None = None
@@ -76,13 +81,13 @@ class Chain:
     ) -> None:
         """Let the head fall to block `kept`, as in a group. Below the final block, that is a rejoin.
 
-        `first` is as in `reorganise`. Unless the chain `replays` them, the lost transactions are dropped.
+        `first` is as in `reorganise`. If the chain `replays` them, the lost transactions go to the mempool,
+        which drops those that lack money and keeps the later ones behind the gap. Otherwise all are dropped.
         """
         await asyncio.sleep(1.5 - now() % 1)  # No block is being made then.
         self.final_number = min(self.final_number, kept)
-        dropped = await self._revert(kept, first)
-        if replays:
-            self.process.serve(self._readmit(dropped))
+        self._used_number = kept
+        await self._revert(kept, first, keeps_transactions=replays)
 
     async def grow(self, blocks: int) -> None:
         """Add empty blocks at once, which stand for a long time."""
@@ -103,6 +108,11 @@ class Chain:
             if self._reorganisation is not None:
                 (depth, first), self._reorganisation = self._reorganisation, None
                 await self._replace(max(self.final_number, dev.head.number - depth), first)
+            if len(dev.mempool):
+                self._used_number = dev.head.number + 1
+            is_idle = self.rests and dev.head.number >= self._used_number + FINAL_DEPTH
+            if is_idle and time.time() < dev.head.timestamp + RESTING_SECONDS:
+                continue
             await dev.mine(max(int(time.time()), dev.head.timestamp))
             if now() >= self._unfinal_until:
                 self.final_number = max(self.final_number, dev.head.number - FINAL_DEPTH)
@@ -117,14 +127,16 @@ class Chain:
             await dev.mine(dev.head.timestamp + 1)
         self.process.serve(self._readmit(dropped))
 
-    async def _revert(self, kept: int, first: Callable[[], Awaitable[object]] | None) -> list[bytes]:
+    async def _revert(
+        self, kept: int, first: Callable[[], Awaitable[object]] | None, *, keeps_transactions: bool = False
+    ) -> list[bytes]:
         dev = self.direct.chain
         height = dev.head.number
         places = {raw: dev.engine.transaction_location(name) for name, raw in self.sent.items()}
         dropped = [raw for raw, place in places.items() if place and place[1] > kept]
         say(f"a reorganisation drops {height - kept} blocks with {len(dropped)} transactions")
         self.undone_blocks.update(self.direct._header(number).hash for number in range(kept + 1, height + 1))
-        await dev.revert_to(self.direct._header(kept).hash)
+        await (dev.switch_to if keeps_transactions else dev.revert_to)(self.direct._header(kept).hash)
         if first is not None:
             await first()
         return dropped
@@ -151,8 +163,8 @@ class ChainView(NodeAccess):
         # As a node does, report the bound on inputs after its fork. Clients ban miners that exceed it.
         widest = weight_rules(chain.direct.spec.parameters, large_inputs=True)
         parameters = asdict(chain.direct.spec.parameters) | {"input_bytes_max": widest.input_bytes_max}
-        self.facts = ChainFacts(self.chain_id, self.genesis_root, parameters, {})
         self.is_group = chain.direct.spec.is_group
+        self.facts = ChainFacts(self.chain_id, self.genesis_root, parameters, {}, is_group=self.is_group)
         self._model = chain
         self._network = transport.network
         self._process = transport.process

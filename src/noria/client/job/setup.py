@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Container
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError, TrailingAccess
@@ -39,7 +40,7 @@ from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
-from noria.market.requester.lifecycle.top_ups import next_pause, wait_seconds, waiting_message
+from noria.market.requester.lifecycle.patience import Patience, unless_refused
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover, read_cover
 from noria.market.requester.verification.local_execution import PoolExecution
@@ -47,7 +48,6 @@ from noria.network.config import ProtocolSpec, TransportConfig
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
-from noria.primitives.concurrency.background import loop_time
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, Address, Wei
 from noria.work.folders import compiled_folder
@@ -285,27 +285,16 @@ async def fund_default(connected: Connected, wallet: Wallet, budget: Wei) -> Wei
 async def fund_patiently(
     connected: Connected, wallet: Wallet, settings: JobThreadSettings, warn: Callable[[str], None]
 ) -> Wei:
-    """Fund the first budget of a job that tops itself up, and return it. Wait for a sponsor that is silent.
+    """Fund the first budget of a group's job, and return it. Wait for a sponsor that is silent.
 
     A job that may lower its budget begins with what the wallet has, if it gets no more. Raises like `fund`.
     """
-    end = loop_time() + wait_seconds(settings.patience_seconds)
-    pause = 0.0
-    while True:
-        try:
-            return await _fund_first_budget(connected, wallet, settings)
-        except (FundingUnknown, ChainAccessError) as error:
-            if loop_time() >= end or (isinstance(error, ChainAccessError) and error.is_final):
-                raise
-            if not pause:
-                warn(waiting_message(error))
-        pause = next_pause(pause)
-        await asyncio.sleep(min(pause, end - loop_time()))
-        # Without blocks, further payments would only queue up behind an unconfirmed one.
-        with suppress(ChainAccessError):
-            head = await connected.access.head()
-            while loop_time() < end and await connected.access.wait_head(head.number, pause) == head:
-                await asyncio.sleep(pause)
+
+    def tolerance(error: Exception) -> float:
+        return 0.0 if isinstance(error, ChainAccessError) and error.is_final else unless_refused(error)
+
+    patience = Patience(connected.access, settings.patience_seconds, warn, quiet_failures=0)
+    return await patience.repeat(partial(_fund_first_budget, connected, wallet, settings), tolerance)
 
 
 async def _fund_first_budget(connected: Connected, wallet: Wallet, settings: JobThreadSettings) -> Wei:

@@ -340,7 +340,7 @@ class JobThread:
     async def _fund(self, wanted: Wei) -> Wei:
         """Fill the wallet for a new job, and return its budget, which is `wanted` unless it may be lower."""
         settings = replace(self.settings, budget=wanted)
-        if settings.has_default_budget and is_in_group(self._connected.access):
+        if is_in_group(self._connected.access):
             return await fund_patiently(self._connected, self.wallet, settings, self._warn_network)
         if not settings.may_lower_budget:
             await fund(self._connected, self.wallet, wanted)

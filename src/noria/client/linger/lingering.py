@@ -134,7 +134,7 @@ class LingerHandover:
         else:
             row, snapshot = self._claimed
             try:
-                lifecycle.adopt(snapshot.job)
+                lifecycle.adopt(snapshot.job, snapshot.job.plan.budget)
             except JournalError:
                 # The earlier guard has left, and a full disk may also refuse the release below. The new guard
                 # therefore stays, so that it closes the job.

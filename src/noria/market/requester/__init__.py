@@ -26,6 +26,7 @@ Invariants:
 
 - No voucher exceeds the cap that the job knows. Money never leaves a cap while the job is open, so caps start
   small and rise with the orders.
+- A job's vouchers never add up to more than its budget, whatever the chain holds. `vouchers` counts them.
 - The session key is in the journal before the opening is sent, so that another process can close the job.
 - A miner is banned only for a provably invalid message, or a result that a local run contradicts.
 - Each unit gets exactly one call of `WorkUnit.on_result` or `WorkUnit.on_error`.

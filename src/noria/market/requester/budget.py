@@ -51,7 +51,7 @@ class AssignmentBudget:
     price
         Wei per fuel, including the royalty.
     cap
-        Most that the miner may charge, as stored on chain.
+        Most that the miner may charge. It equals `on_chain`, unless that holds more than the budget allows.
     allowed
         Highest voucher total so far.
     received
@@ -78,6 +78,11 @@ class AssignmentBudget:
         The batches on chain hold only receipts below this index.
     demanded
         The highest total that a voucher has granted because the miner demanded it.
+    on_chain
+        The cap in the contract.
+    signed
+        The highest voucher at the latest reading of the chain, if the budget is a limit. It exceeds the cap
+        if a reorganisation has undone a raise.
     """
 
     price: int
@@ -97,6 +102,13 @@ class AssignmentBudget:
     committed: int = 0
     committed_count: int = 0
     demanded: int = 0
+    on_chain: int = 0
+    signed: int = 0
+
+    @property
+    def bound(self) -> int:
+        """The part of the job's budget that no other assignment can have."""
+        return max(self.cap + self.raising, self.signed)
 
     @property
     def charged(self) -> int:
@@ -213,16 +225,19 @@ class JobBudget:
         The whole budget, including top-ups. It leaves out what earlier programs have spent.
     assignments
         Budgets by assignment index.
+    stranded
+        The vouchers of assignments that a reorganisation has removed, as far as they count against the total.
     """
 
     total: int
     assignments: dict[int, AssignmentBudget] = field(default_factory=dict)
+    stranded: int = 0
     _warned: bool = False
 
     @property
     def free(self) -> int:
         """The amount that is in no cap."""
-        return max(0, self.limit - sum(budget.cap for budget in self.assignments.values()))
+        return max(0, self.limit - sum(max(each.cap, each.signed) for each in self.assignments.values()))
 
     @property
     def spent(self) -> int:
@@ -237,12 +252,12 @@ class JobBudget:
     @property
     def limit(self) -> int:
         """The most that the caps may add up to."""
-        return self.total + self.earlier
+        return self.total + self.earlier - self.stranded
 
     @property
     def available(self) -> int:
         """The free amount minus pending raises."""
-        return max(0, self.limit - sum(each.cap + each.raising for each in self.assignments.values()))
+        return max(0, self.limit - sum(each.bound for each in self.assignments.values()))
 
     def plan_raise(self, index: int, due: int, *, others: int) -> int:
         """Return the amount by which to raise a cap now, or 0.
@@ -293,6 +308,13 @@ class JobBudget:
         self._warned = self._warned and total <= self.total
         self.total = total
 
+    @property
+    def stranded_note(self) -> str:
+        """The words that explain, after the amount spent, why less than the rest remains."""
+        return (
+            f" (and {exact_amount(self.stranded)} promised before a reorganisation)" if self.stranded else ""
+        )
+
     def spent_message(self, done: int, cost: int) -> str:
         """Return the error message for an exhausted budget.
 
@@ -305,19 +327,21 @@ class JobBudget:
         """
         spent, budget, price = (exact_amount(amount) for amount in (self.spent, self.total, cost))
         return (
-            f"the budget is used up: {spent} of {budget} spent on {count_of(done, 'unit')}, and the next one "
-            f'costs about {price}; call executor.top_up("1 NOR"), then resubmit the failed calls'
+            f"the budget is used up: {spent} of {budget} spent on {count_of(done, 'unit')}"
+            f"{self.stranded_note}, and the next one costs about {price}; "
+            'call executor.top_up("1 NOR"), then resubmit the failed calls'
         )
 
     def warning(self) -> str:
         """Return the message for a budget that is mostly spent."""
         spent = exact_amount(self.spent)
         budget = exact_amount(self.total)
-        return f"spent {spent} of the budget of {budget}: call executor.top_up(…) if more work remains"
+        advice = "call executor.top_up(…) if more work remains"
+        return f"spent {spent} of the budget of {budget}{self.stranded_note}: {advice}"
 
     def should_warn(self) -> bool:
         """Return True once, when most of the budget is spent."""
-        if self._warned or self.spent * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
+        if self._warned or (self.spent + self.stranded) * WARN_DENOMINATOR < self.total * WARN_NUMERATOR:
             return False
         self._warned = True
         return True

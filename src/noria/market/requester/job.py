@@ -196,8 +196,13 @@ class JobRunner:
             await asyncio.sleep(TICK_SECONDS)
             # New blocks count as progress only while the job waits for the chain.
             head = 0 if self.state == "running" else lifecycle.head
-            excused_at = lifecycle.top_ups.excused_at
-            signs = (self.state, lifecycle.number, head, lifecycle.roster.line.new_bytes, excused_at)
+            signs = (
+                self.state,
+                lifecycle.number,
+                head,
+                lifecycle.roster.line.new_bytes,
+                lifecycle.excused_at,
+            )
             self._watchdog.tick(signs, lifecycle.chain.confirmation_wait_seconds)
 
     # ------------------------------------------------------------ the workload

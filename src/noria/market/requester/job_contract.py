@@ -26,7 +26,7 @@ from noria.bindings.market.calls import (
     top_up_call,
 )
 from noria.bindings.market.events import Opened, decode_event
-from noria.bindings.market.job_search import search_job
+from noria.bindings.market.job_search import RuledOut, search_job
 from noria.bindings.market.values import ChainAssignment, Job
 from noria.bindings.market.views import (
     has_keyed_endings,
@@ -179,6 +179,7 @@ class JobContract:
         self._until_draw_is_safe = until_draw_is_safe
         self._fund = fund
         self._new_sender = new_sender
+        self._ruled_out: dict[Address, RuledOut] = {}
 
     @property
     def requester(self) -> Address:
@@ -303,8 +304,14 @@ class JobContract:
 
     async def find(self, opened: OpenedJob, session_key: Address) -> Job | None:
         """Return the account's job with this key, under whatever number a reorganisation has given it."""
+        ruled_out = self._ruled_out.setdefault(session_key, RuledOut())
         return await search_job(
-            self.access, self.requester, session_key, number=opened.number, block=opened.block
+            self.access,
+            self.requester,
+            session_key,
+            number=opened.number or None,
+            block=opened.block,
+            ruled_out=ruled_out,
         )
 
     async def job(self, number: int) -> Job | None:

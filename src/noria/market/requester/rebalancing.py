@@ -260,7 +260,7 @@ class Rebalancer:
         """Send `count` draws at once, and raise the first one's error if none succeeds."""
         first = len(self._assignments) + self._unread
         # Money cannot move between caps, so a miner gets none before it has answered and has a unit.
-        draws = [self._chain.extend(self._lifecycle.number, 0) for _ in range(count)]
+        draws = [self._lifecycle.draw_miner() for _ in range(count)]
         errors = [
             error for error in await asyncio.gather(*draws, return_exceptions=True) if error is not None
         ]

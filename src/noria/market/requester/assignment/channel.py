@@ -28,6 +28,7 @@ from noria.market.requester.transfer.assembly import Assembly
 from noria.market.requester.transfer.flow import TransferFlow
 from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant, InvalidClaim
+from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.work.files.manifest import Folder
@@ -41,6 +42,8 @@ APPROVAL_WAIT_MILLISECONDS: Final = 100
 """A poll with approvals is short, because only its answer confirms that they arrived."""
 FINAL_REFUSALS: Final = ("closed", "wrong-terms", "wrong-signature", "old-version", "malformed", "no-enclave")
 """The refusals that end an assignment of any kind."""
+OTHER_JOB_REFUSALS: Final = ("wrong-terms", "wrong-signature")
+"""What a miner says while its branch has another job under this number. In a group, the job may return."""
 REASON_LENGTH: Final = 500
 PROOFS_MAX: Final = 4
 """Most open requests for proofs of outputs."""
@@ -104,6 +107,10 @@ class MinerChannel:
         Returns monotonic time in seconds.
     line
         The traffic of the whole job; by default, of this miner alone.
+    vouchers
+        Counts and limits the vouchers of the whole job; by default, only the cap limits them.
+    is_in_group
+        Whether the chain is a group's.
 
     Attributes
     ----------
@@ -142,6 +149,8 @@ class MinerChannel:
         on_ban: Callable[[str], None],
         clock: Callable[[], float],
         line: ClientLine | None = None,
+        vouchers: VoucherLedger | None = None,
+        is_in_group: bool = False,
     ) -> None:
         self.claimant = claimant
         self.terms = terms
@@ -171,6 +180,8 @@ class MinerChannel:
         self.proofs = asyncio.Semaphore(PROOFS_MAX)
         self.downloads: dict[tuple[int, bytes | None], Assembly] = {}
         self.latest_folder: Folder | None = None
+        self._is_in_group = is_in_group
+        self._vouchers = vouchers or VoucherLedger()
         self._is_suspended = False
         self._committed = 0
         self._paid = 0
@@ -244,7 +255,7 @@ class MinerChannel:
 
     def on_refused(self, name: str, message: str) -> None:
         """Close the channel if the refusal is final, else greet again."""
-        if name in self._final_refusals:
+        if name in self._final_refusals and not (self._is_in_group and name in OTHER_JOB_REFUSALS):
             self.close(message)
         else:
             # unknown-job: its node lacks the block; no-session: it has restarted; busy: retry later.
@@ -321,13 +332,21 @@ class MinerChannel:
     @property
     def has_voucher(self) -> bool:
         """Whether the budget allows more, within the cap, than the miner has a voucher for."""
-        return min(self.budget.allowed, self.budget.cap) > self.sent_total and not self.is_over
+        # The ledger comes last, because it adds up all assignments.
+        is_due = min(self.budget.allowed, self.budget.cap) > self.sent_total and not self.is_over
+        return is_due and self._voucher_total() > self.sent_total
+
+    def _voucher_total(self) -> int:
+        earlier = self.budget.earlier
+        wanted = min(self.budget.allowed, self.budget.cap) - earlier
+        return earlier + self._vouchers.permitted(self.claimant.job, self.claimant.index, wanted)
 
     def next_voucher(self) -> Allow | None:
-        """Sign a voucher if `has_voucher` says so."""
+        """Sign a voucher if `has_voucher` says so. No other code signs one."""
         if not self.has_voucher:
             return None
-        self.sent_total = min(self.budget.allowed, self.budget.cap)
+        self.sent_total = self._voucher_total()
+        self._vouchers.record(self.claimant.job, self.claimant.index, self.sent_total - self.budget.earlier)
         return self.terms.voucher(self.claimant.index, self.sent_total)
 
     # ------------------------------------------------------------ polls and receipts

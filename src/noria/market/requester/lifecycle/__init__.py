@@ -11,7 +11,8 @@ command that closes a job whose process has gone.
 
 1. `client_draw` draws the miners before the opening, by the rules in `tickets`, through `live_market`.
    Otherwise the job has `named_miners`, or `draw` has the contract draw them after the opening.
-2. `job` opens the job, reads the chain after each block, raises caps, and finally parks or closes the job.
+2. `job` reads the chain after each block, and finally parks or closes the job. `opening` sends its opening,
+   `escrow` moves its money, and `top_ups` adds some if it has no budget. In a group, they wait in `patience`.
 3. `tracker` finds the job on the current branch, and `roster` keeps one session for each of its assignments.
 4. `parking` holds what an adopter needs. `ending` closes a job that no process runs, which `owner` detects.
    `unlocking` closes lingering jobs whose money a payment needs.

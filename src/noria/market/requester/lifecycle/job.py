@@ -24,7 +24,6 @@ from noria.market.requester.errors import (
     JobError,
     JobNotOpened,
     NotFunded,
-    OpeningOverdue,
     OpeningReverted,
 )
 from noria.market.requester.job_config import JobConfig
@@ -33,7 +32,9 @@ from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.client_draw import ClientDraw
 from noria.market.requester.lifecycle.draw import ContractDraw
+from noria.market.requester.lifecycle.escrow import JobEscrow
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.lifecycle.opening import JobOpener
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.resting import JobRest
 from noria.market.requester.lifecycle.roster import AssignmentRoster
@@ -41,6 +42,7 @@ from noria.market.requester.lifecycle.top_ups import AutomaticTopUps
 from noria.market.requester.lifecycle.tracker import NODE_RETRY_SECONDS, JobTracker
 from noria.market.requester.lifecycle.workload import A, JobWorkload
 from noria.market.requester.status import JobView
+from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.background import BackgroundTasks, race
 from noria.primitives.types import Wei
@@ -61,8 +63,6 @@ REOPENINGS_MAX: Final = 2 * MINERS_MAX
 A drawn miner can make it revert twice: once without a visible change of its terms, and once more with a
 change, for which it is removed.
 """
-LOST_OPENINGS_MAX: Final = 3
-"""Most repetitions of an opening that a group has lost. A node that hides jobs can lock no more budgets."""
 
 LOGGER: Final = logging.getLogger("noria.jobs")
 
@@ -122,6 +122,8 @@ class JobLifecycle(Generic[A]):
         self.end_reason = ""
         self.is_closed_on_chain = False
         self.budget = JobBudget(total=config.plan.budget)
+        # A group's job may have to open again at any time.
+        self.vouchers = VoucherLedger(has_one_opening=not is_in_group(chain.access))
         self.writer = JournalWriter(journal, config, chain.requester, clock, notices.machine)
         self.tasks = BackgroundTasks("job", expected=(ChainAccessError, JobError))
         self.roster = AssignmentRoster(
@@ -130,11 +132,14 @@ class JobLifecycle(Generic[A]):
             transport,
             config,
             budget=self.budget,
+            vouchers=self.vouchers,
             writer=self.writer,
             tasks=self.tasks,
             clock=clock,
         )
-        self.top_ups = AutomaticTopUps(config, self.budget, chain, self.top_up, notices.budget, clock)
+        self.top_ups = AutomaticTopUps(
+            config, self.budget, chain, self._top_up_automatically, notices.budget, clock
+        )
         self._is_idle = is_idle
         self._workload = workload
         self._notices = notices
@@ -144,12 +149,11 @@ class JobLifecycle(Generic[A]):
             self._client_draw = ClientDraw(chain.access, transport, config, notices.miners, clock)
         self._tracker = JobTracker(chain, config, self.roster)
         self._rest = JobRest(self.roster.current, lambda: is_idle() and self.is_at_rest)
-        self._opening_may_come = False
-        self._reverted_since: int | None = None
-        self._lost_openings = 0
+        self._opener = JobOpener(chain, config, self._tracker, self.writer, self.ended, notices.budget)
+        self.escrow = JobEscrow(chain, config, self.budget, self.vouchers, self._tracker, notices.budget)
+        self._is_lost = asyncio.Event()
+        self._was_missing = False
         self._balance: int | None = None
-        self._pending_top_ups = 0
-        self._granted_wei: int = config.plan.budget
         self._raise_at = 0.0
         self._raise_problem = ""
         self._began_at = clock()
@@ -158,9 +162,7 @@ class JobLifecycle(Generic[A]):
         self._running = asyncio.Lock()
         self._keep: Callable[[], bool] | None = None
         self._is_over_on_chain = False
-        self._inherited_wei = 0
         self._adopted: ParkedJob | None = None
-        self._refilling = asyncio.Lock()
 
     @property
     def number(self) -> int:
@@ -171,6 +173,17 @@ class JobLifecycle(Generic[A]):
     def head(self) -> int:
         """The number of the node's head; 0 until the job is open."""
         return self._tracker.head
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a group's job waits for its opening or for lost money. That wait has its own limit."""
+        is_lost = self._tracker.is_missing and is_in_group(self.chain.access)
+        return is_lost or self._opener.is_waiting or self.escrow.patience.is_waiting
+
+    @property
+    def excused_at(self) -> float:
+        """When a wait for the chain or for money has last explained a lack of progress."""
+        return self.clock() if self.is_waiting else self.top_ups.excused_at
 
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
@@ -195,7 +208,7 @@ class JobLifecycle(Generic[A]):
             head_block=self.head,
             assign_blocks=self._draw.within_blocks,
             assignments=assignments,
-            problem=self.problem,
+            problem=self._opener.patience.problem or self.escrow.patience.problem or self.problem,
             upload=self.roster.line.up.view(),
             download=self.roster.line.down.view(),
             is_asking=self._client_draw is not None and self._client_draw.is_asking,
@@ -239,19 +252,22 @@ class JobLifecycle(Generic[A]):
         if not self.ended.is_set():
             self.end_reason = str(error)
             self.ended.set()
+            self._opener.patience.wake()
             self._workload.on_ended(error)
 
     async def _serve(self) -> None:
         if self.state == "new":
             await self._open()
         if not self.ended.is_set():
-            await race(self._follow_chain(), self._tick(), self.ended.wait())
+            await race(self._follow_chain(), self._open_when_lost(), self._tick(), self.ended.wait())
 
     async def _tick(self) -> None:
         while not self.writer.is_asked_to_close:
             seconds = self._workload.tick()
             if self.state == "running" and not self._is_idle():
-                self.top_ups.tick(self.head, self.tasks)
+                self.top_ups.tick(self.tasks)
+            if self._tracker.is_overdue and is_in_group(self.chain.access):
+                self._is_lost.set()
             if not self.config.tops_up and self.budget.should_warn():
                 self._notices.budget(self.budget.warning())
             self.writer.write(self._workload.view)
@@ -317,17 +333,11 @@ class JobLifecycle(Generic[A]):
         is_light = isinstance(self.chain.access, TrailingAccess)
         if is_light:
             self.roster.look_up(self.config.plan.hired)
-        head = await self.chain.head()
-        self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
-        # However the wait ends, a later block may include the transaction and lock the budget.
-        self._opening_may_come = True
-        try:
-            self._tracker.opened = await self.chain.open(self.config.plan, self.config.session_key.address)
-        except JobError as error:
-            self._opening_may_come = isinstance(error, OpeningOverdue)
-            if isinstance(error, OpeningReverted) and error.was_included and self._reverted_since is None:
-                self._reverted_since = head.number
-            raise
+        await self._opener.open(self.config.plan)
+        if self._tracker.opened is None:
+            return
+        if self._opener.repeated_since is not None:
+            self.vouchers.has_one_opening = False
         LOGGER.info("job %s opened in block %s", self.number, self._tracker.opened.block)
         self.state = "running" if self.config.plan.hired else "assigning"
         self.writer.write(self._workload.view, force=True)
@@ -337,6 +347,17 @@ class JobLifecycle(Generic[A]):
                 self.tasks.spawn(self.chain.assignments(self.number))
             with suppress(ChainAccessError):  # `_follow_chain` tries again.
                 await self._on_head(self._tracker.opened.block)
+
+    async def _open_when_lost(self) -> None:
+        """Replace each opening that a group's lost branch has taken with it, together with its payments."""
+        while True:
+            await self._is_lost.wait()
+            plan = self.config.plan
+            if not self.config.tops_up:
+                # The job may get its old number back, and must then honour its old vouchers.
+                plan = replace(plan, budget=Wei(max(plan.budget, self.budget.total)))
+            await self._opener.open(plan)
+            self._is_lost.clear()
 
     # ------------------------------------------------------------ parking
 
@@ -361,7 +382,8 @@ class JobLifecycle(Generic[A]):
 
     @property
     def _is_moving_money(self) -> bool:
-        return self._pending_top_ups > 0 or any(each.raising for each in self.budget.assignments.values())
+        is_raising = any(each.raising for each in self.budget.assignments.values())
+        return is_raising or self.escrow.pending_top_ups > 0
 
     def parked(self) -> ParkedJob:
         """Return the open job's argument for `adopt`. The caller adds the channels."""
@@ -370,8 +392,11 @@ class JobLifecycle(Generic[A]):
             self.config.session_key.secret, self.number, self._tracker.opened.block, self.config.plan
         )
 
-    def adopt(self, parked: ParkedJob) -> None:
+    def adopt(self, parked: ParkedJob, budget: int | None = None) -> None:
         """Let `run` continue a job that no other process runs. `parked.configure` gives the configuration.
+
+        `budget` is the wei that the user has given the job. If nobody has recorded that, it is None, and the
+        contract's total at the first reading stands for it.
 
         Raises
         ------
@@ -382,7 +407,7 @@ class JobLifecycle(Generic[A]):
         self.writer.take_over()
         self._tracker.adopt(OpenedJob(parked.number, parked.block))
         self.roster.adopt(parked.channels)
-        self._inherited_wei = sum(each.earlier.wei for each in parked.channels if each.earlier is not None)
+        self.escrow.adopt(parked, budget)
         self._adopted = parked
 
     # ------------------------------------------------------------ following the chain
@@ -400,12 +425,14 @@ class JobLifecycle(Generic[A]):
     async def _on_head(self, number: int) -> None:
         self._tracker.on_head(number)
         job = await self._tracker.find()
+        if job is not None and self._was_missing:
+            for patience in (self._opener.patience, self.escrow.patience, self.top_ups.patience):
+                patience.wake()
+        self._was_missing = job is None
         if job is None:
             self.problem = self._tracker.reverted
-            if not is_in_group(access := self.chain.access):
+            if not is_in_group(self.chain.access):
                 await self._tracker.check_funding()
-            elif await self._tracker.is_lost(access):
-                await self._open_again()
         elif job.state is JobState.OPEN:
             await self._draw.advance(job, number)
             self.problem = self._draw.problem
@@ -423,30 +450,13 @@ class JobLifecycle(Generic[A]):
                 f"job {job.number} is over: its deadline has passed, or another process closed it"
             )
 
-    async def _open_again(self) -> None:
-        """Replace an opening that a group's lost branch has taken with it, together with all its payments."""
-        if self._lost_openings == LOST_OPENINGS_MAX:
-            raise JobNotOpened(
-                f"the chain keeps losing job {self.number}: see `noria status`, and run it again"
-            )
-        head = await self.chain.head()
-        self.writer.opening(nonce=await self.chain.nonce(), block=head.number)
-        self._lost_openings += 1
-        # If the first opening still returns, the job's end closes it too.
-        self._reverted_since = min(head.number, self._reverted_since or head.number)
-        LOGGER.warning("job %s was on a branch that the group has lost, so it opens again", self.number)
-        self.chain.forget_transactions()
-        plan = self.config.plan
-        if not self.config.tops_up:
-            plan = replace(plan, budget=Wei(self.budget.total))
-        self._tracker.on_reopened(await self.chain.open(plan, self.config.session_key.address))
-
     async def _read_assignments(self, job: Job) -> None:
         """Adopt the chain's assignments, caps and budget.
 
         A reading may or may not show a transaction that overlaps it. An amount that the job itself is
         changing therefore waits for the next reading.
         """
+        escrow = self.escrow
         former_total = self.budget.total
         former_caps = {each.channel: each.channel.budget.cap for each in self.roster.current}
         rows = await self.chain.assignments(job.number)
@@ -455,29 +465,38 @@ class JobLifecycle(Generic[A]):
         checks = (self.chain.is_hired(row, job.session_key) for row in self.roster.changed(job, rows))
         if not all(await asyncio.gather(*checks)):
             return  # A reorganisation has given the number to a job whose miners a stranger may have named.
-        total = job.free + sum(row.cap for row in rows)
-        if not self._inherited_wei and total != former_total and await self.chain.job(job.number) != job:
+        held = job.free + sum(row.cap for row in rows)
+        if not escrow.inherited and held != escrow.held and await self.chain.job(job.number) != job:
             return  # A block came between the two requests.
+        if job.number != self.number:
+            return  # The job has opened again meanwhile.
         added = self.roster.update(job, rows)
+        caps: dict[MinerChannel, int] = {}
         for assignment, row in zip(self.roster.current, rows, strict=True):
             channel = assignment.channel
             channel.budget.committed = row.committed
             channel.budget.committed_count = row.next_index
-            if not channel.budget.raising and channel.budget.cap == former_caps.get(channel):
-                channel.set_cap(row.cap)
-        if self._inherited_wei:
-            # The contract's total also holds other programs' money, so it never sets this one's budget.
-            total = self.budget.limit
-        elif self._adopted is None and is_in_group(self.chain.access):
-            # A replayed top-up of the wallet's other job may have reached this one, under its new number.
-            total = min(total, self._granted_wei)
-        if sum(row.cap for row in rows) > total and not self.ended.is_set():
-            raise JobClosed(f"the caps of job {job.number} now exceed this budget: run the calls again")
-        if not (self._inherited_wei or self._pending_top_ups) and self.budget.total == former_total:
-            self._set_total(total)
-        if not self.ended.is_set():
-            for assignment in added:
-                self.roster.connect(assignment)
+            is_unchanged = channel.budget.cap == former_caps.get(channel, channel.budget.cap)
+            if is_unchanged and not channel.budget.raising:
+                caps[channel] = row.cap
+        if not escrow.pending_top_ups and self.budget.total == former_total:
+            escrow.read_total(held)
+        escrow.read_caps(caps)
+        if self.ended.is_set():
+            return
+        for assignment in added:
+            self.roster.connect(assignment)
+        self._restore_caps()
+        if self.budget.total > former_total:
+            self._on_funded()
+
+    def _restore_caps(self) -> None:
+        """Repeat the lost raises behind vouchers. The budget counts these already, so no workload would."""
+        for channel in (each.channel for each in self.roster.current):
+            budget = channel.budget
+            if budget.cap < budget.signed and self.may_raise and not (budget.raising or channel.is_over):
+                budget.raising = budget.signed - budget.cap
+                self.tasks.spawn(self._raise_cap(channel, budget.raising, None))
 
     async def draw_miner(self) -> None:
         """Let the contract draw another miner with an empty cap, or raise `ChainAccessError`."""
@@ -497,38 +516,19 @@ class JobLifecycle(Generic[A]):
         Raises
         ------
         JobError, ChainAccessError
-            If the job is not on chain or the transaction fails.
+            If the job is not on chain or the transaction fails. See `JobEscrow.grant` for groups.
         """
         if self._tracker.opened is None:
             raise JobNotOpened("the job is not open yet: submit the first call, then try again")
-        if await self._tracker.find() is None:
-            raise JobNotOpened(self._tracker.reverted)
-        self._pending_top_ups += 1
-        self._granted_wei += amount
-        try:
-            await self.chain.top_up(self.number, amount)
-        finally:
-            self._pending_top_ups -= 1
-        self._set_total(self.budget.total + amount)
+        await self.escrow.grant(amount)
+        self._on_funded()
 
-    async def refill(self) -> None:
-        """Replace what earlier programs have spent, if pending raises need it."""
-        if not self._inherited_wei:
-            return
-        async with self._refilling:
-            job = await self._tracker.find()
-            if job is None or job.free >= self.budget.free - self.budget.available:
-                return
-            # A raise between the two requests makes this too small, never too large.
-            caps = sum(row.cap for row in await self.chain.assignments(job.number))
-            if (missing := self.budget.limit - job.free - caps) > 0:
-                await self.chain.fund(missing)
-                await self.chain.top_up(job.number, missing)
+    async def _top_up_automatically(self, amount: int) -> None:
+        await self.escrow.top_up(amount)
+        self._on_funded()
 
-    def _set_total(self, total: int) -> None:
-        has_grown = total > self.budget.total
-        self.budget.set_total(total)
-        if has_grown and not self.ended.is_set():
+    def _on_funded(self) -> None:
+        if not self.ended.is_set():
             self._workload.on_funded()
 
     @property
@@ -549,19 +549,14 @@ class JobLifecycle(Generic[A]):
     async def _raise_cap(
         self, channel: MinerChannel, amount: int, on_unfunded: Callable[[NotFunded], None] | None
     ) -> None:
-        cap = channel.budget.cap + amount
         try:
-            if self._tracker.is_missing:
-                raise ChainAccessError(self._tracker.reverted)
-            await self.refill()
-            await self.chain.raise_cap(channel.claimant.job, channel.claimant.index, amount)
-            channel.set_cap(cap)
-        except ChainAccessError as error:
+            await self.escrow.raise_cap(channel, channel.budget.cap + amount)
+        except (ChainAccessError, JobError) as error:
             self._raise_at = self.clock() + RAISE_RETRY_SECONDS
             self._raise_problem = f"a miner's share could not be raised: {error}"
             if not self.ended.is_set():
                 self.problem = self._raise_problem
-            if on_unfunded is not None and isinstance(error, InsufficientFunds):
+            if on_unfunded is not None and isinstance(error, InsufficientFunds | NotFunded):
                 on_unfunded(NotFunded(f"a miner's share of the budget cannot be raised: {error}"))
         finally:
             channel.budget.raising = 0
@@ -579,7 +574,7 @@ class JobLifecycle(Generic[A]):
                     await self._flush()
                 finally:
                     await self._park_or_close()
-            elif not self._opening_may_come:
+            elif not self._opener.may_come:
                 self.state = "failed" if self._has_failed else "closed"
             await self._close_duplicates()
         finally:
@@ -627,11 +622,11 @@ class JobLifecycle(Generic[A]):
             LOGGER.warning("job %s could not be closed on chain yet: %s", self.number, reason)
 
     async def _close_duplicates(self) -> None:
-        if self._reverted_since is not None:
+        if (block := self._opener.repeated_since) is not None:
             # Job recovery finds those that this leaves, once the job's row is closed.
             with suppress(ChainAccessError, TimeoutError):
                 async with asyncio.timeout(CLOSE_SECONDS):
-                    await self._tracker.close_duplicates(self._reverted_since)
+                    await self._tracker.close_duplicates(block)
 
     async def _read_closed_job(self) -> None:
         """Make the last snapshot agree with the chain."""

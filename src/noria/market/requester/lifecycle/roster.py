@@ -8,6 +8,7 @@ from functools import partial
 from typing import Generic
 
 from noria.bindings.access import MinerContact
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.values import ChainAssignment, Job
 from noria.market.requester.assignment.channel import ChannelState, MinerChannel
 from noria.market.requester.assignment.connection import Connection, WorkTransport
@@ -20,6 +21,7 @@ from noria.market.requester.lifecycle.parking import ParkedChannel
 from noria.market.requester.lifecycle.workload import A, JobWorkload
 from noria.market.requester.transfer.line import ClientLine
 from noria.market.requester.verification.claim_checks import Claimant
+from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address
 
@@ -50,6 +52,7 @@ class AssignmentRoster(Generic[A]):
         config: JobConfig,
         *,
         budget: JobBudget,
+        vouchers: VoucherLedger,
         writer: JournalWriter,
         tasks: BackgroundTasks,
         clock: Callable[[], float],
@@ -65,6 +68,7 @@ class AssignmentRoster(Generic[A]):
         self._transport = transport
         self._config = config
         self._budget = budget
+        self._vouchers = vouchers
         self._writer = writer
         self._tasks = tasks
         self._clock = clock
@@ -86,7 +90,7 @@ class AssignmentRoster(Generic[A]):
 
     def changed(self, job: Job, rows: Sequence[ChainAssignment]) -> list[ChainAssignment]:
         """Return the rows that would add an assignment, or change a cap."""
-        caps = {_identity(each.channel): each.channel.budget.cap for each in self.current}
+        caps = {_identity(each.channel): each.channel.budget.on_chain for each in self.current}
         return [row for row in rows if caps.get(self._identity_of(job, row)) != row.cap]
 
     def update(self, job: Job, rows: Sequence[ChainAssignment]) -> list[A]:
@@ -140,15 +144,18 @@ class AssignmentRoster(Generic[A]):
             (assignment,) = former
             self.superseded.remove(assignment)
             assignment.channel.resume()
+            assignment.channel.budget.on_chain = row.cap
             assignment.channel.set_cap(row.cap)
         else:
             channel = MinerChannel(
                 claimant,
                 self._config.terms(claimant.job, self._transport.peer_id),
-                AssignmentBudget(price, row.cap),
+                AssignmentBudget(price, row.cap, on_chain=row.cap),
                 on_ban=partial(self._on_ban, claimant.miner),
                 clock=self._clock,
                 line=self.line,
+                vouchers=self._vouchers,
+                is_in_group=is_in_group(self._chain.access),
             )
             if (parked := self._parked.pop((claimant, price), None)) is not None:
                 parked.restore(channel, row.next_index)
@@ -166,8 +173,8 @@ class AssignmentRoster(Generic[A]):
 
     def _exclusion_reason(self, claimant: Claimant, ask_price: int) -> str:
         named = self.plan.named
-        is_late = self._config.hires_later and claimant.index >= len(named)
-        if named and not is_late and named[claimant.index : claimant.index + 1] != (claimant.miner,):
+        # The index says nothing, because a repeated opening may leave out some of the named miners.
+        if named and not self._config.hires_later and claimant.miner not in named:
             return "the job did not name this miner"
         # A miner could otherwise keep its tickets with a low price, and raise it just before the opening.
         drawn = (*self.plan.drawn, *self.plan.spares)

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from noria.bindings.access import CallReverted, ChainAccessError
-from noria.bindings.lost_branches import REPLAY_SECONDS, GroupAccess, has_replayed
+from noria.bindings.lost_branches import REPLAY_SECONDS
 from noria.bindings.market.job_search import search_job
 from noria.bindings.market.values import Job, JobState
 from noria.bindings.sending import TransactionReverted
@@ -84,15 +84,15 @@ class JobTracker:
         """Whether the latest `find` has missed the job, whose number may then be another's."""
         return self._missed_at is not None
 
-    async def is_lost(self, access: GroupAccess) -> bool:
-        """Return whether the nodes have had their time to replay the missing opening, and have dropped it."""
-        if self._missed_at is None or loop_time() < self._missed_at + REPLAY_SECONDS:
-            return False
-        # The search comes last, because a block may have just included the opening.
-        return await has_replayed(access, self._chain.requester) and await self.find() is None
+    @property
+    def is_overdue(self) -> bool:
+        """Whether the nodes have had their time to replay the missing opening."""
+        return self._missed_at is not None and loop_time() >= self._missed_at + REPLAY_SECONDS
 
-    def on_reopened(self, opened: OpenedJob) -> None:
-        """Track the job that replaces a lost one."""
+    def on_opened(self, opened: OpenedJob) -> None:
+        """Track a job that has just opened, unless the lost one that it was to replace has returned."""
+        if self.opened is not None and not self.is_missing:
+            return
         if opened.number != self.number:
             self._roster.supersede(self._roster.current)
         self.opened = opened
@@ -148,7 +148,7 @@ class JobTracker:
             chain.access, chain.requester, key, number=None, block=block, skipped=seen
         ):
             seen.add(job.number)
-            if job.state is JobState.ASSIGNED:
+            if job.state in (JobState.OPEN, JobState.ASSIGNED):
                 LOGGER.warning("closing job %s, which a reorganisation has opened in addition", job.number)
                 await chain.close(job.number, key)
 

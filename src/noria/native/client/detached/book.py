@@ -80,6 +80,9 @@ class JobRecord(msgspec.Struct, frozen=True):
         these orders gets no higher budget.
     tops_up
         Whether its script has set no budget in a group, so that `unlocked` is no limit.
+    budget
+        The wei that its vouchers may add up to, including `unlocked` and the user's top-ups. It is None while
+        the job tops itself up, and in a record of release 0.7.0 or earlier.
     """
 
     parked: ParkedJob
@@ -96,6 +99,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     is_for_collecting: bool = False
     highest_budget: int = 0
     tops_up: bool = False
+    budget: int | None = None
 
 
 class _StoredOrderInput(msgspec.Struct, frozen=True):

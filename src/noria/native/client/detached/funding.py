@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
@@ -124,14 +125,14 @@ class DetachedFunding:
                     f"little to lock {exact_amount(amount)} for further calls: send it money and call "
                     "executor.top_up, or lower time_limit"
                 )
-        except (ChainAccessError, JobNotOpened):
+        except (ChainAccessError, JobNotOpened, NotFunded):
             await asyncio.sleep(RAISE_RETRY_SECONDS)
         finally:
             self._is_locking = False
 
     async def _filled_balance(self, wanted: int) -> int:
         try:
-            return await self._lifecycle.chain.fund(wanted)
+            return await self._lifecycle.escrow.patience.repeat(partial(self._lifecycle.chain.fund, wanted))
         except NotFunded:
             # A group, which is a network of invited members, may fill their wallets. It has not done so.
             return await self._lifecycle.chain.balance()
@@ -143,7 +144,7 @@ class DetachedFunding:
             await self._lifecycle.top_up(amount)
         except (TransactionOverdue, TransactionDisplaced):
             raise  # A block may still include it.
-        except (ChainAccessError, JobNotOpened):
+        except (ChainAccessError, JobNotOpened, NotFunded):
             self._set_unlocked(self._unlocked + amount)
             raise
 

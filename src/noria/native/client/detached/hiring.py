@@ -7,12 +7,13 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, TypeAlias
 
 import msgspec
 
 from noria.bindings.access import CallReverted
-from noria.bindings.lost_branches import REPLAY_SECONDS, has_replayed, is_in_group
+from noria.bindings.lost_branches import REPLAY_SECONDS, GroupAccess, has_replayed, is_in_group
 from noria.bindings.market.job_on_chain import JobOnChain, read_same_job
 from noria.bindings.market.values import ChainAssignment, Job, JobState
 from noria.bindings.sending import TransactionReverted
@@ -22,6 +23,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import OpenedJob
 from noria.market.requester.journal import DETACHED
 from noria.market.requester.lifecycle.parking import ParkedJob
+from noria.market.requester.lifecycle.patience import Patience
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.assignment.payment import TOKEN_WEI
@@ -86,7 +88,6 @@ class DetachedOpener:
         # job is really gone.
         final = await chain.access.finalised_number()
         job = await self._job_of(record)
-        is_gone = final >= parked.block
         if job is None and parked.number and is_in_group(access := chain.access):
             # A group's chain may need days to reach the height of a branch that it has lost.
             self.context.notices.miners(
@@ -94,12 +95,11 @@ class DetachedOpener:
                 f"{REPLAY_SECONDS:g} s, a new job continues its calls"
             )
             await asyncio.sleep(REPLAY_SECONDS)
-            is_gone = await has_replayed(access, chain.requester)
-            job = await self._job_of(record)
-            if job is None and is_gone:
-                chain.forget_transactions()
-        if job is None and not is_gone:
-            raise JobError(f"the node does not have job {parked.number} yet: try again when it has caught up")
+            message = "calls wait until the node has caught up"
+            patience = Patience(chain, self.config.patience, self.context.notices.miners, message)
+            job = await patience.repeat(partial(self._job_after_replay, access, record))
+        elif job is None and final < parked.block:
+            raise _not_yet(parked.number)
         if job is not None and job.state is JobState.ASSIGNED:
             if (await chain.head()).timestamp < job.deadline:
                 return parked.configure(replace(self.config, rules=record.rules)), await self._renewed(record)
@@ -107,6 +107,17 @@ class DetachedOpener:
                 await chain.close(job.number, job.session_key)
         await self.read_and_retire(record)
         return None
+
+    async def _job_after_replay(self, access: GroupAccess, record: JobRecord) -> Job | None:
+        """Return a group's job, or None if it is gone. Raise `JobError` while that is unknown."""
+        chain = self.context.chain
+        is_settled = await has_replayed(access, chain.requester)
+        # The search comes second, because a block may have just included the opening.
+        if (job := await self._job_of(record)) is None:
+            if not is_settled:
+                raise _not_yet(record.parked.number)
+            chain.forget_transactions()
+        return job
 
     async def _renewed(self, record: JobRecord) -> JobRecord:
         """Bring the miners' offers up to date.
@@ -134,16 +145,22 @@ class DetachedOpener:
         if (found := await self.read(record)) is None:
             return record  # A reorganisation has reverted the job, which will be adopted again.
         locked = found.job.free + sum(each.cap for each in found.assignments)
+        if record.budget is not None:
+            locked = min(locked, record.budget)  # The rest is a replayed top-up of another job.
         return msgspec.structs.replace(
             record,
             unlocked=self._unlocked(budget, locked),
             is_for_collecting=False,
             tops_up=self.config.tops_up,
+            budget=self._limit(budget, locked),
         )
 
     def _unlocked(self, budget: int, locked: int) -> int:
         # A later script with a budget of its own must not lock the default one on top.
         return 0 if self.config.tops_up else max(0, budget - locked)
+
+    def _limit(self, budget: int, locked: int) -> int | None:
+        return None if self.config.tops_up else max(budget, locked)
 
     def without_top_ups(self) -> DetachedOpener:
         """Return an opener whose budgets are limits."""
@@ -195,7 +212,8 @@ class DetachedOpener:
         for row in self.context.journal.with_key(record.parked.session_key):
             if row.state == DETACHED:
                 self.context.journal.set_state(row.id, "closing")
-        highest = max(record.highest_budget, sum(each.cap for each in rows))  # Caps include the top-ups.
+        # Without a recorded budget, only the caps show the top-ups.
+        highest = max(record.highest_budget, record.budget or sum(each.cap for each in rows))
         book.save_job(msgspec.structs.replace(record, earlier=earlier, is_over=True, highest_budget=highest))
 
     async def plan(self, units: Sequence[WorkUnit], budget: int) -> tuple[JobConfig, JobRecord] | None:
@@ -244,6 +262,7 @@ class DetachedOpener:
             is_for_collecting=not units,
             highest_budget=max(highest_budget, budget),
             tops_up=config.tops_up,
+            budget=self._limit(budget, locked),
         )
         return parked.configure(config), record
 
@@ -281,6 +300,10 @@ class DetachedOpener:
             if time.monotonic() > end:
                 raise JobStalled(absence(miner, calls, problems[miner], self.context.folder))
             await asyncio.sleep(RETRY_SECONDS)
+
+
+def _not_yet(number: int) -> JobError:
+    return JobError(f"the node does not have job {number} yet: try again when it has caught up")
 
 
 def _reserved(units: Sequence[WorkUnit], kept: Sequence[OpenOrder], offers: Offers) -> int:

@@ -25,6 +25,7 @@ from noria.market.requester.status import JobView, explain
 from noria.native.calls import split_input
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NO_MACHINE
+from noria.native.client.connections.repeats import LostCalls
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookError
 from noria.native.client.detached.context import DetachedContext
@@ -90,7 +91,7 @@ class DetachedJob:
             notices=dataclasses.replace(context.notices, budget=self._warn_of_budget),
             clock=self._clock,
         )
-        self.record = record
+        self.record = replace(record, budget=None) if config.tops_up else record
         self.error: JobError | None = None
         self.is_superseded = False
         self.has_expired = False
@@ -124,7 +125,9 @@ class DetachedJob:
             self._unrestored.setdefault(order.miner, []).append(order)
         self.lifecycle.park(self._has_orders)
         if record.parked.number:
-            self.lifecycle.adopt(replace(record.parked, channels=self._book.channels()))
+            budget = self.record.budget
+            locked = None if budget is None else budget - record.unlocked
+            self.lifecycle.adopt(replace(record.parked, channels=self._book.channels()), locked)
             self.lifecycle.writer.detach()
         for nonce in list(waiters.units):
             self.want(nonce)
@@ -178,6 +181,9 @@ class DetachedJob:
         if self.lifecycle.roster.superseded:
             self.is_superseded = True
             raise JobClosed("a reorganisation has changed the job")
+        if self._assignments:
+            self._record_budget()
+            self._take_back_orders()
         self._end_withdrawn()
         self.watchdog.advance(has_calls=bool(self._units))
         if self.watchdog.is_stalled:
@@ -228,6 +234,16 @@ class DetachedJob:
             for attempt in [each for each in unit.attempts if not each.is_released]:
                 attempt.assignment.cancel(attempt)
                 self._withdrawn[unit] = attempt
+
+    def _take_back_orders(self) -> None:
+        """Deal the calls again whose miners the job has left out when it opened on another branch."""
+        while self._unrestored:
+            miner, orders = self._unrestored.popitem()
+            lost_calls = LostCalls(miner)
+            for order in orders:
+                if not order.unit.is_over:
+                    lost_calls.warn(order.unit)
+                self._on_change(order.unit)
 
     def _end_withdrawn(self) -> None:
         """Drop the withdrawn calls whose miners have confirmed the cancellation."""
@@ -378,8 +394,23 @@ class DetachedJob:
                 f"`noria job collect {self._context.folder}`"
             )
 
+    async def top_up(self, amount: int) -> None:
+        """Add `amount` wei to the budget, for this process and for later ones."""
+        self._record_budget()
+        await self.lifecycle.top_up(amount)
+        if self.record.budget is not None:
+            self._save(replace(self.record, budget=self.record.budget + amount))
+
+    def _record_budget(self) -> None:
+        """Store the budget of a job that was adopted without one, so that no later adopter raises it."""
+        granted = self.lifecycle.escrow.granted
+        if self.record.budget is None and granted is not None and not self.lifecycle.config.tops_up:
+            self._save(replace(self.record, budget=granted + self.record.unlocked))
+
     def _save_unlocked(self, unlocked: int) -> None:
-        record = replace(self.record, unlocked=unlocked)
+        self._save(replace(self.record, unlocked=unlocked))
+
+    def _save(self, record: JobRecord) -> None:
         self._book.save_job(record)
         self.record = record
 
@@ -421,7 +452,7 @@ class DetachedJob:
 
     @property
     def _caps(self) -> tuple[int, ...]:
-        return tuple(each.budget.cap for each in self._assignments)
+        return tuple(each.budget.on_chain for each in self._assignments)
 
     @property
     def _is_final(self) -> bool:

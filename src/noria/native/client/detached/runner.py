@@ -172,7 +172,7 @@ class DetachedRunner:
             await asyncio.sleep(TICK_SECONDS)
         if self.running is None:
             raise JobError("the job is not open yet: submit the first call, then try again")
-        await self.running.lifecycle.top_up(amount)
+        await self.running.top_up(amount)
         self.refresh()
 
     async def close(self, *, hurry: bool = False) -> None:
@@ -243,6 +243,9 @@ class DetachedRunner:
         spent = record.earlier - self.job.record.earlier
         if record.is_over and self._context.book.order_counts():
             spent = max(spent, await self._final_charge(self.job.record))
+        # Miners may still cash the vouchers of a job that this branch lacks, or has under another number.
+        found = await self._read_patiently(self.job.record)
+        spent += self.job.lifecycle.vouchers.beside(0 if found is None else found.job.number)
         return max(0, self.job.lifecycle.budget.total + self.job.record.unlocked - spent)
 
     async def _final_charge(self, record: JobRecord) -> int:

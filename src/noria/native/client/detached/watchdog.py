@@ -50,7 +50,7 @@ class DetachedWatchdog:
     def advance(self, *, has_calls: bool) -> None:
         """Count the time since the last tick."""
         lifecycle = self._lifecycle
-        awaits_money = lifecycle.top_ups.excused_at >= self._ticked_at
+        awaits_money = lifecycle.excused_at >= self._ticked_at
         # A long gap between two ticks means that this process has slept.
         seconds = min(TICK_SECONDS_MAX, lifecycle.clock() - self._ticked_at)
         self._ticked_at = lifecycle.clock()

@@ -83,9 +83,9 @@ class NativeFunding:
             if not any(each.pending for each in self._assignments):
                 price = unit.work.fuel_limit * min(each.budget.price for each in fitting)
                 message = (
-                    f"{exact_amount(self._budget.spent)} of {exact_amount(self._budget.total)} is spent, "
-                    f"and no miner's share of the rest covers the {exact_amount(price)} that the call "
-                    "reserves: raise the budget, or lower the time limit"
+                    f"{exact_amount(self._budget.spent)} of {exact_amount(self._budget.total)} is spent"
+                    f"{self._budget.stranded_note}, and no miner's share of the rest covers the "
+                    f"{exact_amount(price)} that the call reserves: raise the budget, or lower the time limit"
                 )
                 self._units.fail(unit, self._lifecycle.top_ups.failure(message))
                 return False
