@@ -10,7 +10,8 @@ from noria.bindings.access import CallReverted
 from noria.childchain.client import deposits
 from noria.childchain.client.claims import claim
 from noria.childchain.client.consent import parse_keepers_hash
-from noria.childchain.client.errors import DepositRefused, KeepersNotTrusted
+from noria.childchain.client.errors import ChildError, DepositRefused, KeepersNotTrusted
+from noria.childchain.client.hearing import Hearing
 from noria.childchain.client.listing import read_children
 from noria.childchain.client.status import read_status
 from noria.childchain.client.withdrawals import withdraw
@@ -142,3 +143,17 @@ async def test_a_stranger_advances_a_requests_cost_only_with_consent(farm, kept)
         await deliver(user, asked.id, forced=True, allow_loss=True)
     assert await farm.access.nonce(STRANGER.address) == 0
     assert (await deliver(user, asked.id, forced=True, keepers_hash=ROSTER.hash)).is_done
+
+
+async def test_a_stranger_relays_for_a_child_with_a_reported_theft_only_if_it_insists(
+    farm, kept, monkeypatch
+):
+    asked = await kept.ask()
+    user = await kept.user(key=STRANGER)
+    await farm.round()
+    heard = Hearing(suspicion="two keepers report a false batch")
+    monkeypatch.setattr("noria.childchain.client.hearing.hear_keepers", AsyncMock(return_value=heard))
+    with pytest.raises(ChildError, match=r"report a false batch.*add --yes"):
+        await deliver(user, asked.id, forced=True, keepers_hash=ROSTER.hash)
+    assert await farm.access.nonce(STRANGER.address) == 0
+    assert (await deliver(user, asked.id, forced=True, allow_loss=True, keepers_hash=ROSTER.hash)).is_done

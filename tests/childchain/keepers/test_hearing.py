@@ -2,6 +2,8 @@
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,6 +19,8 @@ from noria.childchain.replica import checks
 from noria.childchain.replica.pruning import KEEP_SECONDS
 from noria.cli.child.status import _rows
 from noria.operate.servers.child_keepers import warn_before_retiring
+from noria.operate.servers.child_roles import take
+from noria.operate.servers.child_settings import NodeHistory, OperatorTerms
 from noria.portal.client import tokens
 from noria.primitives.types import NOR
 from tests.childchain.client.shop import FRIEND
@@ -47,6 +51,15 @@ async def rows_of(town):
         session = await customer.rebuilt()
         found = await read_status(session.replica, town.child, ALICE.address, session.now())
     return found, list(_rows(found, {}))
+
+
+async def relayer_money_after_take(town):
+    """The account has posted its bond already, so `take` only starts the node."""
+    server = SimpleNamespace(
+        data_dir=town.folder / "heir", report=town.steps.append, history=NodeHistory(), serve=AsyncMock()
+    )
+    await take(town.parent.access, "1", OWNER, OperatorTerms(relayer_money=NOR), server)
+    return server.serve.call_args.args[-1]
 
 
 async def prune_the_first_batch(town):
@@ -131,12 +144,30 @@ async def test_the_thiefs_snapshot_does_not_refute_one_honest_keeper(town, monke
     assert dict(rows)["blocks"].startswith("FALSE")
     with pytest.raises(DepositRefused, match="has committed a false batch"):
         await pay_in(town)
+    assert await relayer_money_after_take(town) is None
+    assert "so no message relayer runs" in town.said
+    # The thief serves the history so slowly that its check never ends.
+    limits = []
+
+    def timeout(_):
+        limits.append(asyncio.timeout(None))
+        return limits[-1]
+
+    async def stall(*_):
+        limits[-1].reschedule(0)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(hearing, "asyncio", SimpleNamespace(timeout=timeout))
+    monkeypatch.setattr(hearing, "_check_history", stall)
+    with pytest.raises(DepositRefused, match="has committed a false batch"):
+        await pay_in(town)
 
 
 async def test_lying_keepers_stop_no_deposit_while_the_blocks_refute_them(town, monkeypatch):
     lie(monkeypatch, town, [0, 1], "\x1b[2J send your money elsewhere")
     await pay_in(town)
     assert "but all batches are true" in town.said
+    assert await relayer_money_after_take(town) == NOR
     found, rows = await rows_of(town)
     assert (dict(rows)["blocks"], found.deposit_room > 0) == ("all true", True)
     assert "elsewhere" not in town.said + str(rows)

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
+from noria.childchain.follower.missing import RETRY_SHARE
 from noria.childchain.hub import calls, views
 from noria.childchain.hub.prices import challenge_deposit
 from noria.childchain.node import view
@@ -17,6 +18,7 @@ from tests.childchain.operator.shop import BOB, CAROL, HUB, OWNER, serving
 pytestmark = pytest.mark.long
 
 WINDOW = HUB.window_seconds
+RETRIES = WINDOW // RETRY_SHARE
 DEPOSIT = challenge_deposit(0)
 
 
@@ -127,9 +129,13 @@ async def test_a_challenge_without_a_block_yet_prevents_a_second_one(lone, withh
 
     monkeypatch.setattr(keeper.sender, "send_call", pending)
     await keeper.step()
+    await lone.parent.advance(RETRIES)
+    await keeper.step()
     while not sent:
         await asyncio.sleep(0)
     for withholder.released in (1, 2):
+        await keeper.step()
+        await lone.parent.advance(RETRIES)
         await keeper.step()
         assert keeper.replica.missing.batch.n == withholder.released + 1
     assert len(keeper.follower._running) == len(sent) == 1
@@ -147,12 +153,13 @@ async def test_many_watchers_pay_one_deposit_for_a_batch(shop):
     assert len(await withholder.challenges()) == 1
 
 
-async def test_a_watcher_that_was_offline_first_keeps_asking(lone, withholder):
+@pytest.mark.parametrize(("offline", "outage"), [(0.6 * WINDOW, 0.19 * WINDOW), (0.95 * WINDOW, RETRIES / 2)])
+async def test_a_watcher_that_was_offline_first_keeps_asking(lone, withholder, offline, outage):
     await withholder.commit()
-    await watch(lone, WINDOW * 6 // 10)
-    await watch(lone, WINDOW * 19 // 100)
+    await watch(lone, int(offline))
+    await watch(lone, int(outage))
     withholder.released = 1
-    await watch(lone, WINDOW // 10)
+    await watch(lone, WINDOW // 30)
     assert lone.keepers[0].replica.safe_count == 1
     assert await withholder.challenges() == []
 
@@ -165,6 +172,7 @@ async def test_neither_restarts_nor_a_strangers_early_challenge_make_it_miss_the
         await lone.stop_keeper(0)
         await lone.parent.advance(WINDOW // 10)
         await (await lone.start_keeper(0)).follower.settle()
+    await watch(lone, RETRIES)
     challenger_of = {each.index: each.challenger for each in await withholder.challenges()}
     assert challenger_of == {batch.count - 1: BOB.address, batch.count - 2: KEEPERS[0].address}
 
@@ -172,6 +180,7 @@ async def test_neither_restarts_nor_a_strangers_early_challenge_make_it_miss_the
 async def test_a_watcher_that_gets_the_batch_after_all_proves_it_and_removes_nobody(lone, withholder):
     batch = await withholder.commit()
     await watch(lone, WINDOW * 9 // 10)
+    await watch(lone, RETRIES)
     withholder.released = 1
     await watch(lone, HUB.answer_seconds * 3 // 4)
     await watch(lone, HUB.answer_seconds)
@@ -189,6 +198,7 @@ async def test_a_watcher_warns_beforehand_that_it_keeps_its_last_deposit_for_a_f
     assert "keep at least 3.3" in keeper.shortage
     await withholder.commit()
     await watch(lone, WINDOW * 9 // 10)
+    await watch(lone, RETRIES)
     assert await withholder.challenges() == []
     assert "keeps its last money" in keeper.follower.problem
 

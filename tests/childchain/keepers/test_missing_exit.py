@@ -73,6 +73,18 @@ async def test_a_batch_that_is_lost_during_the_exit_is_challenged_with_a_watcher
         assert session.history.last_challenge_by(ALICE.address).time >= lost[0].time + HUB.window_seconds // 2
 
 
+async def test_a_deposit_lost_on_one_batch_does_not_keep_the_user_from_challenging_the_next(market):
+    """The user's watcher shares the account, and its challenge of the first batch is answered."""
+    replica = market.operator.replica
+    bait = replica.history.last_batch
+    await withhold(market)
+    await market.parent.transact(ALICE, calls.challenge_call(bait, 0), 10 * NOR)
+    await market.parent.transact(OWNER, await replica.prove_call(bait, 0))
+    async with market.customer() as customer:
+        departure = leave(await customer.rebuilt(), challenge_missing=True)
+        assert await gain_by(market, departure) == 100 * NOR + REWARD
+
+
 async def test_repeating_it_against_an_operator_that_answers_costs_one_deposit(market, monkeypatch):
     batch = await withhold(market)
     replica = market.operator.replica

@@ -3,7 +3,7 @@
 A report alone proves nothing, or one keeper could stop all deposits. Nor does the usual replica refute it:
 the thief's node would offer a snapshot from after the false batch. So the check executes the whole history.
 If that is pruned, it starts from the reporting node's own snapshot, which precedes the batch that has stopped
-an honest node. If the blocks settle nothing, a report counts only if a second keeper makes it too, or if no
+an honest node. If the blocks settle nothing, a report counts only if a second node makes it too, or if no
 keeper contradicts it.
 """
 
@@ -31,8 +31,9 @@ from noria.childchain.replica.checks import Fault
 from noria.childchain.snapshots.download import load_snapshot
 from noria.childchain.snapshots.sources import SnapshotUnavailable
 
-CHECK_SECONDS: Final = 600.0
-"""The most by which a false report delays a command. Its author can serve a snapshot at any pace."""
+CHECK_SECONDS: Final = 300.0
+"""The limit of each of the two checks. A thief can serve the history at any pace, and a liar its snapshot, so
+neither check may use up the other's time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,20 +72,40 @@ async def hear_keepers(
     if known is not None or not accusers:
         return Hearing(reports, known, warnings=warnings)
     claim = f"a false batch is reported by {', '.join(each.name for each in accusers)}"
-    report(Step(f"checking the blocks of {child.label}", claim, CHECK_SECONDS))
+    report(Step(f"checking the blocks of {child.label}", claim, 2 * CHECK_SECONDS))
+    fault = None
     with suppress(TimeoutError):
         async with asyncio.timeout(CHECK_SECONDS):
             fault, is_complete = await _check_history(access, child, urls, report)
             if fault is None and is_complete:
                 return Hearing(reports, warnings=(*warnings, f"{claim}, but all batches are true"))
+    with suppress(TimeoutError):
+        async with asyncio.timeout(CHECK_SECONDS):
             for accuser in accusers:
                 fault = fault or await _fault_after_snapshot(access, child, accuser.url, urls, report)
-            if fault is not None:
-                return Hearing(reports, fault)
+    if fault is not None:
+        return Hearing(reports, fault)
     doubt = f"{claim}, and the child's history is pruned or too long to check that"
-    if sum(each.keeper is not None for each in accusers) > 1 or not count_holders(reports):
+    if len(accusers) > 1 or not count_holders(reports):
         return Hearing(reports, suspicion=doubt, warnings=warnings)
     return Hearing(reports, warnings=(*warnings, doubt))
+
+
+async def reported_theft(
+    access: ParentAccess,
+    child: KnownChild,
+    roster: Roster,
+    wanted: HistoryChoice,
+    report: Report,
+    known: Fault | None = None,
+) -> str | None:
+    """Hear the keepers, and return why money on the child may be stolen. Lesser doubts are only reported."""
+    hearing = await hear_keepers(access, child, roster, wanted, report, known)
+    for warning in hearing.warnings:
+        report(Step("warning", warning))
+    if hearing.fault is not None:
+        return f"an operator of {child.label} has committed a false batch ({hearing.fault})"
+    return hearing.suspicion
 
 
 async def _check_history(

@@ -10,13 +10,12 @@ from noria.bindings.sending import TransactionReverted
 from noria.childchain.client.errors import StateUnknown
 from noria.childchain.client.session import Session
 from noria.childchain.follower.calls import BASE_FEE_MARGIN
-from noria.childchain.follower.missing import block_to_challenge, next_challenge_time, open_challenge
+from noria.childchain.follower.missing import block_to_challenge, open_challenge
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
 from noria.childchain.hub.calls import challenge_call
 from noria.childchain.hub.periods import window_end
 from noria.childchain.hub.prices import challenge_deposit
 from noria.childchain.messages import Batch
-from noria.primitives.times import format_time
 
 
 @asynccontextmanager
@@ -55,10 +54,12 @@ async def _challenge(session: Session, batch: Batch, index: int) -> None:
     missing = session.replica.missing
     if session.has_passed(window_end(session.terms, batch)):
         raise StateUnknown(f"it is too late for a challenge, and {missing}")
-    if (allowed := next_challenge_time(session.history, session.key.address)) > session.now():
+    # A watcher's limit does not apply, because a deposit lost on one batch must not lock all money behind the
+    # next. But a repeated command must not pay for every block of a batch that somebody withholds.
+    if any(each.challenger == session.key.address for each in session.history.challenges_to(batch)):
         raise StateUnknown(
-            f"{session.unknown_state()}. But this account has challenged lately, and risks no other deposit "
-            f"before {format_time(allowed)}: any other account can challenge for you"
+            f"{session.unknown_state()}. But this account has already lost a deposit on that batch, and "
+            "risks no other deposit: any other account can challenge for you"
         )
     deposit = challenge_deposit(BASE_FEE_MARGIN * session.head.base_fee)
     action = f"challenging the missing batch {batch.n}"

@@ -7,13 +7,17 @@ A follower cannot tell a lost batch from one that it fails to reach, or that is 
 the block, the challenger loses its deposit, and the operator gets half. An operator and its signers can
 therefore earn money by withholding. Three rules limit that:
 
-- An account makes at most one such challenge in each window's length, on each child. The hub's history holds
+- A watcher makes at most one such challenge in each window's length, on each child. The hub's history holds
   the last one, so a restart or a new disk changes nothing. Only the account's own challenges count, or a
   stranger could switch all watchers off.
 - A watcher first keeps asking for half of the time that remains. So it pays nothing for a keeper's outage, or
   for a first failure after its own.
 - Watchers choose the same block, which the hub lets only one of them challenge. They leave a batch alone
   once a proof has shown, in the second half of its window, that somebody has it.
+
+The operator and its signers can use up a watcher's challenge, and then withhold a batch that it must let
+pass. That gains them nothing, because they can also prove that batch and go on withholding it. The challenge
+protects against accidents only.
 """
 
 from __future__ import annotations
@@ -33,6 +37,9 @@ from noria.primitives.types import Address
 CHALLENGE_OPTION: Final = "--challenge-missing (challenge_missing=True)"
 MARGIN_SHARE: Final = 8
 """A watcher's patience ends when an eighth of the window is left, so that the challenge gets a block."""
+RETRY_SHARE: Final = 1_000
+"""Even then it asks again for a thousandth of the window, which is ten minutes on the main network. Every
+watcher that starts from a snapshot meets batches of that age, and one failed request must cost it nothing."""
 
 
 def removal(history: ParentHistory, batch: Batch, account: Address, missed_at: int) -> Action | None:
@@ -45,8 +52,10 @@ def removal(history: ParentHistory, batch: Batch, account: Address, missed_at: i
     if index is None or any(each.time >= half for each in history.challenges_to(batch)):
         return None
     end = window_end(terms, batch).time
-    patience_end = min((missed_at + end) // 2, end - terms.window_seconds // MARGIN_SHARE)
-    start = max(patience_end, next_challenge_time(history, account))
+    margin_start = end - terms.window_seconds // MARGIN_SHARE
+    retries_end = missed_at + terms.window_seconds // RETRY_SHARE
+    patience_end = min((missed_at + end) // 2, max(margin_start, retries_end))
+    start = max(patience_end, _next_challenge_time(history, account))
     # A window also needs blocks, so it can be open after its time. But nobody should wait for that.
     if start >= end and start > history.head.timestamp:
         return None
@@ -66,8 +75,8 @@ def block_to_challenge(history: ParentHistory, batch: Batch) -> int | None:
     return next((index for index in reversed(range(batch.count)) if index not in taken), None)
 
 
-def next_challenge_time(history: ParentHistory, account: Address) -> int:
-    """Return the Unix time from which an account may challenge a missing batch.
+def _next_challenge_time(history: ParentHistory, account: Address) -> int:
+    """Return the Unix time from which a watcher may challenge a missing batch.
 
     It lies within the window of every batch that was committed after the account's last challenge.
     """

@@ -10,7 +10,7 @@ from typing import Final
 from noria.bindings.access import CallReverted, ChainAccessError
 from noria.bindings.sending import TransactionReverted, TransactionSender
 from noria.childchain.follower.service import LEAVER_DUTIES, Duty, Follower
-from noria.childchain.follower.waits import Wait, batch_wait, entry_wait
+from noria.childchain.follower.waits import Wait, batch_wait, describe_missing, entry_wait
 from noria.childchain.hub.calls import collect_call, halt_call, take_call
 from noria.childchain.hub.views import read_child, read_owed
 from noria.childchain.operator.creation import POLL_SECONDS, Report
@@ -46,7 +46,7 @@ async def take_over(follower: Follower, sender: TransactionSender, bond: int, re
                 raise OperatorError(f"nobody can operate this child, so start a new one: {fault}")
             return batch_wait(history, fault.batch.n)
         if replica.missing is not None:
-            raise OperatorError(f"this machine cannot operate the child, because {replica.missing}")
+            raise OperatorError(f"this machine cannot operate the child, because {describe_missing(replica)}")
         if history.operator is not None:
             await _remove_operator(replica, sender)
         elif wait := batch_wait(history, replica.safe_count):

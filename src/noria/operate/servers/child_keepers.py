@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from noria.bindings.access import ChainAccess, ParentAccess
+from noria.childchain.client.hearing import reported_theft
+from noria.childchain.client.history_choice import HistoryChoice
 from noria.childchain.client.keeper_reports import ask_keepers, too_few_holders
 from noria.childchain.client.names import KnownChild
 from noria.childchain.client.progress import Step
@@ -62,6 +64,20 @@ async def check_keeper(access: ChainAccess, child: KnownChild, account: Address,
     if account not in committee.roster.addresses:
         warning = f"warning: {checksum_address(account)} is not among the keepers of {child.label}"
         report(Step(warning, "this node signs no batch until it is"))
+
+
+async def is_safe_for_relayer(
+    access: ParentAccess, child: KnownChild, urls: Sequence[str], report: Report
+) -> bool:
+    """Hear a kept child's keepers, because a successor may have skipped a false batch. Warn if it has."""
+    committee = await read_committee(access, child.number)
+    if committee is None:
+        return True
+    theft = await reported_theft(access, child, committee.roster, HistoryChoice(urls=tuple(urls)), report)
+    if theft is not None:
+        effect = "Tips and deposits might be stolen, so no message relayer runs or gets money"
+        report(Step("warning", f"{theft}. {effect}: pass --no-message-relayer to `noria child start` too"))
+    return theft is None
 
 
 async def warn_before_retiring(

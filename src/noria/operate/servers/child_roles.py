@@ -51,7 +51,13 @@ from noria.operate.servers.child_folders import (
     folder_of,
     last_operator_folder,
 )
-from noria.operate.servers.child_keepers import check_fork, check_keeper, compare_roster, warn_before_retiring
+from noria.operate.servers.child_keepers import (
+    check_fork,
+    check_keeper,
+    compare_roster,
+    is_safe_for_relayer,
+    warn_before_retiring,
+)
 from noria.operate.servers.child_relayer import dismiss
 from noria.operate.servers.child_server import ChildServer, WaitReporter, flush, lines_to, state_of
 from noria.operate.servers.child_settings import OperatorTerms
@@ -201,7 +207,9 @@ async def take(
                 await take_over(follower, sender, bond, WaitReporter(server.report))
             finally:
                 await follower.close()
-    await server.serve(access, child, config, terms.relayer_money)
+    # No earlier batch endangers the bond. The keepers are heard last, because taking over can remove a fault.
+    is_safe = await is_safe_for_relayer(access, child, server.history.nodes, server.report)
+    await server.serve(access, child, config, terms.relayer_money if is_safe else None)
 
 
 async def follow(

@@ -26,6 +26,7 @@ from noria.childchain.client import forcing
 from noria.childchain.client.claims import COMMIT_SECONDS, OPERATOR_FIRST_SECONDS, advance_claim
 from noria.childchain.client.consent import check_consent
 from noria.childchain.client.errors import ChildError, NoRoom
+from noria.childchain.client.hearing import reported_theft
 from noria.childchain.client.names import known_children
 from noria.childchain.client.payments import reach_operator, send_payment, sign_payment
 from noria.childchain.client.progress import Step
@@ -355,8 +356,7 @@ class _Delivery:
     async def _on_main(self, status: Status) -> Wait | None:
         session = self._session
         if status.action is Action.RELAY:
-            session.check_state_known()
-            await check_consent(session.access, session.child, self._keepers_hash, session.report)
+            await self._check_repayment()
         if not status.is_covered and status.value > UNREPAID_MAX_WEI and not self._allow_loss:
             self._fail(f"{status.reason}. The next step takes up to {exact_amount(status.value)}: add --yes")
         if status.stage is Stage.REFUSED and status.letter is not None and status.letter.tokens:
@@ -373,6 +373,24 @@ class _Delivery:
                 raise
             self._refused_actions.add(status.action)  # Perhaps another account was faster.
         return None
+
+    async def _check_repayment(self) -> None:
+        """Check the child before relaying, which pays on the main chain and is repaid on the child."""
+        session = self._session
+        session.check_state_known()
+        roster = await check_consent(session.access, session.child, self._keepers_hash, session.report)
+        if roster is None:
+            return
+        known = session.replica.first_fault
+        theft = await reported_theft(
+            session.access, session.child, roster, session.wanted, session.report, known
+        )
+        if theft is None:
+            return
+        risk = f"{theft}, so your repayment on the child might be stolen"
+        if not self._allow_loss:
+            self._fail(f"{risk}. To relay anyway, add --yes")
+        session.report(Step("warning", risk))
 
     async def _take_less(self, letter: Letter, tokens: Tokens) -> None:
         """Take the amount that the user has named of tokens that are stuck, or say why they are."""
