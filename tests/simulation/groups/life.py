@@ -90,9 +90,13 @@ class _Calendar:
     def _lost_disk(self) -> None:
         """A member is restored after some others were away. Mostly, it then meets just those."""
         dice = self._dice
+        # Only other members can remember what a lost disk held.
+        if len(self._members) == 1:
+            self._join()
+            self._wait(3)
         member = dice.choice(self._members)
         others = [number for number in self._members if number != member]
-        count = dice.randint(1, len(self._members) // 2) if others else 0
+        count = dice.randint(1, len(self._members) // 2)
         away = tuple(sorted(dice.sample(others, count)))
         stayed = tuple(number for number in others if number not in away)
         from_keys = dice.random() < 0.5
