@@ -29,7 +29,7 @@ from typing import Final
 START_SECONDS: Final = 90.0
 """A start-up's fuel lasts 20 s at the usual rate, and 60 s on a host that is three times slower.
 
-The rest is for getting a worker and the version's files.
+The rest is for getting a worker and the version's files. If that takes longer, no start-up begins.
 """
 UPDATE_SECONDS: Final = 2 * START_SECONDS
 """The leader runs an update first, and the followers repeat it afterwards."""

@@ -56,7 +56,7 @@ async def test_an_aborted_run_is_answered_once(tmp_path, has_begun):
         answers, handle = [], replica._member.handle
         replica._member.handle = lambda event, now: answers.append(event) or handle(event, now)
         await cluster.until(lambda: answers)
-        replica._apply = lambda _: asyncio.Event().wait()
+        replica._apply = lambda *_: asyncio.Event().wait()
         await replica._perform(events.Run(replica.roots, None, 0))
         if has_begun:
             await asyncio.sleep(0)

@@ -151,6 +151,23 @@ async def a_cold_host_serves_again(world):
     assert b'["before", "warm"]' in await shop.post("warm")
 
 
+async def an_update_outwaits_the_warm_up_that_holds_its_worker(world):
+    shop = await SlowShop().start(world, THREE_TIMES_SLOWER)
+    runner = shop.replicas[0]._tools.runner
+    # After one long start-up, the application has only one of the leader's workers.
+    assert (await shop.deploy(b"new code")).head.refusal == 0
+    runner.warm_up = lambda *_: asyncio.sleep(THREE_TIMES_SLOWER)
+    usual, runner.run = runner.run, runner.warm_up
+    with pytest.raises(HttpError, match="took too long"):
+        await shop.post("cold")
+    runner.run = usual
+
+    outcome = await shop.deploy(b"newer code")
+    assert not isinstance(outcome, HostsFailed), outcome
+    assert b"newer code" in await shop.post("after")
+    assert (shop.terms, shop.starts) == ([0, 0, 0], 6)
+
+
 async def lying_hosts_hold_the_owner_only_for_a_time(world):
     shop = await SlowShop().start(world, 0)
     began = time.monotonic()
@@ -172,6 +189,7 @@ async def lying_hosts_hold_the_owner_only_for_a_time(world):
         an_endless_start_up_is_ended_named_and_charged,
         a_released_leader_is_named,
         a_cold_host_serves_again,
+        an_update_outwaits_the_warm_up_that_holds_its_worker,
         lying_hosts_hold_the_owner_only_for_a_time,
     ],
 )

@@ -226,7 +226,7 @@ class Owner:
                     problem = answer.data[:300].decode(errors="replace") or "they follow an earlier draw"
                     if (found := self._checked(answer.confirmed)) and found.head.refusal:
                         leader = found.head.members[0]
-                        if found.head.refusal == TOO_SLOW and has_start_up:
+                        if found.head.refusal == TOO_SLOW:
                             raise HostsFailed(about_slow_start(leader, self.app.name))
                         if found.head.refusal in _FINAL_REFUSALS:
                             raise HostsFailed(_FINAL_REFUSALS[found.head.refusal])

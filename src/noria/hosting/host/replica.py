@@ -385,24 +385,26 @@ class Replica:
         self._events.put_nowait(events.Proved(task, await asyncio.to_thread(self.content.prove, task)))
 
     async def _run(self, run: Run) -> Finished:
-        is_update = bool(run.write and run.write.update)
-        seconds = START_SECONDS if is_update else RUN_SECONDS
-        limit = asyncio.timeout(seconds if run.may_refuse else None)
+        limit = asyncio.timeout(RUN_SECONDS if run.may_refuse else None)
+        usual_end = limit.when()
         try:
             async with limit:
-                return await self._apply(run)
+                return await self._apply(run, limit)
         except Exception as error:
             # The rules wait for an answer, whatever has happened.
             problem = f"a write has failed on this host: {error!r}"[:300]
-            if isinstance(error, TimeoutError):
-                problem = f"{'a start-up' if is_update else 'a write'} has taken too long on this host"
+            is_slow_start = limit.expired() and limit.when() != usual_end
+            if is_slow_start:
+                problem = "a start-up has taken too long on this host"
+            elif isinstance(error, TimeoutError):
+                problem = "a write has waited or run for too long on this host"
             # A host with a full disk tries to join after each note, and must not fill its log too.
             if problem != self.problem:
                 is_known = isinstance(error, RUN_ERRORS)
                 _log.warning("app_write_failed", app=self.app.name, reason=repr(error), exc_info=not is_known)
             self.problem = problem
             await asyncio.sleep(RETRY_SECONDS)
-            return Finished(None, refusal=TOO_SLOW) if is_update and limit.expired() else Finished(None)
+            return Finished(None, refusal=TOO_SLOW) if is_slow_start else Finished(None)
 
     def _report_run(self, task: asyncio.Task[Finished]) -> None:
         self._events.put_nowait(Finished(None) if task.cancelled() else task.result())
@@ -417,7 +419,7 @@ class Replica:
                 raise InvalidFolder("the other hosts show a folder that misstates the size of a chunk")
         self._whole = roots
 
-    async def _apply(self, run: Run) -> Finished:
+    async def _apply(self, run: Run, limit: asyncio.Timeout) -> Finished:
         roots = run.roots
         write = run.write
         version = None
@@ -459,6 +461,10 @@ class Replica:
         _, gateway = self._writes.get(write.stamp, (None, None))
         request = None if write.update else write.request
         async with self._tools.workers.take(self.app.id, is_read=False):
+            # An update that has waited longer for its worker is refused, and the owner's client repeats it.
+            # A start-up that began so late would be ended in vain, and its worker's images with it.
+            if write.update and (end := limit.when()) is not None and not limit.expired():
+                limit.reschedule(end + START_SECONDS - RUN_SECONDS)
             done, response = await self.step(
                 roots, machine.Write(run.time, write.nonce, request, version, state), gateway
             )

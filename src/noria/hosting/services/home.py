@@ -15,6 +15,10 @@ MARKER: Final = ".home/.noria"
 """A file of the version, without which the kept home folder would not exist at first."""
 MOVE_HOME: Final = f"rm -rf ~/.cache; cp -a ~/. {KEPT_HOME['HOME']}"
 """The cache would end with the jail anyway, and could exceed the limit of ``/data``."""
+HOME_IS_DATA: Final = (
+    f"the home folder is {KEPT_HOME['HOME']}, so its secrets are in copies and unencrypted backups, and open "
+    "to the visitors of a server that shares all of /data"
+)
 ONLY_DATA_LASTS: Final = (
     "Only files in /data last. Each restart, update and takeover empties /tmp, and without --keep-home "
     "the home folder too."
@@ -36,5 +40,5 @@ def about_fleeting(name: str, paths: Sequence[str]) -> str:
         return text + "What must last belongs in /data"
     return text + (
         f"To keep the home folder, first run `noria app exec {name} -- sh -c '{MOVE_HOME}'`, and then deploy "
-        "with --keep-home"
+        f"with --keep-home. What the server writes there in between is lost. Afterwards {HOME_IS_DATA}"
     )

@@ -122,6 +122,7 @@ class ServiceStatus(_ServiceMessage, frozen=True):
         The bytes and the rate of a long copy while it lasts.
     fleeting
         Some files of the jail that lie outside ``/data``, such as ``~/notes.db``. They end with the jail.
+        Only the owner gets them, because a file's name can be a secret.
     """
 
     phase: Phase

@@ -1,5 +1,6 @@
 """An owner hears of files outside ``/data`` in time, and keeps the home folder with an option."""
 
+import asyncio
 import re
 import shlex
 import tarfile
@@ -13,9 +14,11 @@ from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.packing import ServiceOptions, pack_service
 from noria.hosting.services.client.versions import ServiceVersion
 from noria.hosting.services.home import MARKER
+from noria.hosting.services.host import fleeting
 from noria.hosting.services.messages import GetService, ServiceStatus
 from noria.hosting.version import FILES, KEPT_HOME
 from tests.cli.command import noria
+from tests.hosting.chain import STRANGER
 from tests.hosting.services.client.service_visits import network as network
 from tests.hosting.services.client.service_visits import says
 from tests.hosting.services.host.group import service_group
@@ -43,12 +46,20 @@ async def test_a_person_is_asked_only_before_the_home_folder_is_lost(path, ends_
 
 
 @pytest.mark.long
-async def test_the_running_host_names_the_files_to_the_owner_and_in_its_log(tmp_path):
+async def test_the_running_host_names_the_files_to_the_owner_and_in_its_log(tmp_path, monkeypatch):
     async with service_group(tmp_path) as group:
         await group.deploy()
         await group.execute(group.order(f"{WRITE}; echo saved > ~/.app/notes; echo x > /dev/shm/table"))
         assert (await group.call(GetService(), ServiceStatus)).fleeting == ("~/.app/notes", "/dev/shm/table")
         assert "--keep-home" in str(await group.log())
+        # A file's name can be a secret.
+        await group.vouch(STRANGER, True)
+        assert not (await group.call(GetService(), ServiceStatus, key=STRANGER)).fleeting
+        # A stalled disk leaves the owner with the last listing, and not without an answer.
+        monkeypatch.setattr(fleeting, "LOOK_SECONDS", 0)
+        group.supervisor()._run.jail.fleeting_files = asyncio.Event().wait
+        async with asyncio.timeout(30):
+            assert "~/.app/notes" in (await group.call(GetService(), ServiceStatus)).fleeting
 
 
 @pytest.mark.slow
@@ -57,6 +68,7 @@ def test_only_the_option_moves_the_home_folder_and_updates_and_rollbacks_keep_it
 
     def packed(kept=NOTHING_KEPT, **options):
         found = pack_service(tmp_path, ServiceOptions(["python", "app.py"], **options), None, kept)
+        assert ("unencrypted backups" in str(found.lines)) == bool(options or kept.keeps_home)
         return ServiceVersion.of(found.version, found.chunks)
 
     plain, keeping = packed(), packed(keeps_home=True)

@@ -504,7 +504,8 @@ class HostedService:
             )
         self._report(f"{reason}; returning to the previous code")
         failed = BaseVersion(installed.app.lease, installed.version)
-        outcome = await self._return_to(previous.no_wider(new, self._report), failed, check, show_log)
+        previous = previous.keeping_home_of(new).no_wider(new, self._report)
+        outcome = await self._return_to(previous, failed, check, show_log)
         if failure.is_silent:
             outcome += (
                 f". If version {installed.version} only starts slowly, "

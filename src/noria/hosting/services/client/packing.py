@@ -32,7 +32,7 @@ from noria.hosting.services.client.programs import (
     gives_shell,
     split,
 )
-from noria.hosting.services.home import MARKER
+from noria.hosting.services.home import HOME_IS_DATA, MARKER
 from noria.hosting.services.settings import (
     EVERY_SECONDS_MIN,
     SCHEDULES_MAX,
@@ -181,6 +181,8 @@ def pack_service(
     lines += [*about_files(own, left_out, variables), *modules.lines, *chosen.lines]
     if not sends_ignored:
         lines += about_ignored(ignored_files(folder, own))
+    if options.keeps_home:
+        lines.append(HOME_IS_DATA)
     if destinations:
         lines.append(f"it may connect to {', '.join(destinations)}")
     lines += dict.fromkeys(f"warning: {each.message}" for each in remarks)

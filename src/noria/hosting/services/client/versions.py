@@ -55,7 +55,7 @@ class ServiceVersion:
         settings = self.settings
         options = self.recorded or KeptOptions(settings.cores, settings.memory_bytes, settings.port or None)
         # The variable decides, because a rollback by release 0.7.0 drops the option from the record.
-        return replace(options, keeps_home="HOME" in self.variables or None)
+        return replace(options, keeps_home=self.variables.get("HOME") == KEPT_HOME["HOME"] or None)
 
     def visited_by(self, visitors: Visitors) -> ServiceVersion:
         """Return this version with other visitors."""
@@ -78,7 +78,6 @@ class ServiceVersion:
 
         It gets the larger of each size, because either its code or today's load may need that. Its port and
         its packages belong to its code. The present options that it lacks stay recorded for the next update.
-        A kept home folder stays, because the earlier code would otherwise not find its data.
         """
         cores = max(self.settings.cores, present.settings.cores)
         memory = max(self.settings.memory_bytes, present.settings.memory_bytes)
@@ -99,8 +98,17 @@ class ServiceVersion:
             report("the earlier code brings back its --every, in place of the present scheduled commands")
         settings = replace(self.settings, cores=cores, memory_bytes=memory)
         recorded = options if self.recorded or present.recorded else None
-        version = self._keeping_home() if options.keeps_home else self
-        return version._with(settings, recorded).no_wider(present, report)
+        return self.keeping_home_of(present)._with(settings, recorded).no_wider(present, report)
+
+    def keeping_home_of(self, other: ServiceVersion) -> ServiceVersion:
+        """Return this version with a kept home folder if `other` has one, so that it finds the data there."""
+        if not other.options.keeps_home:
+            return self
+        folder = self.folder
+        chunks = self.chunks
+        for path, data in files_for_kept_home(self.variables).items():
+            folder, chunks = with_file(folder, chunks, path, data)
+        return ServiceVersion(folder, chunks, self.settings, self.recorded, KEPT_HOME | dict(self.variables))
 
     def warn_of_unrecorded(self, new: ServiceVersion, report: Say) -> None:
         """Say what an update cannot keep of this version, if an older release has deployed it."""
@@ -119,13 +127,6 @@ class ServiceVersion:
         if recorded and recorded != self.recorded:
             folder, chunks = with_file(folder, chunks, OPTIONS, recorded.encode())
         return ServiceVersion(folder, chunks, settings, recorded, self.variables)
-
-    def _keeping_home(self) -> ServiceVersion:
-        folder = self.folder
-        chunks = self.chunks
-        for path, data in files_for_kept_home(self.variables).items():
-            folder, chunks = with_file(folder, chunks, path, data)
-        return ServiceVersion(folder, chunks, self.settings, self.recorded, KEPT_HOME | dict(self.variables))
 
 
 def _about_size(option: str, earlier: int, present: int, show: Callable[[int], str]) -> str:

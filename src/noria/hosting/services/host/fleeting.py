@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, NoReturn
 
 from noria.hosting.services.home import about_fleeting
@@ -12,6 +13,8 @@ from noria.hosting.services.host.run import JailRun
 
 LOGGED_MAX: Final = 32
 """Temporary files have ever new names, which must not fill the log."""
+LOOK_SECONDS: Final = 2.0
+"""A slow disk can hold the jail's thread for long. The owner's commands would take that host for silent."""
 
 
 class FleetingFiles:
@@ -36,10 +39,15 @@ class FleetingFiles:
         """Work until cancelled."""
         while True:
             await asyncio.sleep(seconds)
-            await self.look()
+            await self._look()
 
-    async def look(self) -> None:
-        """List the folders again."""
+    async def look_briefly(self) -> None:
+        """List the folders again, or keep the last listing if that takes long."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LOOK_SECONDS):
+                await self._look()
+
+    async def _look(self) -> None:
         # The listings share a thread with the checks of the jail's limits, so they must not queue there.
         async with self._turn:
             run = self._present_run()

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.hosting.heads import signer
@@ -144,11 +145,12 @@ class ServiceServer:
         replica = supervisor.replica
         is_owner = caller == replica.app.owner
         match body:
-            case wire.GetService() if caller:
+            case wire.GetService() if is_owner:
                 # The owner may be about to end the jail, and must then know of its newest files.
-                if is_owner:
-                    await supervisor.fleeting.look()
-                if is_owner or replica.trusts(caller) or await self._consents.is_member(caller):
+                await supervisor.fleeting.look_briefly()
+                return replace(supervisor.status(), fleeting=supervisor.fleeting.paths)
+            case wire.GetService() if caller:
+                if replica.trusts(caller) or await self._consents.is_member(caller):
                     return supervisor.status()
             case wire.Exec() if is_owner:
                 return await supervisor.commands.answer(body)

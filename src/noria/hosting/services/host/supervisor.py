@@ -179,7 +179,6 @@ class Supervisor:
             oversized_at=self.data.oversized_at,
             is_copy_failing=self.seat.leads and bool(self._uncopied_reason or self.copier.problem),
             copy_note=self.copier.note,
-            fleeting=self.fleeting.paths,
         )
 
     async def take_copy(self, order: TakeCopy) -> Copied:
