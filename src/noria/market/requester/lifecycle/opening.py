@@ -179,9 +179,7 @@ class JobOpener:
                 self._repetitions -= 1
             raise
         if is_repetition:
-            LOGGER.warning(
-                "the group has lost the job's opening, so it has opened again as job %s", opened.number
-            )
+            LOGGER.warning("the group has lost the job's opening, so it opens again as job %s", opened.number)
         self._tracker.on_opened(opened)
 
     def _is_pending(self, error: JobError) -> bool:
