@@ -3,6 +3,7 @@
 import asyncio
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,7 +13,7 @@ from noria.bindings.sending import TransactionReverted
 from noria.chain import idle_pace, last_use, resting_pace
 from noria.chain.pruning import Retention
 from noria.execution.accounts import dev_accounts
-from noria.execution.consensus_state import ConsensusState
+from noria.execution.consensus_state import CHILDREN_MAX, ConsensusState
 from noria.execution.contract import ChainHub, Hosting
 from noria.market.registry_changes import send_change
 from noria.node.group.genesis import PARAMETERS
@@ -148,8 +149,26 @@ def test_a_child_keeps_a_group_awake_only_until_it_retires(tmp_path, monkeypatch
         await sender.send_call(ChainHub.address, ChainHub.encode("halt", 2))
         await busy_time(group)
         assert await blocks_in_an_epoch(group) == 3
+        await sender.send_call(ChainHub.address, ChainHub.encode("take", 1), group.spec.hub.bond_min_wei)
+        await busy_time(group)
+        assert await blocks_in_an_epoch(group) > 8
 
     play(tmp_path, story, 1)
+
+
+@pytest.mark.parametrize(
+    ("children", "pending", "is_followed"), [(2, 0, False), (2, 1, True), (CHILDREN_MAX + 1, 0, True)]
+)
+def test_a_pending_batch_or_too_many_children_keep_a_group_awake(children, pending, is_followed):
+    def call(block_hash, request, gas_cap):
+        words = [0]
+        if ChainHub.function("count").selector.hex().encode() in request:
+            words = [children]
+        elif ChainHub.function("children").selector.hex().encode() in request:
+            words = [0] * 6 + [3 + pending, 3] + [0] * 6
+        return SimpleNamespace(status="success", output=b"".join(each.to_bytes(32) for each in words))
+
+    assert ConsensusState(SimpleNamespace(call=call), bytes(32), 1).has_reporters_or_children == is_followed
 
 
 @pytest.mark.long

@@ -104,7 +104,7 @@ async def open_chain(
         )
         clock = SlotClock(spec.parameters, spec.timestamp, wall)
         chain = ConsensusChain(rules, tree, store, execution, clock, runner)
-        execution.hub_history = HubHistory(engine, StoredExtracts(store), is_group=spec.is_group)
+        execution.hub_history = HubHistory(engine, StoredExtracts(store))
         if retention is not None and _may_prune(engine, store):
             chain.pruner = Pruner(engine, store, spec, retention)
         await _restore(chain, progress)

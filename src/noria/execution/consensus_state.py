@@ -10,17 +10,17 @@ from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import takewhile
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from noria._core import CallResult
 from noria.execution.contract import (
+    ChainHub,
     Consensus,
     Contract,
     MinerRegistry,
     ReporterRegistry,
     WorkLedger,
 )
-from noria.execution.hub_children import StateReader, read_children
 from noria.primitives.errors import Error
 from noria.primitives.types import Address, BlsPublicKey, Hash32
 
@@ -30,11 +30,21 @@ SINGLE_READS_MAX: Final = 16
 """Miners that a state reads one by one. A page is cheaper for each miner, so more lookups read all."""
 GAS_CAP: Final = 1_000_000_000
 """Gas limit of a view call; more than the largest page needs."""
+CHILDREN_MAX: Final = 1_024
+"""Records that the search for a running child reads. Anybody can add more, and those count as running."""
 _WORD: Final = 32
 
 
 class ContractStateError(Error):
     """A system contract call failed: the state is not from a Noria chain, or the store is damaged."""
+
+
+class StateReader(Protocol):
+    """The part of `noria._core.Engine` that `ConsensusState` uses."""
+
+    def call(self, block_hash: bytes, request: bytes, *, gas_cap: int) -> CallResult:
+        """Run a call on the state after a block."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -341,7 +351,13 @@ class ConsensusState:
     def has_reporters_or_children(self) -> bool:
         """Whether the chain has an oracle's reporter or a running child. A missing contract has none."""
         has_reporters = any(self._call(ReporterRegistry, "counts").output)
-        return has_reporters or any(each.is_running for each in read_children(self._reader, self._block_hash))
+        children = _integer(self._call(ChainHub, "count").output)
+        return has_reporters or children > CHILDREN_MAX or any(map(self._is_running, range(children, 0, -1)))
+
+    def _is_running(self, child: int) -> bool:
+        """Return whether a child has an operator or a pending batch. Only those have disputes."""
+        fields = ChainHub.decode("children", self._view(ChainHub, "children", child))
+        return any(fields["operator"]) or bool(fields["finalized"] < fields["batches"])
 
     @cached_property
     def _indices(self) -> int:

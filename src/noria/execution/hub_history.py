@@ -3,30 +3,24 @@
 Recent blocks are in the engine. Below them, an unbroken row of extracts reaches back to the first child's
 earliest possible anchor. Pruning adds to its upper end, and a new node's backfill to its lower end.
 
-The headers in the row only prove to a new node that no log is missing. While all of a group's children are
-retired and empty, no exit needs that proof, so pruning leaves *gaps* around the logs and anchors.
-The nodes that were there can still rebuild such a child if money reaches it again, but later ones cannot.
-
 Versions up to 0.5.0 made no extracts. They left the anchors and the blocks with such logs in the engine,
 where they still answer queries. The headers between them are gone, so they prove nothing to a peer.
 """
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable
 from typing import Final, Protocol
 
 import msgspec
 
 from noria._core import Engine, HistoryRemoved, InvalidRequest
-from noria.execution.contract import Portal
+from noria.execution.contract import ChainHub
 from noria.execution.fetched_history import require_fetched
-from noria.execution.hub_children import HubChild, read_child, read_children
 from noria.execution.hub_extract import HubExtract, TopicFilter
 from noria.execution.system_contracts import CHAIN_HUB
 from noria.primitives.errors import NodeError
-from noria.primitives.hashes import keccak256
+from noria.primitives.hexes import format_data
 
 ANCHOR_DEPTH: Final = 8_191
 """Maximum distance from a batch back to its anchor, whose hash the hub reads from EIP-2935's contract."""
@@ -36,10 +30,10 @@ SCAN_GAS: Final = 72_000_000
 Gas bounds both the bytes that are read and those that result."""
 QUERY_BYTES: Final = 32 << 20
 """Bytes of extracts that one query for logs may unpack."""
-DUST_WEI: Final = 40 * 1_000 * 10**9
-"""The least fee of a forced transaction, so no exit is worth less. A child's burned fees stay locked too."""
 
-_EMPTY_STORAGE: Final = keccak256(b"\x80")
+_CREATED_BYTES: Final = slice(5 * 32, 6 * 32)
+"""The block of creation is the sixth word of a child's record."""
+_VIEW_GAS: Final = 200_000
 _LOGS: Final = msgspec.json.Decoder(list[msgspec.Raw])
 
 
@@ -56,17 +50,11 @@ class ExtractSource(Protocol):
     def get(self, number: int) -> HubExtract | None:
         """Return a block's extract, if it is stored."""
 
-    def is_in_gap(self, number: int) -> bool:
-        """Return whether pruning has left out a block's extract, which had no logs."""
-
 
 class HubHistory:
     """Reads the hub's history from an engine and from extracts. Thread-safe, also while the node prunes."""
 
-    def __init__(
-        self, engine: Engine, stored: ExtractSource | None = None, *, is_group: bool = False
-    ) -> None:
-        self._is_group = is_group
+    def __init__(self, engine: Engine, stored: ExtractSource | None = None) -> None:
         self._engine = engine
         self._stored = stored
 
@@ -75,36 +63,16 @@ class HubHistory:
         created = self._created(1)
         return max(created - ANCHOR_DEPTH, 1) if created else None
 
-    def spare_blocks(self, block_hash: bytes) -> range:
-        """Return the blocks whose headers no exit needs, by the state after a block.
-
-        They lie between the last anchor of the oldest children, if those are retired and empty, and the next
-        child's earliest one. Only groups have any: elsewhere a stranger could take over such a child, and
-        steal its new deposits while the watchers on new nodes cannot follow it.
-        """
-        if not self._is_group:
-            return range(0)
-        # Portal cannot list a child's tokens, so any child may have some unless Portal stores nothing at all.
-        may_have_tokens = self._engine.account(block_hash, Portal.address).storage_root != _EMPTY_STORAGE
-        first = 1
-        for child in read_children(self._engine, block_hash):
-            if may_have_tokens or not _is_empty(child):
-                return range(first, child.created - ANCHOR_DEPTH)
-            first = max(first, child.anchor + 1)
-        return range(first, sys.maxsize)
-
     def first_provable(self) -> int:
-        """Return the number from which `extract` knows every block outside the gaps."""
+        """Return the number from which `extract` knows every block."""
         first_block = self._engine.first_block
         first = None if self._stored is None else self._stored.first()
         return min(first or first_block, first_block)
 
     def is_complete(self) -> bool:
-        """Return whether this node can rebuild every child that an exit may need."""
+        """Return whether every child can be rebuilt from this node."""
         first_known = self._first_known()
-        if first_known <= 1 or first_known <= (self.first_needed() or first_known):
-            return True
-        return first_known <= self.spare_blocks(self._engine.head.hash).stop
+        return first_known <= 1 or first_known <= (self.first_needed() or first_known)
 
     def extract(self, number: int) -> HubExtract | None:
         """Return the extract of a canonical block, or `None` if the node has neither."""
@@ -161,8 +129,6 @@ class HubHistory:
             if size > QUERY_BYTES:
                 raise TooMuchHistory(f"the range holds too much pruned data; end it before block {number}")
             if (extract := self.extract(number)) is None:
-                if self._stored is not None and self._stored.is_in_gap(number):
-                    continue
                 raise HistoryRemoved(f"this node has lost the hub's logs of block {number}: ask another node")
             size += extract.size_bytes
             logs += extract.logs(topics)
@@ -175,13 +141,10 @@ class HubHistory:
 
     def _created(self, child: int) -> int:
         """Return the number of the block that created a child, or 0."""
-        found = read_child(self._engine, self._engine.head.hash, child)
-        return 0 if found is None else found.created
-
-
-def _is_empty(child: HubChild) -> bool:
-    """Return whether a child has retired without money. A slashed one may still owe its challengers."""
-    return not (child.is_running or child.slashed_wei) and child.locked_wei < DUST_WEI
+        data = ChainHub.encode("children", child)
+        request = msgspec.json.encode({"to": format_data(CHAIN_HUB), "data": format_data(data)})
+        result = self._engine.call(self._engine.head.hash, request, gas_cap=_VIEW_GAS)
+        return int.from_bytes(result.output[_CREATED_BYTES])
 
 
 def _oldest_child(topics: TopicFilter) -> int:

@@ -12,7 +12,6 @@ import pytest
 from noria._core import Engine, HistoryRemoved, InvalidRequest
 from noria.bindings.access import ChainAccessError
 from noria.bindings.sending import TransactionSender
-from noria.chain.blocks.store import BlockStore
 from noria.chain.pruning import Retention
 from noria.chain.recovery import open_chain
 from noria.childchain.follower.service import LEAVER_DUTIES, Follower
@@ -21,6 +20,7 @@ from noria.childchain.replica.chain import Replica
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution import hub_history
 from noria.execution.accounts import dev_accounts
+from noria.execution.contract import ChainHub
 from noria.execution.dev.chain import DevChain
 from noria.execution.spec.chain_spec import GROUP_KIND
 from noria.execution.spec.forks import FORKS_AT_GENESIS
@@ -285,52 +285,29 @@ def test_whole_blocks_that_an_earlier_version_kept_join_the_extracts(made, tmp_p
     asyncio.run(leave_through(made, folder))
 
 
-@pytest.mark.parametrize("left_wei", [10**12, NOR // 2])
-def test_a_group_keeps_the_headers_after_a_retired_child_only_for_its_money(made, tmp_path, left_wei):
-    is_empty = left_wei < hub_history.DUST_WEI
-
+def test_a_later_member_of_a_group_follows_an_emptied_child_that_was_taken_over(made, tmp_path):
     async def story():
         network = network_in(tmp_path)
         network.spec = replace(network.spec, extra_data=GROUP_KIND)
         network.retention[0] = LEAST
         node = await started(network, 0, mines=True, name="old")
-        access = NodeAccess(node.chain, None)
-        sender = TransactionSender(access, USER)
+        sender = TransactionSender(NodeAccess(node.chain, None), USER)
         await sender.send_call(CHAIN_HUB, calls.create_call(), 1_000 * NOR)
-        await sender.send_call(CHAIN_HUB, calls.deposit_call(1, USER.address), NOR)
         await sender.send_call(CHAIN_HUB, calls.halt_call(1))
-        async with await Replica.open(access, 1, tmp_path / "leaver") as replica:
-            await Follower(replica, sender, LEAVER_DUTIES).settle()
-            await force_withdrawal(replica, sender, NOR - left_wei)
         retired = node.engine.head.number
-        logs = node.engine.logs_range_json(0, retired, [CHAIN_HUB], [], 100)
         await network.run_until(lambda: node.engine.first_block > retired + 40, slots=3_000)
-        history = node.execution.hub_history
-        assert history.logs_json(0, node.engine.first_block, [], 100) == logs
-        later = [history.extract(number) for number in range(retired + 1, retired + 40)]
-        assert not any(later) if is_empty else all(later)
-
-        new = await joined(network, "new")
-        assert new.execution.hub_history.is_complete()
-        if is_empty:
-            with pytest.raises(HistoryRemoved):
-                new.execution.hub_history.logs_json(0, retired, [], 100)
+        await sender.send_call(CHAIN_HUB, ChainHub.encode("take", 1), 1_000 * NOR)
+        await sender.send_call(CHAIN_HUB, calls.deposit_call(1, USER.address), 2 * NOR)
+        await sender.send_call(CHAIN_HUB, calls.halt_call(1))
+        assert (await joined(network, "new")).execution.hub_history.is_complete()
         await network.stop()
         return network.spec
 
-    async def rebuild(spec, folder):
+    async def leave(spec, folder):
         async with served(spec, folder) as access, await Replica.open(access, 1, folder / "user") as replica:
-            await replica.sync()
-            return replica.engine.account(replica.safe.hash, USER.address).balance
+            sender = TransactionSender(access, USER)
+            await Follower(replica, sender, LEAVER_DUTIES).settle()
+            await force_withdrawal(replica, sender, NOR)
+            assert await access.balance(PAYEE) == NOR
 
-    spec = run_virtually(story())
-    assert 0 <= left_wei - asyncio.run(rebuild(spec, tmp_path / ("old" if is_empty else "new"))) < 10**12
-
-
-def test_a_gap_hides_no_lost_extract(tmp_path):
-    with closing(BlockStore(tmp_path / "blocks.sqlite", bytes(32))) as store:
-        for left_out in ([1, 2, 5], [2, 3], [6, 9], [5]):
-            store.put_extracts([], left_out)
-        assert list(filter(store.is_in_extract_gap, range(12))) == [1, 2, 3, 5, 6, 9]
-        store.clear()
-        assert not store.is_in_extract_gap(1)
+    asyncio.run(leave(run_virtually(story()), tmp_path / "new"))

@@ -31,17 +31,6 @@ class StoredExtracts:
                 " restore both from a backup instead"
             ) from error
 
-    def is_in_gap(self, number: int) -> bool:
-        """Return whether `put` has left out a block's extract."""
-        return self._store.is_in_extract_gap(number)
-
-    def put(self, extracts: Iterable[HubExtract], spare: range = range(0)) -> None:
-        """Store extracts atomically and durably, but of the `spare` blocks only those that may have logs."""
-        packed = []
-        left_out = []
-        for each in extracts:
-            if each.header.number in spare and not each.receipts:
-                left_out.append(each.header.number)
-            else:
-                packed.append((each.header.number, each.pack()))
-        self._store.put_extracts(packed, left_out)
+    def put(self, extracts: Iterable[HubExtract]) -> None:
+        """Store extracts atomically and durably."""
+        self._store.put_extracts([(each.header.number, each.pack()) for each in extracts])

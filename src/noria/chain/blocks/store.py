@@ -67,12 +67,7 @@ _MISMATCH_TABLES: Final = (
     "CREATE INDEX IF NOT EXISTS by_proposer ON mismatches (proposer)",
 )
 """Receipts that the first engine contradicts. Older versions would read a row in ``verdicts`` as certain."""
-_EXTRACT_TABLES: Final = (
-    "CREATE TABLE IF NOT EXISTS extracts (height INTEGER PRIMARY KEY, data BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS extract_gaps (first INTEGER PRIMARY KEY, last INTEGER NOT NULL)",
-)
-"""The gaps tell an extract that was left out from a lost one. Older versions report both as lost."""
-_GAP_BELOW: Final = "FROM extract_gaps WHERE first <= ?1 ORDER BY first DESC LIMIT 1"
+_EXTRACT_TABLE: Final = "CREATE TABLE IF NOT EXISTS extracts (height INTEGER PRIMARY KEY, data BLOB NOT NULL)"
 
 
 class BlockStoreError(StorageFault):
@@ -183,7 +178,7 @@ class BlockStore:
                 )
         self._check(genesis_root)
         with self._transaction() as db:
-            for statement in (*_CHUNK_TABLES, *_MISMATCH_TABLES, *_EXTRACT_TABLES):
+            for statement in (*_CHUNK_TABLES, *_MISMATCH_TABLES, _EXTRACT_TABLE):
                 db.execute(statement)
 
     def _check(self, genesis_root: Hash32) -> None:
@@ -350,25 +345,16 @@ class BlockStore:
                 db.execute(_SET_META, ("first_height", end.to_bytes(8, "big")))
         return end == first_height
 
-    def put_extracts(self, extracts: Sequence[tuple[int, bytes]], left_out: Iterable[int] = ()) -> None:
-        """Store packed extracts, and note the heights without one. It is durable: their blocks go next."""
+    def put_extracts(self, extracts: Sequence[tuple[int, bytes]]) -> None:
+        """Store packed extracts by height. The write is durable, because their blocks may be deleted next."""
         with self._transaction(durable=True) as db:
             db.executemany("INSERT OR IGNORE INTO extracts VALUES (?, ?)", extracts)
-            for height in left_out:
-                first, last = db.execute(f"SELECT first, last {_GAP_BELOW}", (height,)).fetchone() or (0, -2)
-                gap = (first, max(last, height)) if height <= last + 1 else (height, height)
-                db.execute("INSERT OR REPLACE INTO extract_gaps VALUES (?, ?)", gap)
             db.execute(_SET_META, ("schema", EXTRACTS_SCHEMA.to_bytes(4, "big")))
 
     def extract(self, height: int) -> bytes | None:
         """Return the packed extract of a height, if it is stored."""
         row = self._row("SELECT data FROM extracts WHERE height = ?", height)
         return None if row is None else bytes(row[0])
-
-    def is_in_extract_gap(self, height: int) -> bool:
-        """Return whether `put_extracts` has noted a height as left out."""
-        row = self._row(f"SELECT last {_GAP_BELOW}", height)
-        return row is not None and height <= row[0]
 
     @property
     def first_extract(self) -> int | None:
@@ -539,7 +525,7 @@ def _renewal(path: Path) -> str:
 
 
 def _clear(db: sqlite3.Connection, schema: int) -> None:
-    for rows in ("blocks", "bodies", "finals", "extracts", "extract_gaps", "meta WHERE name != 'genesis'"):
+    for rows in ("blocks", "bodies", "finals", "extracts", "meta WHERE name != 'genesis'"):
         db.execute(f"DELETE FROM {rows}")
     db.execute(_SET_META, ("schema", schema.to_bytes(4, "big")))
 
