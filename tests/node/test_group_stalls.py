@@ -143,6 +143,7 @@ def test_two_of_three_finalise_after_a_day_and_pass_on_the_expired_voters(tmp_pa
         await group.on(0, 1)
         await group.epochs(5)
         assert "if the others keep running" in str(stall_of(node))
+        assert stall_of(node).to_json()["endsWithoutThem"] is True
         front = chain.head.state.finality.pair.front
         assert await group.finality(2 * DAY) is not None
         await chain.prune()
@@ -173,6 +174,7 @@ def test_status_tells_two_rebooted_founders_of_three_when_finality_returns(tmp_p
         assert [each.is_running for each in stall.silent].count(True) == 2
         assert "have 66 % of the weight, and finality lacks another 1 %" in str(stall)
         assert "Finality returns with the absent machines, or within about" in str(stall)
+        assert stall.to_json()["endsWithoutThem"] is False
         promised = stall.to_json()["returnsInSeconds"]
         assert promised - 3 * 16 <= await group.finality(2 * DAY) <= promised
 
@@ -195,6 +197,7 @@ def test_status_tells_a_rebooted_survivor_each_step_to_finality(tmp_path):
             stall = await stall_among(group, node)
             assert "does not vote until others return or you run `noria miner resume-signing`" in str(stall)
             assert stall.to_json()["returnsInSeconds"] is None
+            assert stall.to_json()["endsWithoutThem"] is False
             assert await group.finality(DAY) is None
         assert "finality returns within minutes" in str(stall := await stall_among(group, node))
         word_file(node.journal.path).write_text(str(group.wall()))

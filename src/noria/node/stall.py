@@ -78,6 +78,8 @@ class GroupStall:
         How long they must still run until they finalise without the absent ones, at most.
     hold
         Why a running miner will not vote through time alone, with the remedy; normally empty.
+    needs_runners
+        Whether consent also depends on miners that run, but are silent.
     """
 
     seconds: int
@@ -89,6 +91,7 @@ class GroupStall:
     lacking_percent: int = 0
     wait_seconds: int = 0
     hold: str = ""
+    needs_runners: bool = False
 
     def __str__(self) -> str:
         """Describe the stall to a member."""
@@ -146,7 +149,8 @@ class GroupStall:
         return {
             "text": str(self),
             "awaited": awaited,
-            "endsWithoutThem": self.has_consent,
+            # The awaited miners include those that run but do not vote.
+            "endsWithoutThem": self.has_consent and not self.needs_runners,
             "lackingPercent": self.lacking_percent,
             "returnsInSeconds": self.wait_seconds if self.has_consent and not self.hold else None,
         }
@@ -206,6 +210,7 @@ def read_stall(
         lacking_percent=max(needed_percent - percent, 0),
         wait_seconds=(wait_epochs + RETURN_EPOCHS) * epoch_seconds,
         hold=_hold(own, silent, is_alone=len(running & weights.keys()) == 1),
+        needs_runners=not all(consents(snapshot, present, lost) for snapshot in pair),
     )
 
 

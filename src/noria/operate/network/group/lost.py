@@ -76,13 +76,14 @@ class LossDeclaration:
         stall = status["stall"]
         # Older nodes give no time.
         if stall and (seconds := stall.get("returnsInSeconds")):
-            return f"Keep the machines running: finality returns within about {format_duration(seconds)}."
+            wait = format_duration(seconds)
+            return f"Keep the machines running: if they all vote, finality returns within about {wait}."
         if status["miner"] and (held := status["miner"]["held"]):
             return f"Finality still waits, because {held}."
         if stall and not stall["endsWithoutThem"]:
-            others = ", ".join(
-                each["miner"] for each in stall["awaited"] if not (each["lost"] or each["running"])
-            )
+            awaited = [each for each in stall["awaited"] if not each["lost"]]
+            absent = [each for each in awaited if not each["running"]]
+            others = ", ".join(each["miner"] for each in absent or awaited)
             return f"Finality still waits for {others or 'a member that knows the earlier voters'}."
         return "Keep this machine running: finality returns once the group has run for a day without them."
 
