@@ -22,7 +22,7 @@ STEADY = 2 * INTERVAL
 async def requester(tmp_path, pool, pinned, echo) -> AsyncIterator[Requester]:
     """A job on a chain with free gas, where every receipt is worth a commit."""
     async with a_miner(
-        tmp_path, pool, pinned, commit_seconds=INTERVAL, steady_commit_seconds=STEADY
+        tmp_path, pool, pinned, commit_seconds=INTERVAL, steady_commit_seconds=STEADY, can_pause=True
     ) as miner:
         miner.chain.open(program=echo)
         requester = Requester(miner, echo)
@@ -99,6 +99,21 @@ async def test_a_running_job_commits_one_approved_batch_in_each_interval(request
         await approve_all(requester)
         assert await all_committed(requester) == [(3, True)] * intervals
         await miner.wait_until(lambda: not miner.service.defers_pay)
+
+
+@pytest.mark.parametrize("sign", ["rest", "detached"])
+async def test_a_machine_that_may_sleep_soon_does_not_wait_long(requester: Requester, sign: str) -> None:
+    miner = requester.miner
+    await work(requester)
+    await pass_seconds(miner, INTERVAL)
+    assert miner.service.defers_pay
+    if sign == "rest":
+        miner.service.pause.set_rest("while it runs on battery")
+    else:
+        miner.service.status().assignments[0].is_detached = True
+    await pass_seconds(miner, 2)
+    await approve_all(requester)
+    assert await all_committed(requester) == [(1, True)]
 
 
 async def test_the_flush_before_a_close_commits_before_the_miner_sees_the_close(requester: Requester) -> None:

@@ -107,8 +107,8 @@ class CommitInterval:
     commit due early, so that the commit does not depend on how soon this miner's node sees the ``close``.
     Only one flush in each interval has this effect, because each commit adds lasting state.
 
-    A longer `steady_seconds` applies only while neither a flush nor a deadline announces a closing, so it
-    puts no pay at risk that the miner could see coming.
+    A miner that sleeps through a closing loses its uncommitted pay. So the longer `steady_seconds` applies
+    only while nothing announces a closing or a sleep.
     """
 
     def __init__(self, seconds: float, now: float, steady_seconds: float = 0) -> None:
@@ -117,7 +117,7 @@ class CommitInterval:
         self._last_commit = now
         self._last_flush = -math.inf
 
-    def is_due(self, now: float, *, flush: bool, deadline: int = 0) -> bool:
+    def is_due(self, now: float, *, flush: bool, deadline: int = 0, may_sleep: bool = False) -> bool:
         """Return whether a commit may be sent. `deadline` is the job's, or 0."""
         if deadline and now >= deadline - self._seconds / LAST_PART:
             # No flush precedes a deadline, and the commit after it cannot wait for an approval.
@@ -125,7 +125,7 @@ class CommitInterval:
         since = self._last_flush if flush else self._last_commit
         may_close = flush or (deadline and now >= deadline - self._steady_seconds)
         # A clock that was set back must not delay the payment.
-        return abs(now - since) >= (self._seconds if may_close else self._steady_seconds)
+        return abs(now - since) >= (self._seconds if may_close or may_sleep else self._steady_seconds)
 
     def skip(self) -> None:
         """Allow the next commit at once."""

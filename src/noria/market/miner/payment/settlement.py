@@ -101,6 +101,7 @@ class Settler:
         self._domain = context.domain
         self._rules = context.rules
         self._clock = context.clock
+        self._pause = context.pause
         self.interval = CommitInterval(context.commit_seconds, context.clock(), context.steady_commit_seconds)
         self.is_stopping = False
         self._on_refresh = on_refresh
@@ -137,7 +138,7 @@ class Settler:
     @property
     def defers_pay(self) -> bool:
         """Whether uncommitted pay waits for its interval. Pay below its gas can wait longer than that."""
-        return self.has_uncommitted_pay and not self.interval.is_due(self._clock(), flush=False)
+        return self.has_uncommitted_pay and not self._is_commit_due()
 
     @property
     def is_expected_back(self) -> bool:
@@ -301,7 +302,6 @@ class Settler:
         # A batch of free native receipts is never committed, so paid ones join it at once.
         is_outgrown = offered is not None and not offered.fixed and not offered_fuel and ready_fuel > 0
         is_last = assignment.closing or self.is_stopping
-        is_due = self.interval.is_due(self._clock(), flush=assignment.flush, deadline=assignment.job.deadline)
         step = next_action(
             BatchingState(
                 offered=offered.count if offered and not is_outgrown else 0,
@@ -316,7 +316,7 @@ class Settler:
                 credits=assignment.job.earns_credit,
                 flush=assignment.flush,
                 closing=is_last,
-                is_due=is_due or assignment.inputs.wants_commit,
+                is_due=self._is_commit_due() or assignment.inputs.wants_commit,
             )
         )
         self._why_uncommitted = BELOW_GAS if is_last and ready and step is BatchAction.WAIT else TOO_LATE
@@ -326,6 +326,19 @@ class Settler:
         self._update_offers()
         return (
             step is BatchAction.COMMIT and offered is not None and await self._commit(offered, offered_fuel)
+        )
+
+    def _is_commit_due(self) -> bool:
+        assignment = self.assignment
+        # A resting machine may be suspended next. So may one that has finished a detached job's calls, and
+        # no client is there to flush them.
+        is_resting = self._pause is not None and bool(self._pause.rest)
+        is_done = assignment.is_detached and not assignment.units
+        return self.interval.is_due(
+            self._clock(),
+            flush=assignment.flush,
+            deadline=assignment.job.deadline,
+            may_sleep=is_resting or is_done,
         )
 
     def _income(self, fuel: int) -> int:
