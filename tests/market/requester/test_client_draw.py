@@ -524,15 +524,23 @@ def test_the_network_and_the_options_select_the_rule(start, close_blocks, forks,
     assert (config.choose, kind) == (choose, draw)
 
 
-def test_a_group_whose_members_mostly_sleep_causes_no_warning(start):
+@pytest.mark.parametrize("has_confidence", [False, True])
+def test_a_group_whose_members_mostly_sleep_warns_only_of_a_weaker_confidence(start, has_confidence):
     world = start(50)
     world.chain.is_group = True
     for miner in world.miners[5:]:
         miner.is_up = False
+
+    configure = world.config
+
+    async def config():
+        return replace(await configure(), has_confidence=has_confidence)
+
+    world.config = config
 
     async def story():
         async with world.job():
             assert await world.finishes()
 
     run_virtually(story())
-    assert world.warnings == []
+    assert ["dishonest miners" in each for each in world.warnings] == [True] * has_confidence

@@ -10,6 +10,7 @@ from noria.bindings.sending import TransactionDisplaced, TransactionSender
 from noria.client.job import settings, setup
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.miner.payment import settlement
+from noria.market.requester.detached_view import NOT_FINAL
 from noria.market.requester.errors import BudgetSpent, JobNotOpened
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.lifecycle.opening import LOST_OPENINGS_MAX
@@ -146,7 +147,16 @@ async def a_detached_script_can_leave_in_a_stall(world):
     steps = StallFinality(math.inf), Run(2, leaves=True), Wait(15)
     user = await begin(world, Sweep(seconds=(19, 19), cores=(1,)), *steps)
     assert user.programs[0].left_until
-    assert not has_said(user, detached_job.NOT_FINAL)
+    assert has_said(user, NOT_FINAL)
+
+
+async def a_groups_node_keeps_a_running_jobs_pay_for_its_closing(world):
+    user = await begin(world, Sweep("native", (19,) * 6, (1,)), Run(9), Pause(100))
+    assert user.miners[0].service.defers_pay
+    assert (await own_jobs(user))[0].committed == 0
+    await user.wait(60)
+    (waiting,) = user.miners[0].service.status().assignments
+    assert await world.until(lambda: waiting.on_chain.committed == waiting.record.earned > 0, 10)
 
 
 async def a_sender_gets_past_lost_transactions_that_it_cannot_repeat(world):
@@ -172,6 +182,7 @@ async def a_sender_gets_past_lost_transactions_that_it_cannot_repeat(world):
         pytest.param(a_node_that_hides_a_job_locks_only_a_few_budgets, marks=pytest.mark.soak),
         a_miner_lets_an_ended_job_go_and_counts_its_pay_in_a_stall,
         a_detached_script_can_leave_in_a_stall,
+        a_groups_node_keeps_a_running_jobs_pay_for_its_closing,
         a_sender_gets_past_lost_transactions_that_it_cannot_repeat,
     ],
 )

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 
 from noria.primitives.amounts import short_amount
 from noria.primitives.times import format_duration, format_time
+
+NOT_FINAL: Final = (
+    "The job's payments are not final. Return within a day: if the group undoes them, the calls wait for the "
+    "script, and the miners keep the results only that long."
+)
 
 
 class DetachedView(msgspec.Struct, frozen=True):
@@ -31,6 +38,8 @@ class DetachedView(msgspec.Struct, frozen=True):
         How long the calls need if each takes its whole time limit, and the miners have no other work.
     obstacle
         Why the client cannot leave yet; empty if it can.
+    skips_finality
+        Whether leaving no longer waits for the payments' finality, because the group stalls.
     """
 
     folder: str
@@ -43,6 +52,7 @@ class DetachedView(msgspec.Struct, frozen=True):
     earlier: str
     longest_seconds: float
     obstacle: str
+    skips_finality: bool = False
 
     @property
     def can_leave(self) -> bool:
@@ -59,6 +69,8 @@ def leaving_lines(job: int | None, view: DetachedView, now: float) -> list[str]:
         "Retries, and the calls of a miner that restarts, wait for your return.",
         describe_how_to_collect(job, view),
     ]
+    if view.skips_finality:
+        lines.append(NOT_FINAL)
     if now + view.longest_seconds > view.deadline:
         needed = format_duration(view.longest_seconds)
         lines.append(f"If the calls use their whole time limits, they need {needed}, and miss that deadline.")

@@ -55,7 +55,9 @@ class ClientDraw:
         self._plan = config.plan
         self._is_patient = config.patience > PATIENCE_SECONDS
         self._warn = warn
-        self._is_group = is_in_group(access)
+        # Most of a group's machines may sleep in every night, and its users trust its members. A user who
+        # asks for a confidence does not, and that number assumes a draw among all miners.
+        self._minds_thin_draw = config.has_confidence or not is_in_group(access)
         self._clock = clock
         self._outcome = DrawOutcome(())
 
@@ -134,8 +136,7 @@ class ClientDraw:
 
     def _warn_if_thin(self) -> None:
         outcome = self._outcome
-        # Most of a group's machines may sleep in every night, and its users trust its members.
-        if outcome.is_thin and not self._is_group:
+        if outcome.is_thin and self._minds_thin_draw:
             self._warn(
                 f"only {outcome.answered} of {outcome.asked} draws found a miner that is ready to work, so "
                 "dishonest miners need a smaller share of the network to get all replicas of a call: "

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import logging
 from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
@@ -48,11 +47,6 @@ PRESUMED_SECONDS: Final = 30.0
 CHAIN_SECONDS: Final = 0.5
 GROUP_FINALITY_SECONDS: Final = 180.0
 """A group's blocks are final after about a minute. Finality that takes this long may stand still for days."""
-LOGGER: Final = logging.getLogger("noria.jobs")
-NOT_FINAL: Final = (
-    "the job's payments do not become final, so leaving no longer waits for that. If the group loses this "
-    "branch, the unfinished calls may wait until you run the script again"
-)
 
 
 class DetachedJob:
@@ -442,13 +436,7 @@ class DetachedJob:
                     self.record = replace(self.record, final_caps=caps)
                     self._book.save_job(self.record)
                 elif is_awaited and self._clock() > changed_at + GROUP_FINALITY_SECONDS:
-                    self._on_stalled_finality()
-
-    def _on_stalled_finality(self) -> None:
-        if self._awaits_finality and is_in_group(self._context.chain.access):
-            self._awaits_finality = False
-            # A group stalls whenever its desktops sleep, so this is no warning.
-            LOGGER.info(NOT_FINAL)
+                    self._awaits_finality = not is_in_group(self._context.chain.access)
 
     @property
     def _caps(self) -> tuple[int, ...]:
@@ -528,6 +516,7 @@ class DetachedJob:
             obstacle="the client has left"
             if self.lifecycle.ended.is_set()
             else self._blocking_reason(unplaced),
+            skips_finality=not (self._awaits_finality or self._is_final),
         )
         done = sum(each.done for each in view.assignments)
         return replace(
