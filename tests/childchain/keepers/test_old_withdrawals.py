@@ -114,10 +114,12 @@ async def test_status_shows_what_is_unread_and_its_option_reads_it(flooded):
         assert await asyncio.to_thread(status, "--all-withdrawals") == (0, 1)
 
 
-async def test_a_letter_that_is_not_listed_is_still_delivered(flooded, tmp_path, monkeypatch):
+async def test_a_letter_that_is_not_listed_is_delivered_without_a_wait(flooded, tmp_path, monkeypatch):
     sent = await send_tokens(flooded, tmp_path, monkeypatch)
     hide(monkeypatch)
+    earlier = len(flooded.steps)
     async with flooded.customer() as customer:
         session = await customer.rebuilt()
         assert (await deliver(session, sent.id, forced=True)).is_done
+    assert not any("waiting for a batch" in str(step) for step in flooded.steps[earlier:])
     assert await on_main(session, sent.token.address, ALICE.address) == 10**12

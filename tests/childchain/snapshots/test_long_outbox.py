@@ -1,6 +1,7 @@
 """Replicas that skip the old messages of others, and downloads of the whole outbox that are interrupted."""
 
 import random
+import shutil
 from contextlib import suppress
 from types import SimpleNamespace
 
@@ -20,7 +21,7 @@ from noria.consensus.wire import InvalidMessage
 from noria.execution.system_contracts import GATEWAY, PORTAL
 from noria.primitives import rlp
 from tests.childchain.follower.world import ALICE, MALLORY, NOR, OPERATOR, PAYEE, TERMS
-from tests.childchain.snapshots.nodes import Node, OldNode, contents, finalised, flood, opened, rows
+from tests.childchain.snapshots.nodes import Node, OldNode, contents, finalised, flood, opened, rows, started
 
 pytestmark = pytest.mark.long
 
@@ -133,6 +134,8 @@ async def test_one_honest_list_suffices_and_false_lists_are_refused(world):
         with pytest.raises(StateUnknown, match="60 old withdrawals"):
             await customer(world, Node(source, account=lie), name=replica)
     assert replica.messages() == []
+    with pytest.raises(StateUnknown, match="--no-skip-history"):
+        await read_all(await customer(world, Node(source, messages=lambda _: b""), name=replica), print)
     await customer(world, hider, Node(source), name=replica)
     assert replica.messages() == unclaimed(source)
 
@@ -183,6 +186,30 @@ async def test_an_interrupted_download_continues_unless_its_goal_is_no_longer_fi
     await replica.sync()
     assert (contents(replica), replica.first_fault) == (contents(source), None)
     assert node.asked.count("messages") == 2
+
+
+@pytest.mark.parametrize("has_skipped", [False, True])
+async def test_a_replica_that_has_lost_its_blocks_accuses_no_true_root(world, has_skipped):
+    source = await flooded(world, 2)
+    replica = await opened(world)
+    if has_skipped:
+        await read_all(await customer(world, Node(source), name=replica), print)
+    else:
+        await replica.sync()
+        await flooded(world, 1)
+        assert await load_snapshot(replica, [Node(source)])
+    await replica.close()
+    shutil.rmtree(world.folder / "new" / "chain")
+    replica = await customer(world, Node(source))
+    assert (replica.first_fault, unclaimed(replica)) == (None, unclaimed(source))
+
+
+async def test_a_node_still_serves_after_an_older_release_has_moved_it(world):
+    source = await flooded(world, 1)
+    middle = await started(world, Node(source), name="middle")
+    middle.outbox.mark_whole(5)  # Release 0.7.0 takes all messages, and leaves this record as it was.
+    assert not middle.skipped_messages
+    assert unclaimed(await customer(world, Node(middle))) == unclaimed(source)
 
 
 async def test_damaged_answers_are_refused_with_named_errors(world):

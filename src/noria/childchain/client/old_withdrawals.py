@@ -71,7 +71,8 @@ async def _peers(replica: Replica) -> RpcPeers:
 
 
 def _unknown(replica: Replica, peers: RpcPeers) -> StateUnknown:
+    other_way = "" if replica.is_kept else " or --no-skip-history (skip_history=False)"
     return StateUnknown(
         f"{len(replica.skipped_messages):,} old withdrawals of child {replica.child} are unknown, because no "
-        f"node has delivered them ({peers.describe_problems()}): try again, or add {NODE_OPTION}"
+        f"node has delivered them ({peers.describe_problems()}): try again, or add {NODE_OPTION}{other_way}"
     )

@@ -231,9 +231,8 @@ class Replica:
     @property
     def skipped_messages(self) -> range:
         """The indices among which a customer's snapshot has left out messages. `messages` omits those."""
-        whole = self.outbox.whole_count
-        start = self.checked.last(self.start_batch)
-        return range(0) if whole is None or start is None else range(whole, start.outbox)
+        start = self.checked.last(self.start_batch) if self.outbox.has_skipped else None
+        return range(0) if start is None else range(self.outbox.whole_count, start.outbox)
 
     @property
     def final_check(self) -> CheckedBatch | None:

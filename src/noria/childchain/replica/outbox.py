@@ -26,7 +26,7 @@ CREATE INDEX IF NOT EXISTS messages_by_sender ON messages (sender);
 CREATE INDEX IF NOT EXISTS messages_by_recipient ON messages (recipient);
 CREATE TABLE IF NOT EXISTS nodes (
     level INTEGER, position INTEGER, hash BLOB, PRIMARY KEY (level, position)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS whole_messages (count INTEGER, goal BLOB);
+CREATE TABLE IF NOT EXISTS outbox_download (count INTEGER, start INTEGER, goal BLOB);
 CREATE TABLE IF NOT EXISTS skipped_batch_ends (count INTEGER PRIMARY KEY ON CONFLICT IGNORE);
 """
 _INVOLVING: Final = f"""
@@ -74,29 +74,38 @@ class Outbox:
         database.executescript(_SCHEMA)
 
     @property
-    def whole_count(self) -> int | None:
-        """The number of first messages that a download has left without a gap, or None before any."""
-        row = self._database.execute("SELECT count FROM whole_messages").fetchone()
-        return None if row is None else int(row[0])
+    def whole_count(self) -> int:
+        """The number of first messages that the last download has left without a gap."""
+        row = self._database.execute("SELECT count FROM outbox_download").fetchone()
+        return 0 if row is None else int(row[0])
+
+    @property
+    def has_skipped(self) -> bool:
+        """Whether the last download has skipped messages. Otherwise `whole_count` may be outdated."""
+        return bool(self._database.execute("SELECT 1 FROM outbox_download WHERE goal IS NULL").fetchone())
 
     def begin_download(self, known: int, goal: bytes, final_roots: Container[bytes]) -> None:
         """Set `whole_count` for a download from `known` messages to the root `goal`. Use a transaction.
 
-        An interrupted download counts if its goal is still final, which a reset of the main chain can undo.
+        An earlier download counts if its goal is still final, which a reset of the main chain can undo. It
+        must not have begun after `known`, or true roots would look false for lack of their `batch_ends`.
         """
-        row = self._database.execute("SELECT count, goal FROM whole_messages").fetchone()
+        query = "SELECT count, goal FROM outbox_download WHERE start <= ?"
+        row = self._database.execute(query, (known,)).fetchone()
         count = max(known, row[0]) if row and row[1] in final_roots else known
         self._database.execute("DELETE FROM skipped_batch_ends WHERE count > ?", (count,))
-        self._database.execute("DELETE FROM whole_messages")
-        self._database.execute("INSERT INTO whole_messages VALUES (?, ?)", (count, goal))
+        self._database.execute("DELETE FROM outbox_download")
+        self._database.execute("INSERT INTO outbox_download VALUES (?, ?, ?)", (count, known, goal))
 
-    def mark_whole(self, count: int, goal: bytes) -> None:
-        """Record that a download towards the root `goal` has stored so many first messages."""
-        self._database.execute("UPDATE whole_messages SET count = ?, goal = ?", (count, goal))
+    def mark_whole(self, count: int) -> None:
+        """Record that a download has stored so many first messages."""
+        self._database.execute("UPDATE outbox_download SET count = ?", (count,))
 
     def skip_from(self, start: int) -> None:
-        """Delete the messages that removed batches may have left, because nothing will overwrite them."""
+        """Give up the download's goal, because the messages from `start` on are skipped."""
         mark_partial(self._database, SPARSE_VERSION)
+        self._database.execute("UPDATE outbox_download SET goal = NULL")
+        # Removed batches may have left messages, which nothing will overwrite now.
         self._database.execute("DELETE FROM messages WHERE id >= ?", (start,))
 
     def put(self, message: Message) -> None:

@@ -237,7 +237,7 @@ class _Jump:
     async def _skip_messages(self, known: int, state: GatewayState, roots: list[bytes]) -> bool:
         """Extend only the outbox's tree, and return whether that has shown all `roots` to be true."""
         replica = self._replica
-        whole = replica.outbox.whole_count or 0
+        whole = replica.outbox.whole_count
         if state.outbox - whole <= SHORT_OUTBOX:
             return False
         if known == state.outbox:

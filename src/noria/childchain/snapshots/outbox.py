@@ -96,7 +96,7 @@ async def fetch_messages(
     """
     outbox = replica.outbox
     sources = peers.sources("the outbox")
-    for start in range(outbox.whole_count or 0, count, PAGE_MESSAGES):
+    for start in range(outbox.whole_count, count, PAGE_MESSAGES):
         progress(f"loading message {start + 1:,} of {count:,}")
         indices = range(start, count)
         verify = partial(_verify, indices, root, outbox.path(start, start))
@@ -108,7 +108,7 @@ async def fetch_messages(
                     outbox.put_batch_end(each.message.index + 1)
                 if each.letter:
                     replica.portal.put(PreimageKind.SENT, each.letter, each.message.index)
-            outbox.mark_whole(start + len(page), root)
+            outbox.mark_whole(start + len(page))
 
 
 def _verify(indices: range, root: bytes, path: Sequence[bytes], answer: bytes) -> list[_ProvenMessage]:

@@ -304,21 +304,32 @@ class _Delivery:
         is_overdue = status.expires is not None and self._session.now() >= status.expires
         return is_overdue and Action.EXPIRE not in self._too_heavy
 
+    async def _looks_new(self) -> bool:
+        """Return whether the operator knows the id, and not as a letter that the replica may have skipped."""
+        session = self._session
+        if self._is_forcing or session.history.operator is None:
+            return False
+        with suppress(ChildError):
+            async with reach_operator(session.child, session.replica.engine.chain_id) as operator:
+                status = await locate(self._id, {MAIN: session.access, session.child.number: operator})
+                if status and status.is_proven:
+                    if status.message is None:
+                        return status.letter is None
+                    return status.message.index not in session.replica.skipped_messages
+                if await operator.result(self._id) is not None:
+                    return True
+                # The operator does not know it either, so no batch will bring it. End the wait at once.
+                self._deadlines["batch"] = 0
+        return False
+
     async def _await_beginning(self, follower: Follower, doubtful: list[Status]) -> Wait | None:
         """Wait for the batch with the transaction that begins it, if there can be one."""
         session = self._session
         if waiting := session.holdings.waiting():
             return await forcing.await_entry(session, follower, waiting[-1])
-        if "batch" not in self._deadlines and not self._is_forcing and session.history.operator is not None:
-            with suppress(ChildError):
-                async with reach_operator(session.child, session.replica.engine.chain_id) as operator:
-                    status = await locate(self._id, {MAIN: session.access, session.child.number: operator})
-                    if status and status.message and await session.read_skipped(status.message.index):
-                        return None
-                    if not (status and status.is_proven) and await operator.result(self._id) is None:
-                        # The operator does not know it either, so no batch will bring it. End the wait at
-                        # once.
-                        self._deadlines["batch"] = 0
+        # The letter of a contract or of another account may be among the skipped ones, which no batch brings.
+        if "batch" not in self._deadlines and not await self._looks_new() and await session.read_skipped():
+            return None
         wait = None if session.history.operator is None else self._await_batch("batch", "its block")
         if wait is None and await session.read_skipped():
             return None
