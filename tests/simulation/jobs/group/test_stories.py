@@ -111,6 +111,11 @@ async def a_reopening_waits_for_its_only_miner(world):
     assert has_said(await play(world, [Sweep("native", (19, 19), (1, 1)), *steps]), "cannot hire")
 
 
+async def a_later_script_orders_the_calls_of_a_miner_that_the_branch_lacks_anew(world):
+    steps = BeginBranch(), Run(), Pause(8), Kill(), DROPPED, Unbond(1), Run()
+    assert has_said(await play(world, [Sweep("detached", (19, 19), (1, 1)), *steps]), "calls anew")
+
+
 async def a_miner_that_sees_another_job_under_the_number_stays_hired(world):
     steps = BeginBranch(), Run(), Pause(5), DROPPED, BeginBranch(), Pause(1), OtherJob(1, 0), BeginBranch()
     await play(world, [Sweep("native", (7,) * 4, (1,)), *steps])
@@ -163,6 +168,7 @@ async def a_first_opening_fails_on_a_chain_that_includes_nothing(world):
         a_reopening_waits_for_the_issuer,
         a_reopening_waits_for_a_block,
         a_reopening_waits_for_its_only_miner,
+        a_later_script_orders_the_calls_of_a_miner_that_the_branch_lacks_anew,
         a_miner_that_sees_another_job_under_the_number_stays_hired,
         a_late_machine_is_hired_again_after_a_lost_branch,
         a_first_opening_waits_for_the_issuer_also_with_a_budget,

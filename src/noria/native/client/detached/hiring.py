@@ -16,6 +16,7 @@ from noria.bindings.access import CallReverted
 from noria.bindings.lost_branches import REPLAY_SECONDS, GroupAccess, has_replayed, is_in_group
 from noria.bindings.market.job_on_chain import JobOnChain, read_same_job
 from noria.bindings.market.values import ChainAssignment, Job, JobState
+from noria.bindings.market.views import read_eligible_price
 from noria.bindings.sending import TransactionReverted
 from noria.market.messages import NativeOffer
 from noria.market.requester.errors import JobError, JobStalled
@@ -117,7 +118,24 @@ class DetachedOpener:
             if not is_settled:
                 raise _not_yet(record.parked.number)
             chain.forget_transactions()
+            await self._drop_orders_of_lost_miners()
         return job
+
+    async def _drop_orders_of_lost_miners(self) -> None:
+        """Give up a lost job's calls at miners that this branch cannot hire. It has paid for none of them."""
+        book = self.context.book
+        for miner, count in book.order_counts().items():
+            if await read_eligible_price(self.context.chain.access, miner) is not None:
+                continue
+            self.context.notices.miners(
+                f"the group's present branch cannot hire {checksum_address(miner)}, so the script orders its "
+                f"{count:,} calls anew"
+            )
+            lost_calls = LostCalls(miner)
+            for order in book.orders():
+                if order.miner == miner:
+                    lost_calls.warn(order.unit)
+                    book.drop_order(order.unit.call.nonce)
 
     async def _renewed(self, record: JobRecord) -> JobRecord:
         """Bring the miners' offers up to date.
