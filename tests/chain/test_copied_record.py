@@ -57,6 +57,17 @@ def test_an_old_record_beside_an_untouched_seal_is_a_copy(tmp_path):
     assert start(tmp_path).is_new
 
 
+def test_a_record_that_replaces_a_deleted_one_is_new_only_once(tmp_path):
+    start(tmp_path)
+    (tmp_path / "journal").unlink()
+    (tmp_path / "journal.seal").unlink()
+    protection = SlashingProtection(tmp_path / "journal", ROOT, MINER, new_from=None)
+    notice_copy(protection)
+    protection.create((40, 5))
+    protection.vote(vote(4, 5))
+    assert not start(tmp_path).is_new
+
+
 def test_a_record_of_a_release_without_seals_is_no_copy(tmp_path):
     SlashingProtection(tmp_path / "journal", ROOT, MINER).vote(vote(4, 5))
     assert not start(tmp_path).is_new

@@ -3,8 +3,9 @@
 No content can show that, because a backup repeats all of it. But no program can choose a file's *change
 time*. An empty file beside the record is therefore never touched, and a second one notes its change time.
 
-A rollback of a whole disk also restores the change times, so it passes unnoticed. A folder that was only
-moved or given to another user can count as a copy, which makes its miner more cautious for one vote.
+A rollback of a whole disk also restores the change times, and FAT stores none, so both pass unnoticed. A move
+to another disk, ``chown``, ``chmod`` and a new hard link look like a copy over the old files. They make the
+miner more cautious for one vote.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ def notice_copy(protection: SlashingProtection) -> None:
     if is_copy:
         # This comes first, because the new seal hides the copy.
         protection.doubt_last_vote()
-    if is_copy or not _note_file(journal).exists():
+    # A missing record starts as a new one. A stale seal would make it new again at the next start.
+    if is_copy or not protection.exists or not _note_file(journal).exists():
         # A full disk must not stop the node. The next start tries again.
         with suppress(OSError):
             write_atomically(_seal_file(journal), b"", sync="folder")

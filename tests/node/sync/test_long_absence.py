@@ -1,8 +1,10 @@
 """A member whose next blocks are deleted stops its own branch, and starts at a trusted peer's checkpoint."""
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -18,12 +20,65 @@ from noria.operate.network.group.returning import give_up_branch
 from tests.chain.harness import address
 from tests.node.joining import JoiningNode
 from tests.node.virtual_group import GRANT, play
+from tests.virtual_time import run_virtually
 
 
 def watch(node, **options):
     watching = LongAbsenceWatch(node.chain, node.access, node.sync, node.journal.path, tuple)
     node.miner.holds.add(watching.hold)
     return node.chain.spawn(watching.run(**options))
+
+
+MINERS = {"founder": address(0), "first": address(1), "second": address(2)}
+
+
+@pytest.fixture
+def stalled(tmp_path, monkeypatch):
+    """A member that is final up to the long past epoch 5, and a function that lets it hear some claims."""
+    monkeypatch.setattr(long_absence, "read_miner_peers", AsyncMock(return_value=MINERS))
+    monkeypatch.setattr(long_absence, "read_retired", AsyncMock(return_value=[]))
+    chain = Mock(slot=2 * long_absence.ABSENCE_SECONDS)
+    chain.rules.parameters.slot_seconds = 1
+    chain.tree = SimpleNamespace(final_slot=40, final=SimpleNamespace(epoch=5))
+    chain.execution.spec.miners = [SimpleNamespace(address=MINERS["founder"])]
+    sync = Mock(only_peer=None, peers=dict.fromkeys(MINERS, SimpleNamespace(final_epoch=9)))
+    watching = LongAbsenceWatch(chain, AsyncMock(), sync, tmp_path / "journal", tuple)
+
+    async def source():
+        with suppress(TimeoutError):
+            return (await asyncio.wait_for(watching.run(), 3)).peer
+
+    def hear(**has_pruned):
+        sync.has_pruned_next.return_value = has_pruned
+        chosen = run_virtually(source())
+        return chosen, watching.hold(chain.slot) is not None
+
+    return SimpleNamespace(chain=chain, sync=sync, hear=hear)
+
+
+def test_one_ordinary_miner_holds_nobody(stalled):
+    assert stalled.hear(first=True) == (None, False)
+    assert stalled.hear(first=True, stranger=True) == (None, False)
+    assert stalled.hear(first=True, second=True, founder=False) == (None, False)
+    assert stalled.hear(first=True, second=True) == (None, True)
+    assert stalled.hear() == (None, True)
+
+
+def test_a_retired_founder_is_an_ordinary_miner(stalled):
+    long_absence.read_retired.return_value = [MINERS["founder"]]
+    assert stalled.hear(founder=True) == (None, False)
+
+
+def test_the_hold_ends_once_the_member_has_caught_up_with_a_stalled_group(stalled):
+    assert stalled.hear(first=True, second=True) == (None, True)
+    stalled.chain.tree.final.epoch = 9
+    assert stalled.hear(founder=False) == (None, False)
+
+
+def test_no_move_follows_an_unfinished_one(stalled):
+    assert stalled.hear(founder=True) == ("founder", True)
+    stalled.sync.only_peer = "founder"
+    assert stalled.hear(founder=True) == (None, True)
 
 
 @pytest.mark.long

@@ -50,6 +50,16 @@ STORIES = {
     # The third founder has most of the others' weight, but the first two are a majority without it.
     "keys": forgotten_majority((14, 10, 13), from_keys=True),
     "folder": forgotten_majority((10, 10, 10), from_keys=False),
+    # As after `chown` on every machine. Two of three must wait, but all three are each other's witnesses.
+    "all copied": [
+        Founders((10, 10, 10), pruning=EVERYBODY),
+        Wait(3),
+        *map(BackUp, range(3)),
+        *map(Restore, range(3)),
+        Wait(4),
+        Start((0, 1)),
+        Wait(DAY + 4),
+    ],
     # The backup's voters lack the third founder, which has voted since. The later member knows none of it.
     "inactive in the backup": [
         Founders((12, 11, 10)),
@@ -140,6 +150,7 @@ def soak(*values):
         "keys",
         "folder",
         "exit in a stall",
+        soak("all copied"),
         *map(soak, ("idle weeks", "inactive in the backup", "restore apart", "holiday", "stall")),
     ],
 )

@@ -3,8 +3,9 @@
 Such a member can never catch up, and whatever it adds to its own branch is lost. A peer's refusal is only a
 claim, however, so it counts only if this node has had no finality for as long as any node keeps blocks.
 
-- A registered miner's claim holds this node's miner, so that no job opens on the dead branch.
-- Only a founder or a bootstrap peer can supply the new checkpoint, because nothing proves it.
+- Only a *trusted* peer, which is a founder or a bootstrap peer, can supply the new checkpoint, because
+  nothing proves it.
+- Its claim, or that of two other miners, holds this node's miner, so that no job opens on the dead branch.
 """
 
 from __future__ import annotations
@@ -60,18 +61,24 @@ class LongAbsenceWatch:
         self._journal = journal
         self._named = named
         self._miners: Mapping[str, Address] = {}
-        self._witness: PeerId | None = None
+        self._retired: Collection[Address] = ()
+        self._witnesses: dict[PeerId, int] = {}
 
     def hold(self, slot: int) -> str | None:
         """Return why the miner must not sign, for `SigningHolds.add`."""
-        # The branch stays dead when the peer is switched off, so only finality ends the hold.
-        self._witness = min(self._ahead(), default=self._witness) if self._is_old() else None
-        if self._witness is None:
+        ahead = self._ahead()
+        miners = {self._miners.get(peer) for peer in ahead}
+        if self._have_pruned(ahead) and (len(miners) > 1 or any(map(self._is_trusted, ahead))):
+            self._witnesses = ahead
+        # The branch stays dead when the witnesses are switched off. But another peer may bring the blocks,
+        # and their finality may be old too, if the group has stalled and waits for this miner.
+        if not self._is_old() or self._chain.tree.final.epoch >= min(self._witnesses.values(), default=0):
+            self._witnesses = {}
             return None
         return (
             "this machine was away for so long that the others have deleted the blocks that it needs, so it"
             " makes none of its own. Unless it keeps all blocks, it starts at a checkpoint once it reaches a"
-            f" founder. To trust another member's chain, run `noria network rejoin {self._witness}`"
+            f" founder. To trust another member's chain, run `noria network rejoin {min(self._witnesses)}`"
         )
 
     async def run(self, *, needs_all_blocks: bool = False) -> CheckpointSource:
@@ -79,8 +86,11 @@ class LongAbsenceWatch:
         while True:
             if self._is_old() and any(self._sync.has_pruned_next().values()):
                 with suppress(ChainAccessError):
+                    self._retired = await read_retired(self._access) or ()
                     self._miners = await read_miner_peers(self._access)
-                    if not needs_all_blocks and (source := await self._choose()):
+                    # A peer that never delivers the finality that it claims must not cause move after move.
+                    may_move = not needs_all_blocks and self._sync.only_peer is None
+                    if may_move and (source := await self._choose()):
                         return source
             await asyncio.sleep(POLL_SECONDS)
 
@@ -89,24 +99,33 @@ class LongAbsenceWatch:
         return (chain.slot - chain.tree.final_slot) * chain.rules.parameters.slot_seconds > ABSENCE_SECONDS
 
     def _ahead(self) -> dict[PeerId, int]:
-        """Return the final epochs of the known peers that are ahead, if none of them has the next block."""
+        """Return the final epochs of the known peers that claim a later one than this node's."""
         if not self._is_old():
             return {}
         # Strangers are left out, so that they can neither cause the verdict nor prevent it.
         known = {*self._miners, *self._named()}
-        has_pruned = self._sync.has_pruned_next()
-        epochs = {peer: self._sync.peers[peer].final_epoch for peer in has_pruned if peer in known}
-        ahead = {peer: epoch for peer, epoch in epochs.items() if epoch > self._chain.tree.final.epoch}
-        return ahead if all(has_pruned[peer] for peer in ahead) else {}
+        peers = [peer for peer in self._sync.has_pruned_next() if peer in known]
+        epochs = {peer: self._sync.peers[peer].final_epoch for peer in peers}
+        return {peer: epoch for peer, epoch in epochs.items() if epoch > self._chain.tree.final.epoch}
+
+    def _have_pruned(self, peers: Collection[PeerId]) -> bool:
+        return all(self._sync.has_pruned_next()[peer] for peer in peers)
+
+    def _is_trusted(self, peer: PeerId) -> bool:
+        miner = self._miners.get(peer)
+        is_founder = any(miner == founder.address for founder in self._chain.execution.spec.miners)
+        # A retired founder's key may be stolen.
+        return miner not in self._retired and (is_founder or peer in self._named())
 
     async def _choose(self) -> CheckpointSource | None:
-        founders = {miner.address for miner in self._chain.execution.spec.miners}
-        # A retired founder's key may be stolen. And after `lost`, this side may have final blocks of its own.
-        excluded = {*(await read_retired(self._access) or ()), *read_lost(self._journal)}
         ahead = self._ahead()
+        if not self._have_pruned(ahead):
+            return None
+        # After `lost`, this side may have final blocks of its own.
+        lost = read_lost(self._journal)
         for peer in sorted(ahead, key=ahead.__getitem__, reverse=True):
             miner = self._miners.get(peer)
-            if miner not in excluded and (miner in founders or peer in self._named()):
+            if self._is_trusted(peer) and miner not in lost:
                 contact = None if miner is None else await self._access.contact(miner)
                 return CheckpointSource(peer, () if contact is None else contact.addresses, ahead[peer])
         return None
