@@ -1,14 +1,15 @@
-"""``noria child retire`` reports the returned bond even if the node fails afterwards."""
+"""``noria child retire`` reports what is true at its end, and the bond even if the node then fails."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from noria.bindings.access import ChainAccessError
 from noria.cli.child import node_commands
 from noria.operate.servers import child_roles, child_server
+from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR
 from tests.cli.command import file_with, noria_here
 
@@ -33,3 +34,20 @@ def test_only_the_advice_needs_the_node(tmp_path, monkeypatch, capsys, remaining
     assert done.returncode == code
     assert "has 7 NOR" in done.stdout
     assert ("noria child leave 1" in done.stdout) == isinstance(head, SimpleNamespace)
+
+
+async def test_a_kept_childs_money_is_counted_after_the_relayer_has_left(tmp_path, monkeypatch):
+    key = PrivateKey(b"\x11" * 32)
+    hub = {"operator": key.address, "bond_owner": key.address, "locked": 8 * NOR}
+
+    async def dismiss(*_):
+        hub["locked"] -= NOR
+
+    for name in ("read_limits", "_policy", "flush", "warn_before_retiring", "recover_bond"):
+        monkeypatch.setattr(child_roles, name, AsyncMock())
+    monkeypatch.setattr(child_roles, "state_of", AsyncMock(side_effect=lambda *_: SimpleNamespace(**hub)))
+    monkeypatch.setattr(child_roles, "open_child", lambda *_: nullcontext(Mock()))
+    monkeypatch.setattr(child_roles, "folder_of", lambda *_: tmp_path)
+    monkeypatch.setattr(child_roles, "dismiss", dismiss)
+    retired = await child_roles.retire(AsyncMock(), Mock(number=1), key, tmp_path, print, discards=True)
+    assert retired.kept == 7 * NOR

@@ -286,8 +286,10 @@ async def retire(
         )
         await recover_bond(node.follower, node.sender, WaitReporter(report))
         left = node.chain.engine.account(node.replica.safe.hash, key.address).balance
-        kept = (await state_of(access, child)).locked if node.replica.is_kept else None
+        is_kept = node.replica.is_kept
     await dismiss(access, child, key, config.folder, report)
+    # This comes last, because the message relayer has just withdrawn its money from the child.
+    kept = (await state_of(access, child)).locked if is_kept else None
     return RetiredOperatorFunds(await access.balance(key.address), left, kept)
 
 
