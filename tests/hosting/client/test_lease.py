@@ -1,5 +1,8 @@
 """An owner's transactions: what is refused before it pays, and what happens only once."""
 
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 import pytest
 
 from noria.hosting.client.lease import Lease, LeaseError
@@ -40,6 +43,21 @@ async def test_terms_that_cannot_work_are_named_before_any_transaction(chain):
     with pytest.raises(LeaseError, match="the name notes is taken"):
         await lease.find_open()
     assert await chain.access.nonce(OWNER.address) == 0
+
+
+async def test_an_owner_is_told_once_why_a_new_chain_keeps_it_waiting(chain, monkeypatch):
+    lease = Lease(chain.access, OWNER, "notes")
+    lines = []
+    await lease.await_enrolment(lines.append)
+    assert not lines
+
+    offers = [dict.fromkeys(MINERS[:count], PRICE) for count in (1, 2, 3)]
+    monkeypatch.setattr("noria.hosting.client.lease.read_offers", AsyncMock(side_effect=offers))
+    heads = [SimpleNamespace(number=number) for number in range(1, 7)]
+    lease.access = SimpleNamespace(head=AsyncMock(side_effect=heads))
+    await lease.await_enrolment(lines.append)
+    [line] = lines
+    assert "has 1 so far: waiting up to a minute" in line
 
 
 @pytest.mark.long

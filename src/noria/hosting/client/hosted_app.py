@@ -158,7 +158,7 @@ class HostedApp:
         owned = pack((kept or NOTHING_KEPT).without(terms.reset)).obeying(self._command_key())
         await try_start(owned, show_log)
         if not old:
-            await self.lease.await_enrolment()
+            await self.lease.await_enrolment(self.report)
             await self._open_lease(terms, ended, None)
         else:
             self.keep_terms(terms, old, is_native=False)

@@ -100,13 +100,20 @@ class Lease:
         app = await self._find()
         return app if app and app.state == State.ENDED else None
 
-    async def await_enrolment(self) -> None:
-        """Give the miners of a new chain a minute to offer hosting."""
+    async def await_enrolment(self, report: Callable[[str], None]) -> None:
+        """Give the miners of a new chain a minute to offer hosting, and say so once."""
+        has_told = False
         with suppress(TimeoutError):
             async with asyncio.timeout(60):
                 while (number := (await self.access.head()).number) < YOUNG_BLOCKS:
-                    if len(await read_offers(self.access)) >= SEATS:
+                    if (count := len(await read_offers(self.access))) >= SEATS:
                         return
+                    if not has_told:
+                        report(
+                            f"three miners must offer hosting, but this new chain has {count} so far: "
+                            "waiting up to a minute for more"
+                        )
+                        has_told = True
                     await self._reach(number + 1)
 
     async def quote(self, price: int | None, allowed: Sequence[Address]) -> int:

@@ -43,7 +43,8 @@ async def test_too_few_members_are_listed_with_their_reasons(monkeypatch):
     settings = ServiceSettings(("python", "app.py"), "3.12")
     script = {A: [Consent()], B: [Consent()], C: [Consent("no Python")], D: [TimeoutError()], E: [Consent()]}
     with pytest.raises(
-        consent.NoHosts, match=r"(?s)has 2.*03: no Python.*04: it does not answer.*05: it offers no"
+        consent.NoHosts,
+        match=r"(?s)has 2.*03: no Python.*04: it does not answer; it must be running.*05: it offers no",
     ):
         await consent.consenting(Scripted(script), settings, (), (), print)
     script = {each: [Consent(), Consent("no node" * (each == B))] for each in (A, B, C, D, E)}

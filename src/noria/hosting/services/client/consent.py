@@ -53,7 +53,7 @@ async def consenting(
         if each not in offers and each not in seated:
             reasons[each] = "it offers no hosting now: its owner can start it with --native --hosting"
     options = "--native --hosting --native-connect" if settings.destinations else "--native --hosting"
-    silent = {each: f"{fault}; it needs {options}" for each, fault in faults.items()}
+    silent = {each: f"{fault}; it must be running, with {options}" for each, fault in faults.items()}
     reasons = silent | reasons | refusals
     # The contract takes only a limited list of miners, so the cheapest come first.
     found = sorted((each for each in asked if each not in reasons), key=lambda each: offers.get(each, 0))

@@ -337,7 +337,7 @@ class HostedService:
         """Open a lease for a version. Return the version with the miners that Noria has found for it."""
         settings = version.settings
         terms.budget_wei(self.name, "500 NOR")
-        await self._lease.await_enrolment()
+        await self._lease.await_enrolment(self._report)
         earlier = earlier_terms(self.name, ended, backup, self._report, is_native=True)
 
         async def plan(terms: Terms) -> tuple[Terms, list[Address], tuple[int, int, int]]:
