@@ -100,6 +100,8 @@ def test_local_runs_are_reported_only_if_they_replace_a_miner(is_missing: bool) 
             job.chain.block_seconds = 0.5
             await job.results(job.order(b"one", b"two", b"three"))
         assert sum("this machine also runs the calls" in each for each in missing) == is_missing
+        # A short script has closed its job before anybody can ask for an explanation.
+        assert any("`noria network status` names the absent" in each for each in missing) == is_missing
         words = "the job had room for 2 miners, but only 1 took part; this machine ran 3 of 3 units itself"
         line = summary(job.runner.view())
         assert words in line if is_missing else "spent; the unspent" in line

@@ -108,8 +108,8 @@ class Watchdog:
             self._report(
                 "substitution",
                 f"fewer than {self._scheduler.miners_min} miners are available, so this machine also runs "
-                "the calls to check them, which can be slow: `noria job explain` shows why miners are "
-                "missing",
+                "the calls to check them, which can be slow: while the job runs, `noria job explain` shows "
+                "why, and in a group, `noria network status` names the absent machines",
             )
 
     def report_runtimes(self) -> None:
