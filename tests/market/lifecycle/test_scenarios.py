@@ -119,11 +119,24 @@ async def test_closing_at_once_after_a_reverted_top_up(world):
 
 
 @pytest.mark.long
-async def test_a_top_up_from_another_program_does_not_raise_the_budget(world):
+async def test_a_top_up_from_another_program_joins_the_budget(world):
     await world.open()
     await world.contract.top_up(1, MORE)
-    await world.until(lambda: world.kind.job.lifecycle.escrow.held == BUDGET + MORE)
+    await world.until(lambda: int(world.view().budget) == BUDGET + MORE)
+    assert world.kind.job.lifecycle.vouchers.limit == BUDGET + MORE
+    await world.settle(await world.call(), budget=BUDGET + MORE)
+
+
+@pytest.mark.long
+@only_streaming
+async def test_a_top_up_that_may_be_another_jobs_does_not_raise_a_renumbered_jobs_budget(world):
+    await world.open()
     await world.call()
+    await world.renumber()
+    await world.until(lambda: world.view().job == 2)
+    world.chain.mine()
+    await world.contract.top_up(2, MORE)
+    await world.until(lambda: world.kind.job.lifecycle.escrow.held == BUDGET + MORE)
     assert int(world.view().budget) == world.kind.job.lifecycle.vouchers.limit == BUDGET
     await world.kind.close()
 

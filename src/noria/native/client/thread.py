@@ -245,6 +245,7 @@ class NativeJobThread(JobThread):
                 machine=partial(self._warn, kind=MachineTrouble),
                 waiting=self._warn_waiting,
                 budget=partial(self._warn, kind=BudgetRunsOut),
+                miners=self._warn_network,
             ),
             queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,

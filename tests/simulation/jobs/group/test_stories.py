@@ -1,5 +1,6 @@
 """A group's job keeps its budget and its calls, whatever a lost branch leaves behind."""
 
+import asyncio
 import math
 
 import pytest
@@ -10,6 +11,7 @@ from noria.client.job import setup
 from noria.client.wallet import GroupDeclines
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import BudgetSpent, NotFunded, OpeningOverdue
+from noria.market.requester.job_contract import JobContract
 from noria.market.requester.lifecycle import opening
 from tests.hosting.chain import OWNER
 from tests.simulation.jobs.group.member import Member
@@ -66,6 +68,7 @@ async def two_openings_share_one_budget(world):
     assert all(paid)
     assert len(member.seen) == 4
     assert "promised before a reorganisation" in str(member.programs[0].errors[0])
+    assert has_said(member, "which the reported cost leaves out")
 
 
 async def an_adopted_job_keeps_its_budget_beside_another_jobs_money(world):
@@ -79,6 +82,21 @@ async def an_adopted_job_keeps_its_users_top_up(world):
     away = Run(2, top_up=2), Pause(12), Kill()
     member = await play(world, [Sweep("detached", (19,) * 4, (1,)), *away, Run(2)])
     assert member.seen == set(range(4))
+
+
+async def a_top_up_counts_once_although_the_job_is_renumbered_meanwhile(world):
+    send = JobContract.top_up
+
+    async def answer_late(self, number, amount):
+        JobContract.top_up = send
+        await send(self, number, amount)
+        await asyncio.sleep(20)
+
+    JobContract.top_up = answer_late
+    steps = BeginBranch(), Run(2, top_up=6), Pause(12), LoseBranch(renumbers=True)
+    member = await play(world, [Sweep("detached", (19,) * 4, (1,)), *steps])
+    assert member.seen == set(range(4))
+    assert int(member.programs[0].executor.stats().budget) == 8 * LIMIT
 
 
 async def a_lost_top_up_is_replaced_when_the_issuer_is_back(world):
@@ -164,6 +182,7 @@ async def a_first_opening_fails_on_a_chain_that_includes_nothing(world):
         two_openings_share_one_budget,
         an_adopted_job_keeps_its_budget_beside_another_jobs_money,
         an_adopted_job_keeps_its_users_top_up,
+        a_top_up_counts_once_although_the_job_is_renumbered_meanwhile,
         a_lost_top_up_is_replaced_when_the_issuer_is_back,
         a_reopening_waits_for_the_issuer,
         a_reopening_waits_for_a_block,

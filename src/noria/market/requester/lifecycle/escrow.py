@@ -3,6 +3,9 @@
 The two differ after a reorganisation. The contract holds less if a top-up or a raise is lost. It holds more
 if a transaction of the wallet's other job is replayed under this job's number. The job plans only with its
 own part, so that its calls fail with `BudgetSpent` before the `VoucherLedger` has to withhold a voucher.
+
+The user may also top a running job up from another program. That raises the budget as long as nothing else
+can explain the money: the job is outside a group, keeps its number, and knows the fate of all its top-ups.
 """
 
 from __future__ import annotations
@@ -71,6 +74,9 @@ class JobEscrow:
         self._warn = warn
         self._has_warned = False
         self._unconfirmed = 0
+        self._accepts_outside_money = not is_in_group(chain.access)
+        self._first_number = 0
+        self._first_excess: int | None = None
         # Elsewhere, a reverted top-up soon returns by itself.
         self._replaces_top_ups = is_in_group(chain.access) and not config.tops_up
         self._refilling = asyncio.Lock()
@@ -83,6 +89,7 @@ class JobEscrow:
             self.inherited += earlier
             self._vouchers.record(channel.job, channel.index, channel.allowed - earlier)
         self.granted = granted
+        self._first_number = parked.number
         if granted is not None:
             self._budget.set_total(granted)
         self._limit_vouchers()
@@ -103,8 +110,20 @@ class JobEscrow:
         if self._tops_up:
             self._budget.set_total(held)
             return
+        self.granted = max(self.granted, self._given_by_user(held, self.granted))
+        self._limit_vouchers()
         least = self.granted if self._replaces_top_ups else 0
         self._budget.set_total(max(least, min(held, self.granted + self._unconfirmed)))
+
+    def _given_by_user(self, held: int, granted: int) -> int:
+        """Return how much of the contract's total is known to be meant for this job; 0 if that is unknown."""
+        self._first_number = self._first_number or self._tracker.number
+        if self._first_excess is None:
+            # Nobody has seen this money arrive, so it may be a replayed top-up.
+            self._first_excess = max(0, held - granted)
+        if self._tracker.number != self._first_number or not self._vouchers.has_one_opening:
+            self._accepts_outside_money = False
+        return held - self._first_excess if self._accepts_outside_money else 0
 
     def read_caps(self, caps: Mapping[MinerChannel, int]) -> None:
         """Adopt the contract's caps of these channels, as far as the budget covers them."""
@@ -177,6 +196,9 @@ class JobEscrow:
         self.pending_top_ups += 1
         try:
             await self._chain.top_up(self._tracker.number, amount)
+        except (ChainAccessError, asyncio.CancelledError):
+            self._accepts_outside_money = False  # A block may include it all the same.
+            raise
         finally:
             self.pending_top_ups -= 1
         self.held += amount
@@ -231,6 +253,7 @@ class JobEscrow:
         caps = sum(row.cap for row in await self._chain.assignments(job.number))
         if (missing := self._budget.limit + self._surplus - job.free - caps) <= 0:
             return
+        self._accepts_outside_money = False  # This top-up does not raise the budget.
         await self._fund(missing)
         await self._chain.top_up(job.number, missing)
 

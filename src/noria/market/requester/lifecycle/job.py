@@ -44,6 +44,7 @@ from noria.market.requester.lifecycle.workload import A, JobWorkload
 from noria.market.requester.status import JobView
 from noria.market.requester.vouchers import VoucherLedger
 from noria.primitives.addresses import checksum_address
+from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks, race
 from noria.primitives.types import Wei
 
@@ -626,7 +627,14 @@ class JobLifecycle(Generic[A]):
             # Job recovery finds those that this leaves, once the job's row is closed.
             with suppress(ChainAccessError, TimeoutError):
                 async with asyncio.timeout(CLOSE_SECONDS):
-                    await self._tracker.close_duplicates(block)
+                    await self._tracker.close_duplicates(block, self._report_duplicate)
+
+    def _report_duplicate(self, number: int) -> None:
+        if promised := self.vouchers.under(number):
+            self._notices.miners(
+                f"a reorganisation has opened the job twice. Its miners may collect up to "
+                f"{exact_amount(promised)} in job {number}, which the reported cost leaves out"
+            )
 
     async def _read_closed_job(self) -> None:
         """Make the last snapshot agree with the chain."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -135,11 +136,12 @@ class JobTracker:
                 if not await self._has_moved(job):
                     return
 
-    async def close_duplicates(self, block: int) -> None:
+    async def close_duplicates(self, block: int, on_found: Callable[[int], None]) -> None:
         """Close the other jobs that the same key has opened since `block`. The caller limits the time.
 
         A reorganisation can let a reverted opening succeed beside its repetition. Call this only when the job
-        has ended, because a further reorganisation could give it the number of a duplicate.
+        has ended, because a further reorganisation could give it the number of a duplicate. `on_found` gets
+        the number of each, even if it is closed already.
         """
         chain = self._chain
         key = self._config.session_key.address
@@ -148,6 +150,7 @@ class JobTracker:
             chain.access, chain.requester, key, number=None, block=block, skipped=seen
         ):
             seen.add(job.number)
+            on_found(job.number)
             if job.state in (JobState.OPEN, JobState.ASSIGNED):
                 LOGGER.warning("closing job %s, which a reorganisation has opened in addition", job.number)
                 await chain.close(job.number, key)

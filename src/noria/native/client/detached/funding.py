@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from noria.bindings.access import ChainAccessError
+from noria.bindings.lost_branches import is_in_group
 from noria.bindings.sending import CLOSING_GAS_WEI, TransactionDisplaced, TransactionOverdue
 from noria.market.requester.errors import JobNotOpened, NotFunded
 from noria.market.requester.lifecycle.job import RAISE_RETRY_SECONDS, JobLifecycle
@@ -131,11 +132,14 @@ class DetachedFunding:
             self._is_locking = False
 
     async def _filled_balance(self, wanted: int) -> int:
+        chain = self._lifecycle.chain
         try:
-            return await self._lifecycle.escrow.patience.repeat(partial(self._lifecycle.chain.fund, wanted))
+            if not is_in_group(chain.access):
+                return await chain.fund(wanted)  # A silent node must not suspend the job's `patience`.
+            return await self._lifecycle.escrow.patience.repeat(partial(chain.fund, wanted))
         except NotFunded:
             # A group, which is a network of invited members, may fill their wallets. It has not done so.
-            return await self._lifecycle.chain.balance()
+            return await chain.balance()
 
     async def _top_up(self, amount: int) -> None:
         """Count a top-up before it is sent. After a crash, the job may lock less, but never too much."""

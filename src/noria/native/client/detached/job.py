@@ -389,17 +389,22 @@ class DetachedJob:
             )
 
     async def top_up(self, amount: int) -> None:
-        """Add `amount` wei to the budget, for this process and for later ones."""
-        self._record_budget()
-        await self.lifecycle.top_up(amount)
-        if self.record.budget is not None:
-            self._save(replace(self.record, budget=self.record.budget + amount))
+        """Add `amount` wei to the budget, and unless the job ends meanwhile, also for later adopters."""
+        try:
+            await self.lifecycle.top_up(amount)
+        finally:
+            # A block may still include an overdue top-up. After the end, the book may hold a newer job.
+            if not self.lifecycle.ended.is_set():
+                self._record_budget()
 
     def _record_budget(self) -> None:
-        """Store the budget of a job that was adopted without one, so that no later adopter raises it."""
-        granted = self.lifecycle.escrow.granted
-        if self.record.budget is None and granted is not None and not self.lifecycle.config.tops_up:
-            self._save(replace(self.record, budget=granted + self.record.unlocked))
+        """Store a budget that has grown or was not recorded, so that later adopters have the same limit."""
+        if self.lifecycle.config.tops_up or self.lifecycle.escrow.granted is None:
+            return
+        # This is too low while money is on its way from the wallet, so only a rise counts.
+        budget = int(self.lifecycle.vouchers.limit) + self.record.unlocked
+        if budget > (self.record.budget or 0):
+            self._save(replace(self.record, budget=budget))
 
     def _save_unlocked(self, unlocked: int) -> None:
         self._save(replace(self.record, unlocked=unlocked))

@@ -168,12 +168,24 @@ class DetachedRunner:
 
     async def top_up(self, amount: int) -> None:
         """Add `amount` wei to the budget, once the job is open."""
+        job = await self._open_job()
+        await job.top_up(amount)
+        # A job that a reorganisation has changed meanwhile is adopted again with its earlier budget.
+        while job.is_superseded:
+            key = job.record.parked.session_key
+            job = await self._open_job()
+            if job.record.parked.session_key != key:
+                break  # `_budget` may have passed the amount on already.
+            await job.top_up(amount)
+        self.refresh()
+
+    async def _open_job(self) -> DetachedJob:
+        """Wait until a job has its miners, and return it. Raise `JobError` if none is coming."""
         while not (self.is_idle or (self.running is not None and self.running.lifecycle.roster.current)):
             await asyncio.sleep(TICK_SECONDS)
         if self.running is None:
             raise JobError("the job is not open yet: submit the first call, then try again")
-        await self.running.top_up(amount)
-        self.refresh()
+        return self.running
 
     async def close(self, *, hurry: bool = False) -> None:
         """Stop waiting, and let `run` leave the job, or close it if no order is open."""
