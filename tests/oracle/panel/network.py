@@ -32,8 +32,9 @@ from tests.oracle.events import decode_event, topic_of
 from tests.virtual_time import run_virtually
 
 BLOCK_SECONDS = 2
-GET = [{"url": "https://api.test/price", "path": "$.last", "headers": {"Cache-Control": "max-stale=300"}}]
-PRICE = build_source({"title": "Price", "returns": "number", "decimals": 0, "get": GET})
+GET = [{"url": "https://api.test/price", "path": "$.last"}]
+FRESH_GET = [GET[0] | {"headers": {"Cache-Control": "max-stale=300"}}]
+PRICE = build_source({"title": "Price", "returns": "number", "decimals": 0, "get": FRESH_GET})
 WORD = build_source({"title": "Word", "returns": "text", "get": GET})
 
 
