@@ -179,7 +179,7 @@ async def test_without_the_old_blocks_one_report_warns_and_two_refuse(town, monk
     await pay_in(town)
     assert "pruned or too long" in town.said
     monkeypatch.setattr(hearing, "CHECK_SECONDS", 0.05)
-    monkeypatch.setattr(hearing, "load_snapshot", lambda *_: asyncio.Event().wait())
+    monkeypatch.setattr(hearing, "load_snapshot", lambda *_, **__: asyncio.Event().wait())
     await pay_in(town)
     lie(monkeypatch, town, [1], "a lie")
     with pytest.raises(DepositRefused, match="might be stolen"):

@@ -129,7 +129,7 @@ async def steps_down_although_a_process_survives(stage, end_jail):
 @story
 async def a_leader_steps_down_if_a_process_outlives_an_update(stage):
     await steps_down_although_a_process_survives(
-        stage, lambda _: stage.play(Before("laptop", "GetService", 3, Abort()), Deploy())
+        stage, lambda _: stage.play(Before("laptop", "GetService", 4, Abort()), Deploy())
     )
 
 
