@@ -38,7 +38,9 @@ COMMANDS: Final[dict[str, Lazy]] = {
         "app.exec:exec_command", "Run a Python script or a framework's command on the hosted state."
     ),
     "rollback": Lazy("app.deploy:rollback", "Return to an earlier version, and keep the state."),
-    "restart": Lazy("app.deploy:restart", "Restart a service's server, and keep its version and its data."),
+    "restart": Lazy(
+        "app.deploy:restart", "Restart a service's server, and keep its version and its files in /data."
+    ),
     "backup": Lazy("app.escrow:backup", "Save the code and the state in a file that only you can read."),
     "restore": Lazy(
         "app.deploy:restore", "Replace the code and the state with a backup, on newly drawn hosts."
