@@ -57,8 +57,8 @@ class UnitFolder:
         The options ``--files``, ``--output-dir``, ``--output`` and ``--receipts``.
     script
         The Python script, or None for a program.
-    writes
-        The option ``--writes``.
+    writes, mirror
+        The options ``--writes`` and ``--mirror``.
     native_bytes
         For a native command, the size limit of its files.
     is_confidential
@@ -96,6 +96,7 @@ class UnitFolder:
         script: Path | None = None,
         *,
         writes: Sequence[str] = (),
+        mirror: bool = False,
         native_bytes: int = 0,
         is_confidential: bool = False,
         reporter: BatchReporter = QUIET,
@@ -127,6 +128,7 @@ class UnitFolder:
                 is_confidential=is_confidential,
                 bytes_max=native_bytes or FOLDER_BYTES_MAX,
                 keeps_tmp=self._is_native,
+                mirror=mirror,
             )
             self.outside = files.outside
             if script is None:

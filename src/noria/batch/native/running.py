@@ -45,6 +45,8 @@ class NativeCommand:
         Folder for the files that calls write. Only a run with such a folder resumes.
     writes
         Files and folders whose returned files keep their paths.
+    mirror
+        Whether the calls work under the current folder's own name. See `NativeExecutor`.
     options
         The limits, retries and destinations of each call.
     is_local
@@ -56,6 +58,7 @@ class NativeCommand:
     files: Sequence[str] = ()
     output_dir: Path | None = None
     writes: Sequence[str] = field(default=(), kw_only=True)
+    mirror: bool = field(default=False, kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
 
@@ -102,6 +105,7 @@ def run_lines(
             command.files,
             output_dir,
             writes=command.writes,
+            mirror=command.mirror,
             native_bytes=FOLDER_BYTES_MAX,
             reporter=job.reporter,
         )
@@ -141,6 +145,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         "output": command.output_dir,
         # The places follow, once they know the files of the lines that earlier runs have finished.
         "writes": [] if command.writes else None,
+        "mirror": command.mirror,
         "progress": False,
         "logs": job.options.get("logs", False),
     }

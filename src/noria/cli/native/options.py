@@ -125,6 +125,14 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    mirror: Annotated[
+        bool,
+        typer.Option(
+            "--mirror",
+            help="Work under this folder's own name, which miners learn. Removals and execute bits return.",
+            rich_help_panel=_PANEL,
+        ),
+    ] = False
 
     def check(self) -> None:
         """Raise `BadArgument` for a limit without ``--native``."""
@@ -139,6 +147,7 @@ class CallOptions:
             "--checkpoint": self.checkpoint,
             "--signal": self.signal,
             "--connect": self.connect or None,
+            "--mirror": self.mirror or None,
         }
         for option, value in limits.items():
             if value is not None and not self.native:

@@ -51,6 +51,7 @@ def run_command(
         files=files.names or (),
         output_dir=files.output_dir,
         writes=files.writes or (),
+        mirror=native.mirror,
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,
             memory=native.memory,
@@ -107,4 +108,4 @@ def _has_unread_input() -> bool:
 
 def _show_warning(message: Warning | str, *_: object, **__: object) -> None:
     text = with_writes_flags(str(message)).replace('output="results"', "--output-dir FOLDER")
-    show_warning(text.replace("connect=", "--connect"))
+    show_warning(text.replace("connect=", "--connect").replace("mirror=True", "--mirror"))

@@ -105,6 +105,7 @@ OPTIONS: Final = {
     **_native("signal", "a call in the sandbox has no time limit and no signals"),
     **_native("connect", "the sandbox has no network"),
     **_native("secrets", "a call in the sandbox reaches no server: use env"),
+    **_native("mirror", "the sandbox has no file times or execute bits, and must not depend on your paths"),
     **_native("fresh", "only a jail copies whole modules"),
     **_native("detach", "this machine checks each result of the sandbox", ExecutorKind.NATIVE),
 }

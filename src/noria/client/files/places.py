@@ -58,6 +58,8 @@ class WrittenPlaces:
         The places, relative to the current folder `base`. Their links are resolved once, at the start.
     spelled
         The same, as the user has written them.
+    is_native, mirror
+        Whether the calls run in a jail, and whether their removals and execute bits return.
     is_of_command
         Whether messages must spell the options as the command line does.
     assumed
@@ -71,11 +73,18 @@ class WrittenPlaces:
     """
 
     def __init__(
-        self, writes: Iterable[str | os.PathLike[str]], outside: OutsideNames, *, is_native: bool
+        self,
+        writes: Iterable[str | os.PathLike[str]],
+        outside: OutsideNames,
+        *,
+        is_native: bool,
+        mirror: bool = False,
     ) -> None:
         if isinstance(writes, str | bytes | os.PathLike) or not isinstance(writes, Iterable):
             raise TypeError(f'writes must be a list of paths, such as ["plots"], not {writes!r:.80}')
         self.base = base = outside.base
+        self.is_native = is_native
+        self.mirror = mirror
         self.is_of_command = False
         guarded = guarded_folders()
         texts = [os.fsdecode(place) for place in writes]

@@ -119,6 +119,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         The folder for the files that calls write. Without it they are discarded.
     writes
         The files and folders that calls write. They return to the same paths, and replace older files.
+    mirror
+        Calls work under the current folder's own name, which miners thus learn, and not in ``/job``. Their
+        files have the real execute bits, and removals and execute bits in `writes` return.
     fresh
         Your modules and packages that calls import from their files, like libraries. Of all others, calls get
         a copy as they are at `submit`.
@@ -184,6 +187,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         writes: Iterable[AnyPath] | None = None,
+        mirror: bool = False,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -213,9 +217,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             connect=user_entries(connect),
         )
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
-        native = NativeCalls(
-            per_call, ModuleTransferPolicy(packages, fresh), setup, seed, files, output, trust_results, writes
-        )
+        origins = ModuleTransferPolicy(packages, fresh)
+        native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
         options = JobOptions(
             node=node,
@@ -273,6 +276,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
         writes: Iterable[AnyPath] | None = None,
+        mirror: bool = False,
         resume: AnyPath | None = None,
         changed: Changed = None,
         trust_results: bool = False,
@@ -322,7 +326,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins = ModuleTransferPolicy(packages, fresh)
         # A fingerprint would not notice that such a package has been rebuilt.
         origins.uses_own_builds = resume is None
-        native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes)
+        native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
         run = run_of(resume, changed, native.files, native.streams)
         native.send_initargs(run.folder if run else None)
