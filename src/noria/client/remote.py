@@ -13,8 +13,9 @@ import warnings
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
 
+from noria.client.files.output import say
 from noria.client.files.unit_files import UnitFiles
 from noria.client.logs.repeats import SANDBOX_WARNING
 from noria.client.remote_parts import LentParts
@@ -40,13 +41,35 @@ MEMORY_FILES: Final = (io.BytesIO, io.StringIO)
 CHANGE_REMEDY: Final = (
     "a Remote cannot change: pass it to a submitted function that changes and returns it, or use load()"
 )
+NOT_REMOTE: Final = (
+    "isinstance(value, Remote) is false for a tensor or a state dictionary, because calls have returned "
+    "these as themselves since release 0.7.0: to find them, test for torch.Tensor or dict"
+)
 
 
 class CannotLoad(Error, pickle.UnpicklingError):
     """A `Remote` cannot be unpickled in this process. The message says why."""
 
 
-class Remote(Pickled):
+class RemoteType(type):
+    """Says once why ``isinstance(value, Remote)`` is false for a class that calls used to return closed.
+
+    Programs of one release rely on each answer, so neither can be given silently.
+    """
+
+    opened_classes: ClassVar[tuple[type, ...]] = ()
+    """Such classes, once a call has returned an instance."""
+    _has_said: ClassVar[bool] = False
+
+    def __instancecheck__(cls, value: object) -> bool:
+        """Return the ordinary answer."""
+        if isinstance(value, RemoteType.opened_classes) and not RemoteType._has_said:
+            RemoteType._has_said = True
+            say(NOT_REMOTE)
+        return super().__instancecheck__(value)
+
+
+class Remote(Pickled, metaclass=RemoteType):
     """An object that a call returned, such as a fitted model. It stays closed in this process.
 
     Public attributes, calls, indexing, iteration, operators, `len` and `str` run in this machine's sandbox,
@@ -148,7 +171,7 @@ class Remote(Pickled):
 
     def __eq__(self, other: object) -> Any:
         answer = self._answer(operator.eq, other)
-        is_twin = isinstance(other, Remote) and other is not self and other._pickle.data == self._pickle.data
+        is_twin = isinstance(other, Pickled) and other is not self and other._pickle.data == self._pickle.data
         if answer is False and is_twin:
             raise TypeError(f"{self!r} compares by identity, which its copies lose: compare its attributes")
         return answer
@@ -214,7 +237,7 @@ class Remote(Pickled):
     def _use(self, arguments: tuple[Any, ...], given: tuple[Any, ...]) -> Any:
         from noria.client.dispatch.dispatcher import CallDispatcher
 
-        others = [one for one in given if isinstance(one, Remote)]
+        others = [one for one in given if isinstance(one, Pickled)]
         packages = {
             name for one in (self, *others) for name in one._current().packages if not one._pickle.is_native
         }

@@ -149,6 +149,15 @@ def test_what_a_result_gives_can_be_loaded_too(executor):
     assert result.to_sparse().load().to_dense().equal(result)
 
 
+def test_a_script_that_takes_a_tensor_for_a_remote_hears_why_it_is_none(executor, monkeypatch, capsys):
+    monkeypatch.setattr(type(Remote), "_has_said", False)
+    result = executor.submit(torch.ones, 2).result()
+    assert not isinstance(1, Remote)
+    assert "isinstance" not in capsys.readouterr().err
+    assert [isinstance(result, Remote) for _ in range(2)] == [False, False]
+    assert capsys.readouterr().err.count("isinstance(value, Remote) is false for a tensor") == 1
+
+
 def test_other_objects_stay_closed_and_have_the_same_bytes_each_time(executor, main):
     first, second = (executor.submit(main.unusual).result() for _ in range(2))
     assert all(isinstance(one, Remote) for one in first)

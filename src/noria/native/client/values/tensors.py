@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
+from noria.client.remote import RemoteType
 from noria.native.bootstrap.tensors import check_form, from_form
 from noria.work.guest.decoder import MalformedValue
 from noria.work.science_guest.libraries import library
@@ -79,6 +80,7 @@ class HeldTensors:
         """Return what stands for a built value in the result."""
         torch = library("torch")
         _allow_loading(torch)
+        RemoteType.opened_classes = torch.Tensor, StateDict
         is_state = type(value) is OrderedDict
         with torch.inference_mode(False):
             for tensor in value.values() if is_state else [value]:
