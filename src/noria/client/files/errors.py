@@ -6,6 +6,7 @@ from pathlib import Path
 
 from noria.primitives.errors import Error
 from noria.work.functions import CannotTravel
+from noria.work.results.doubts import CastsDoubt
 
 
 class FileChanged(Error, RuntimeError):
@@ -22,7 +23,7 @@ class FileChanged(Error, RuntimeError):
         )
 
 
-class FileNotSent(UserWarning):
+class FileNotSent(CastsDoubt, UserWarning):
     """A function looks for a file that exists on this machine, but is not sent with the call."""
 
 

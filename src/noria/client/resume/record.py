@@ -88,7 +88,7 @@ class ResultRecord:
                 edits.note(inputs, placed)
             place(placed, report)
 
-        files.source = inputs.rewound(files.source)
+        files.source = inputs.rewound(files.source, edits.backups)
         files.place = note_and_place
 
     def describe(self, sent: object) -> None:

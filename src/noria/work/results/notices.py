@@ -7,13 +7,14 @@ from collections.abc import Callable
 from typing import Final
 
 from noria.work.guest.decoder import MalformedValue
+from noria.work.results.doubts import CastsDoubt
 from noria.work.results.gaps import GAP, warning_of_gap
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX, MARK
 
 MISSED: Final = "missed: "
 
 
-class SandboxWarning(RuntimeWarning):
+class SandboxWarning(CastsDoubt, RuntimeWarning):
     """The result of a call may differ from the one on your machine. The message names the cause."""
 
 
