@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Final
 
 from noria.client.files.output import Content
@@ -86,7 +87,8 @@ class ResultRecord:
             digests.update({name: content_digest(content) for name, content in placed.items()})
             if placed:
                 edits.note(inputs, placed)
-            place(placed, report)
+            changes = replace(report.changes, permit=partial(edits.note_removals, inputs))
+            place(placed, replace(report, changes=changes))
 
         files.source = inputs.rewound(files.source, edits.backups)
         files.place = note_and_place

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import OrderedDict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -170,6 +170,9 @@ class StoredValues:
         if due:
             report = unit.report
             self._writer.write(key, sent, due, FileReport(fresh=report.fresh.difference(report.inputs([]))))
+        # Only what the first run has removed goes again. It may have had reasons to keep the other files.
+        removed = call.inputs.removed if call.inputs else frozenset()
+        self._writer.repeat(sent, replace(unit.report.changes, permit=removed.intersection))
         return paths
 
     def _refuse(self, reason: str) -> ReusedResult | None:

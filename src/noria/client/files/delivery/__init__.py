@@ -4,13 +4,14 @@ A call works on a copy, and gets only the files that were sent. If it appends to
 its own rows. That looks like "remove the file if it exists, and then append", which is right, so the client
 can neither refuse nor merge. A file on the disk is *unseen* unless the call was sent exactly that version.
 
-`writer.py` replaces the files, `backups.py` keeps the old versions and the journal, and `differences.py`
-decides which files to name.
+`writer.py` replaces the files, and `changes.py` delivers removals, empty folders and execute bits.
+`backups.py` keeps the old versions and the journal, and `differences.py` decides which files to name.
 
 Invariants:
 
-- No file is replaced before its content is kept.
+- No file is replaced or removed before its content is kept.
 - Only a version that Noria wrote, and replaced without naming it, is ever dropped.
-- A call's report never causes a change or an upload. A lying miner can suppress a message, but cannot destroy
-  a file that the user made.
+- A call's report never causes an upload. It changes only the places, and there only empty folders and the
+  versions that the call had. A lying miner can suppress a message, but cannot destroy a file that the user
+  made.
 """

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -133,8 +134,9 @@ class NativeTier:
         return DecodedResult(value, report.text, None)
 
     def file_report(self, result: VerifiedResult) -> FileReport:
-        """Read the report in the log."""
-        return CallReport.parse(result.log).files()
+        """Read the report in the log, and the empty folders in the output."""
+        report = CallReport.parse(result.log)
+        return replace(report.files(), changes=report.changes(split_output(result.output)[1]))
 
     def receipt(self, name: str, result: VerifiedResult) -> object:
         """Return the miners' receipts."""
