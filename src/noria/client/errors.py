@@ -61,6 +61,10 @@ class ProgramFailed(UnitFailed):
     """The interpreter crashed, or a WebAssembly program exited with an error."""
 
 
+class TooMuchPrinted(Error):
+    """The calls of a unit have written more to standard output than ``logs="stdout"`` can return."""
+
+
 KINDS: Final[dict[Status, type[UnitFailed]]] = {
     Status.OUT_OF_FUEL: OutOfFuel,
     Status.STACK_LIMIT: StackLimitReached,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -71,6 +71,11 @@ class Conclusion:
         self._other_bytes = sum(map(len, call.pieces[:-1]))
         # The unit holds the input.
         self._call = replace(call, pieces=(), files={})
+
+    @property
+    def code(self) -> Iterable[object]:
+        """The functions and classes that the call has got."""
+        return self._call.code
 
     def __call__(self, outcome: Outcome) -> Any:
         """Return the result, with a `Remote` or the loaded object for each pickle."""

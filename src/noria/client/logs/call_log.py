@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextvars import copy_context
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Final
@@ -34,10 +35,13 @@ class CallLog:
         The id of the latest attempt.
     context
         In a notebook, it says below which cell the lines belong.
+    code
+        The functions and classes that a call in the sandbox has got, until it ends.
     """
 
-    def __init__(self, publisher: LogPublisher, label: str) -> None:
+    def __init__(self, publisher: LogPublisher, label: str, code: Iterable[object] = ()) -> None:
         self.label = label
+        self.code = code
         self.unit = b""
         self.is_printed = publisher.prints
         self.context = copy_context()
@@ -116,6 +120,7 @@ class CallLog:
             self._head = b""
         if self._joined.end:
             self._publisher.publish(self)
+        self.code = ()
 
     def _enter(self, unit: bytes) -> None:
         """Switch to another attempt's unit. Its log starts anew, unless attempts repeat one computation."""

@@ -11,7 +11,7 @@ from itertools import chain, pairwise
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, TypeVar
 
-from noria.client.errors import OutOfFuel, UnitFailed
+from noria.client.errors import OutOfFuel, TooMuchPrinted, UnitFailed
 from noria.client.files.errors import NeedsOwnUnit
 from noria.market.requester.errors import UnitRefused
 from noria.primitives.errors import Error
@@ -95,6 +95,8 @@ class ChunkFuture(Future[Chunk]):
     so that it has its own exception, log and traceback. After `LongCallFailed`, the earlier calls run again
     instead. If the calls run out of fuel, one of them fails. Calls that need a folder run one by one.
 
+    With ``logs="stdout"``, it writes the standard output of those calls that will not run again.
+
     Parameters
     ----------
     calls
@@ -140,6 +142,8 @@ class ChunkFuture(Future[Chunk]):
         """The error of a chunk that ran out of fuel, kept while searching for the responsible call."""
         self._last_error: Exception | None = None
         """The error of the call that follows the remaining ones."""
+        self._write_last: Callable[[], bool] = lambda: True
+        """Writes the standard output of that call."""
         self._next()
 
     def cancel(self) -> bool:
@@ -167,7 +171,8 @@ class ChunkFuture(Future[Chunk]):
                 self._end_cancelled()
                 return
             if not self._left:
-                self._end(self._last_error)
+                if self._write_last():
+                    self._end(self._last_error)
                 return
             calls = self._left.pop(0)
             parts = 2
@@ -193,7 +198,7 @@ class ChunkFuture(Future[Chunk]):
             inner.add_done_callback(partial(self._ended, calls))
 
     def _may_split(self, calls: list[Arguments], error: BaseException, *curable: type) -> bool:
-        is_too_large = isinstance(error, ArchiveTooLarge) or is_too_much(error)
+        is_too_large = isinstance(error, ArchiveTooLarge | TooMuchPrinted) or is_too_much(error)
         return len(calls) > 1 and (is_too_large or (not self._is_fixed and isinstance(error, curable)))
 
     def _split(self, calls: list[Arguments], parts: int = 2) -> None:
@@ -216,6 +221,8 @@ class ChunkFuture(Future[Chunk]):
             if not 0 < len(results) <= len(calls):
                 self._end(UnexpectedChunk(f"a unit of {len(calls)} calls gave {len(results)} results"))
                 return
+            if not self._write_prints(inner, 0, len(results)):
+                return
             self._results += results
             rest = calls[len(results) :]
             if rest and not has_raised and self._share_out(rest):
@@ -233,6 +240,7 @@ class ChunkFuture(Future[Chunk]):
             self._end(UnexpectedChunk(f"a unit of {len(calls)} calls blames its call {error.position}"))
         elif isinstance(error, LongCallFailed):
             self._last_error = error.error
+            self._write_last = partial(self._write_prints, inner, error.position)
             self._left = [calls[: error.position]] if error.position else []
             self._next()
         elif isinstance(error, OutOfFuel) and len(calls) == 1:
@@ -242,10 +250,20 @@ class ChunkFuture(Future[Chunk]):
             if isinstance(error, OutOfFuel):
                 self._exhausted = self._exhausted or error
             self._split(calls)
-        elif isinstance(error, Exception):
-            self._end(error)
-        else:
+        elif not isinstance(error, Exception):
             self.set_exception(error)
+        elif self._write_prints(inner):
+            self._end(error)
+
+    def _write_prints(self, inner: object, start: int = 0, stop: int | None = None) -> bool:
+        """Write the standard output of some of a unit's calls. If that fails, end and return False."""
+        try:
+            if prints := getattr(inner, "_prints", None):
+                prints.write(start, stop)
+        except Exception as error:
+            self._end(error.with_traceback(None))
+            return False
+        return True
 
     def _share_out(self, rest: list[Arguments]) -> bool:
         """Let idle workers have the calls after a unit that has stopped early; return whether they do."""
@@ -283,6 +301,7 @@ class ChunkFuture(Future[Chunk]):
         with self._lock:
             self._inner = None
             self._left.clear()
+            self._write_last = lambda: True
             results = self._results
             self._results = []
         if self.set_running_or_notify_cancel():

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 if TYPE_CHECKING:
     from noria.client.dispatch.unread_errors import UnreadError
+    from noria.client.logs.standard_output import UnitPrints
 
 T = TypeVar("T")
 
@@ -18,6 +19,8 @@ class ShownFuture(Future[T]):
     """The call with shortened arguments, such as ``train(0.1)``."""
     is_reused = False
     """Whether the result comes from the folder of ``resume``."""
+    _prints: UnitPrints | None = None
+    """With ``logs="stdout"``, a chunk writes the output of its units' calls through this."""
     _is_confidential = False
     _is_read = False
     _unread: UnreadError | None = None

@@ -22,7 +22,8 @@ from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.primitives.disk.databases import open_database, run_script, transaction
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
-from noria.work.results.decode import split_report
+from noria.work.results.decode import MalformedResult, split_report
+from noria.work.results.prints import split_prints
 from noria.work.units.receipts import RECEIPT_BYTES, Receipt, ReceiptError, decode_receipt
 
 WHOLE_JOB: Final = b""
@@ -123,7 +124,10 @@ class ListedUnit:
 
 def exception_of(output: bytes) -> tuple[str, str, str] | None:
     """Return the type, message and traceback of an output that is an exception. Its unit's status is ok."""
-    output = split_report(output)[1]
+    try:
+        output = split_prints(split_report(output)[1])[1]
+    except MalformedResult:
+        return None
     if not output.startswith(_RAISED):
         return None
     if len(output) > _EXCEPTION_BYTES_MAX:

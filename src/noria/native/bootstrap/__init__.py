@@ -16,6 +16,7 @@ The flow of a call:
 - `runner.py` loads the image (`layers.py`), whose pickles fill the copies of modules (`copies.py`) with the
   help of `rebuild.py`, `systems.py` and `settings.py`.
 - `calls.py` and `chunks.py` keep the calls of one unit apart, and `results.py` encodes their outcomes.
+- `printing.py` returns the calls' standard output with their result, if the user asks for that.
 - `zone.py` sets the time zone, and `script_changes.py` notices changed globals that are dropped.
 - Large values arrive as files (`segments.py`), and return in one (`appendix.py`).
 - `storages.py` pickles the memory of tensors, and `tensors.py` returns them without a pickle.

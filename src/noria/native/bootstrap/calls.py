@@ -15,6 +15,7 @@ from types import FunctionType, ModuleType, NoneType
 from typing import Any, Final
 
 from noria.native.bootstrap.loaders import seeded
+from noria.native.bootstrap.printing import in_turns
 from noria.native.bootstrap.references import global_name
 from noria.native.bootstrap.storages import reduce_storage
 
@@ -50,7 +51,7 @@ def call_isolated(call_some: Any, function: Callable[..., Any], calls: list[Any]
     """Run an automatic chunk. As in a process pool, no call changes another's arguments or result."""
     if len(calls) == 1:
         return call_some(function, calls, nanoseconds)
-    pending = list(calls)
+    pending = in_turns(calls)
     result_bytes = 0
 
     def call_alone(*call: Any) -> Any:

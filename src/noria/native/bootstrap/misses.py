@@ -51,6 +51,8 @@ BUILD: Final = "build"
 """The miner has this package in the client's version, but with other files."""
 PLUGINS: Final = "plugins"
 """The call asked for this group of entry points. The reason is the number that it found."""
+PRINTED: Final = "printed"
+"""The call has written to standard output, which has gone to its log."""
 KINDS: Final = (
     HOLE,
     BROKEN,
@@ -68,6 +70,7 @@ KINDS: Final = (
     VARIABLE,
     PROCESS_ID,
     PLUGINS,
+    PRINTED,
 )
 """The gravest come first."""
 

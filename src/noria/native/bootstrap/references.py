@@ -69,6 +69,8 @@ class Facts(NamedTuple):
     is_replicated: bool
     pool: int
     """The number of the pool for which the process keeps the script's globals; 0 for none."""
+    returns_prints: bool
+    """Whether the calls' standard output returns with the result, and not in the log."""
 
 
 def split(rest: bytes) -> Sections:

@@ -21,6 +21,7 @@ from noria.native.bootstrap import calls as grouping
 from noria.native.bootstrap import (
     lookups,
     misses,
+    printing,
     processes,
     rebuild,
     references,
@@ -81,6 +82,7 @@ class Runner:
         self._loads = LoadHistory()
         self._changes = ScriptChanges()
         self._pool = 0
+        self._returns_prints = False
         self._is_spoilt = False
         """Whether the pool's globals show the effects of calls that will run again."""
         self._script_values: ScriptValues | None = None
@@ -100,9 +102,9 @@ class Runner:
             if os.getpid() != process:
                 # A fork has returned from the function too, and must not write the result's appendix.
                 return b"", True
-            return results.returned(value, self._program()), True
+            return printing.added_to(results.returned(value, self._program())), True
         except BaseException as error:
-            return results.raised(error, self._program()), False
+            return printing.added_to(results.raised(error, self._program())), False
         finally:
             has_changed = self._changes.end()
             self._is_spoilt = has_changed and bool(self._pool) and chunk_failed.is_set()
@@ -119,8 +121,11 @@ class Runner:
                 start = surroundings()
                 for loader in loaders:
                     loader.note_start(start)
-        with torch_modes.applied(modes):
-            values = [function(*positional, **named) for positional in calls]
+        output = printing.collecting() if self._returns_prints else printing.reporting()
+        with output, torch_modes.applied(modes):
+            if _is_batch(function):
+                calls = [(run, printing.in_turns(tasks), *rest) for run, tasks, *rest in calls]
+            values = [function(*positional, **named) for positional in printing.in_turns(calls)]
         return values if is_chunk else values[0]
 
     def _call_without_gradients(
@@ -215,8 +220,7 @@ class Runner:
     def _watch_values(self, function: Any, calls: list[Any]) -> None:
         self._worker_values = self._worker_values or WorkerValues(self._layers)
         self._script_values = self._script_values or ScriptValues(self._layers, self._loads)
-        if type(function) is FunctionType and function.__code__.co_code == call_some.__code__.co_code:
-            # This is a batch of joblib's tasks.
+        if _is_batch(function):
             calls = calls[0][1]
         is_automatic = type(function) is partial and function.func is call_isolated
         self._script_values.begin(is_grouped=len(calls[0][0] if is_automatic else calls) > 1)
@@ -241,6 +245,7 @@ class Runner:
             set_zone(self._zone)
             self._script_values = None
         facts, wanted = self.load_image(sections)
+        self._returns_prints = facts.returns_prints
         self._units += 1
         if 0 < facts.units_max <= self._units:
             _end_process_after_unit()
@@ -312,6 +317,11 @@ class Runner:
 def saved_image() -> Sections:
     """Return the image of the call that has started this process."""
     return defaultdict(list, marshal.loads(IMAGE.read_bytes()))
+
+
+def _is_batch(function: Any) -> bool:
+    """Return whether a function gets a batch of joblib's tasks as its second argument."""
+    return type(function) is FunctionType and function.__code__.co_code == call_some.__code__.co_code
 
 
 def _show(lines: dict[str, dict[int, str]]) -> None:

@@ -16,12 +16,12 @@ PACKAGES: Final = {
     "noria.native": "",
     "noria.native.bootstrap": (
         "checksums library_objects loader_files loaders object_state reuse torch_modes torch_state "
-        "allocator repeat scratch "
+        "allocator printing repeat scratch "
         "appendix builds calls chunks copies layers lookups misses modules processes rebuild references "
         "results runner saves script_changes segments settings storages systems tensors zone"
     ),
     "noria.work": "foreign_errors frequency_names restore_guest science_forms watch_guest",
-    "noria.work.carried": "folder_link globals_guest lookup_guest object_guest results_guest",
+    "noria.work.carried": "folder_link globals_guest lookup_guest object_guest print_guest results_guest",
     "noria.work.guest": "container decoder encoder extensions harness kinds loader",
     "noria.work.science_guest": (
         "arrays codec columns files harness images layout libraries loader records sparse tables"

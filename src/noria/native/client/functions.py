@@ -138,6 +138,8 @@ class NativeFunction:
         Whether several miners run each call, and their results must agree.
     sole_worker
         The worker that runs all calls, if there is only one.
+    returns_prints
+        Whether the calls' standard output returns with their results.
 
     Raises
     ------
@@ -158,6 +160,7 @@ class NativeFunction:
         pool_watch: CodeWatch | None = None,
         is_replicated: bool = False,
         sole_worker: SoleWorker | None = None,
+        returns_prints: bool = False,
     ) -> None:
         if not callable(fn):
             raise CannotTravel(repr(fn)[:80], "it cannot be called", "pass a function", "")
@@ -171,6 +174,7 @@ class NativeFunction:
         self._units_per_process = units_per_process
         self._is_replicated = is_replicated
         self._sole_worker = sole_worker
+        self._returns_prints = returns_prints
         self._builder = (
             packages if isinstance(packages, ImageBuilder) else ImageBuilder(ModuleTransferPolicy(packages))
         )
@@ -337,6 +341,7 @@ class NativeFunction:
             getters,
             self._is_replicated,
             self._builder.pool,
+            self._returns_prints,
         )
         packer = PicklePacker()
         long = [piece for one in arguments.sink.earlier_sections(ARGUMENTS) for piece in packer.pieces(one)]

@@ -11,10 +11,12 @@ from typing import Final
 from noria.client.logs.masking import masked
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.bootstrap.misses import KINDS, MISSED
+from noria.work.carried.print_guest import with_prints
 from noria.work.files.source import FolderSource
 from noria.work.guest.container import OUTPUT_MAGIC, parse_raised
 from noria.work.guest.decoder import MalformedValue
-from noria.work.results.decode import has_raised
+from noria.work.results.decode import MalformedResult, has_raised
+from noria.work.results.prints import split_prints
 from noria.work.units.receipts import Status
 
 _MISSES: Final = re.compile(rf"\n{MISSED}\[.*".encode())
@@ -53,16 +55,29 @@ def masked_log(log: bytes, secrets: tuple[str, ...]) -> bytes:
 
 
 def masked_output(status: Status, output: bytes, secrets: tuple[str, ...]) -> bytes:
-    """Mask the secrets in a failed call's reason or exception. Values and files stay as they are."""
-    if not secrets or (status == Status.OK and not has_raised(output[4:32])):
+    """Mask the secrets in a call's prints, and in its reason or exception. Values and files keep them."""
+    if not secrets:
         return output
     if status != Status.OK:
         reason, separator, manifest = output.partition(b"\0")
         return masked(reason, secrets) + separator + manifest
-    start = 4 + len(OUTPUT_MAGIC) + 1
-    end = max(start, 4 + int.from_bytes(output[:4], "little"))
+    end = 4 + int.from_bytes(output[:4], "little")
+    stdout = output[4:end]
+    prints = None
+    # The call's future reports this error.
+    with suppress(MalformedResult):
+        prints, stdout = split_prints(stdout)
+    if has_raised(stdout):
+        stdout = _masked_exception(stdout, secrets)
+    if prints is not None:
+        stdout = with_prints(stdout, [masked(printed, secrets) for printed in prints])
+    return output[:4] + stdout + output[end:]
+
+
+def _masked_exception(stdout: bytes, secrets: tuple[str, ...]) -> bytes:
+    start = len(OUTPUT_MAGIC) + 1
     # An exception keeps its class, even if a password equals the name of a module.
     with suppress(MalformedValue, ValueError):
-        kind = parse_raised(output[start:end]).kind.encode()
-        start = output.index(kind, start, end) + len(kind)
-    return output[:start] + masked(output[start:end], secrets) + output[end:]
+        kind = parse_raised(stdout[start:]).kind.encode()
+        start = stdout.index(kind, start) + len(kind)
+    return stdout[:start] + masked(stdout[start:], secrets)
