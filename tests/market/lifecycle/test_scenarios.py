@@ -3,17 +3,22 @@
 A test that closes "at once" does not wait until the job has read the new branch.
 """
 
+import asyncio
+
 import pytest
 
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
+from noria.bindings.sending import TransactionSender
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.wallet import Wallet
 from noria.market.requester.errors import JobError, JobNotOpened
+from noria.market.requester.job import JobRunner
+from noria.market.requester.job_contract import JobContract
 from noria.primitives.types import NOR
 from tests.contracts.market import REQUESTER, key_of
 from tests.inference.streaming.conftest import patience  # noqa: F401
-from tests.market.lifecycle.world import BUDGET, Native, Streaming, Verified, a_world
+from tests.market.lifecycle.world import BUDGET, SHARE, Native, Streaming, Verified, a_world
 from tests.market.miner.conftest import modules, pool  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -119,6 +124,7 @@ async def test_closing_at_once_after_a_reverted_top_up(world):
 
 
 @pytest.mark.long
+@only_streaming
 async def test_a_top_up_from_another_program_joins_the_budget(world):
     await world.open()
     await world.contract.top_up(1, MORE)
@@ -139,6 +145,47 @@ async def test_a_top_up_that_may_be_another_jobs_does_not_raise_a_renumbered_job
     await world.until(lambda: world.kind.job.lifecycle.escrow.held == BUDGET + MORE)
     assert int(world.view().budget) == world.kind.job.lifecycle.vouchers.limit == BUDGET
     await world.kind.close()
+
+
+async def adopt(world):
+    former = world.kind.job.lifecycle
+    former.park()
+    await world.kind.close()
+    parked = former.parked()
+    job = JobRunner(world.contract, world.transport, parked.configure(former.config), journal=world.journal)
+    job.lifecycle.adopt(parked, former.escrow.granted)
+    world.kind.job = job
+    world.kind.running = asyncio.create_task(job.run())
+    await world.until(world.states)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_adopted", [False, True])
+@pytest.mark.parametrize("world", [Verified], indirect=True)
+async def test_only_direct_top_ups_raise_the_budget_of_a_job_that_has_taken_anothers_number(
+    world, is_adopted
+):
+    await world.open()
+    await world.kind.job.top_up(MORE)
+    lost_top_up = world.chain.transactions[-1]
+    world.fork(world.before_opening)
+    await world.kind.close()
+
+    # The wallet's next job gets the number 1, and its opening leaves the nonce of the lost top-up free.
+    world.contract = JobContract(world.chain, TransactionSender(world.chain, key_of(REQUESTER)))
+    await world.kind.open(world, world._config(SHARE))
+    await world.until(world.states)
+    if is_adopted:
+        await adopt(world)
+    job = world.kind.job.lifecycle
+    await world.chain.send(lost_top_up)
+    await world.until(lambda: job.escrow.held == BUDGET + MORE)
+    assert int(world.view().budget) == job.vouchers.limit == BUDGET
+
+    await job.top_up(2 * NOR)
+    await world.contract.top_up(1, NOR)
+    await world.until(lambda: job.escrow.held == BUDGET + MORE + 3 * NOR)
+    assert int(world.view().budget) == job.vouchers.limit == BUDGET + 3 * NOR
 
 
 # ---------------------------------------------------------------- a new job number

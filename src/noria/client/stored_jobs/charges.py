@@ -49,16 +49,19 @@ def with_chain(stored: StoredJob, found: JobOnChain | None) -> StoredJob:
     is_exact = can_divide or (has_ended and not earlier)
     assignments = tuple(_with_charge(each, found, is_exact=is_exact) for each in view.assignments)
     earned = sum(int(each.earned) for each in assignments)
+    # The chain's charge is that of one number. The job's former numbers come on top.
+    promised = int(view.promised)
+    noted = int(view.spent) - promised
     view = msgspec.structs.replace(
         view,
         job=job.number,
         state=_STATES.get(job.state, view.state),
         assignments=assignments,
-        spent=str(charged if is_exact else max(charged, earned, int(view.spent))),
+        spent=str(promised + (charged if is_exact else max(charged, earned, noted))),
         spent_earlier=str(earlier),
         is_settled=has_ended,
         # The process writes its snapshot twice a second, so a killed one has not noted its last results.
-        lacks_units=view.lacks_units or charged > int(view.spent),
+        lacks_units=view.lacks_units or charged > noted,
     )
     return replace(stored, number=job.number, state=state, view=msgspec.json.encode(view))
 

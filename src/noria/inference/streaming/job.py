@@ -261,7 +261,7 @@ class StreamingJob:
         done = sum(each.done for each in view.assignments)
         return replace(
             view,
-            spent=str(self.spent),
+            spent=str(self.spent + int(view.promised)),
             units=units,
             done=done,
             stopped=units - done - sum(each.ordered for each in view.assignments),

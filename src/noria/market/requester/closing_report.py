@@ -75,11 +75,16 @@ def _may_owe_results(view: JobView, assignment: AssignmentView) -> bool:
 
 
 def charge_lines(view: JobView) -> list[str]:
-    """Name the miners of a finished job whose charges or demands differ from their receipts."""
+    """Explain how a job's cost differs from its receipts, and name the miners that are the cause."""
+    lines = []
+    if promised := int(view.promised):
+        lines.append(
+            f"the cost includes {short_amount(promised)} that the job had promised before a reorganisation, "
+            "although miners may collect less"
+        )
     # The receipts of a detached job's remaining calls are still at the miners.
     if view.state not in ("closing", "closed", LINGERING) or (view.detached and view.detached.calls):
-        return []
-    lines = []
+        return lines
     for each in view.assignments:
         if each.received not in (None, each.earned):
             lines.append(describe_charge(each))
@@ -109,7 +114,8 @@ def refund_lines(view: JobView) -> list[str]:
     """Return the line that says when a finished job's unspent budget returns, if it is still locked."""
     if view.state != "closing":
         return []
-    rest = short_amount(max(0, int(view.budget) - int(view.spent)))
+    # The promised money lies in another opening, which has its own refund.
+    rest = short_amount(max(0, int(view.budget) - int(view.spent) + int(view.promised)))
     command = f"`noria job cancel {view.job}`"
     if view.refund_seconds is None:
         return [f"the unspent {rest} stays locked until your next job or {command} closes the job"]

@@ -205,8 +205,8 @@ class JobJournal:
 
     def _prepare(self, database: sqlite3.Connection) -> None:
         """Create missing tables and columns."""
-        has_evidence = database.execute("pragma table_info(evidence)").fetchall()
-        if self._version(database) == VERSION and has_evidence and not missing_columns(database):
+        has_newest_table = database.execute("pragma table_info(top_ups)").fetchall()
+        if self._version(database) == VERSION and has_newest_table and not missing_columns(database):
             return
         with transaction(database):
             # Check again: another process may have migrated the file meanwhile.
@@ -435,6 +435,24 @@ class JobJournal:
     def evidence(self, job: int) -> list[stored.Evidence]:
         """Return a job's evidence. Units that the court can decide cheaply come first."""
         return [stored.evidence_of(row) for row in self._rows(stored.SELECT_EVIDENCE, (job,))]
+
+    # ------------------------------------------------------------ top-ups
+
+    def add_top_up(self, chain: Hash32, requester: Address, number: int, amount: int) -> int | None:
+        """Record a top-up of the job with this number before it is signed, and return its row."""
+        values = (chain, requester, number, str(amount))
+        return self._do("insert into top_ups values (null, ?, ?, ?, ?, null)", values).lastrowid
+
+    def count_top_up(self, top_up: int, session_key: Address) -> None:
+        """Record that the job with this session key has added a top-up to its budget."""
+        self._do("update top_ups set counted_by = ? where id = ?", (session_key, top_up))
+
+    def stray_wei(self, chain: Hash32, requester: Address, number: int, session_key: Address) -> int:
+        """Return the sum of the top-ups that name a number, without those that this key's job has counted."""
+        query = (
+            "select amount from top_ups where (chain, requester, number) = (?, ?, ?) and counted_by is not ?"
+        )
+        return sum(int(amount) for (amount,) in self._rows(query, (chain, requester, number, session_key)))
 
     # ------------------------------------------------------------ miners
 

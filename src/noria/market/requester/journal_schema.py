@@ -48,6 +48,15 @@ create table if not exists bans (
     at real not null,
     primary key (chain, miner)
 ) without rowid;
+create table if not exists top_ups (
+    id integer primary key,
+    chain blob not null,
+    requester blob not null,
+    number integer not null,
+    amount text not null,
+    counted_by blob
+);
+create index if not exists top_ups_by_number on top_ups (chain, number);
 """
 
 

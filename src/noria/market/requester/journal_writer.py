@@ -1,4 +1,4 @@
-"""Write a running job's status, receipts and bans to the journal."""
+"""Write a running job's status, receipts, top-ups and bans to the journal."""
 
 from __future__ import annotations
 
@@ -88,6 +88,7 @@ class JournalWriter:
         self._evidence: list[Evidence] = []
         self._next_write = 0.0
         self._is_detached = False
+        self._lacks_top_up = False
 
     def begin(self) -> None:
         """Store the job and its session key before the job is opened."""
@@ -239,6 +240,34 @@ class JournalWriter:
             self._journal.release(self.row)
         except JournalError as error:
             LOGGER.warning("job %s cannot be recovered until this process ends: %s", get_view().job, error)
+
+    def add_top_up(self, number: int, amount: int) -> int | None:
+        """Record a top-up before it is signed. Return its row, or None if it is not stored."""
+        if self._journal is None:
+            return None
+        try:
+            return self._journal.add_top_up(self._config.domain.genesis_root, self._requester, number, amount)
+        except JournalError as error:
+            LOGGER.warning("job %s is topped up without a record: %s", number, error)
+            self._lacks_top_up = True
+            return None
+
+    def count_top_up(self, top_up: int | None) -> None:
+        """Record that a top-up is part of this job's budget. After a failure, it stays a stray one."""
+        if self._journal is not None and top_up is not None:
+            with suppress(JournalError):
+                self._journal.count_top_up(top_up, self._config.session_key.address)
+
+    def stray_wei(self, number: int) -> int | None:
+        """Return what any process has signed for this number outside this job's budget; None if unknown."""
+        if self._journal is None or self._lacks_top_up:
+            return None
+        chain = self._config.domain.genesis_root
+        try:
+            return self._journal.stray_wei(chain, self._requester, number, self._config.session_key.address)
+        except JournalError as error:
+            LOGGER.warning("cannot read the top-ups of job %s: %s", number, error)
+            return None
 
     def ban(self, miner: Address, reason: str) -> None:
         """Store a miner's ban."""

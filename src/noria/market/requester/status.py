@@ -155,7 +155,7 @@ class JobView(msgspec.Struct, frozen=True):
         The account's balance; None if unknown.
     budget, free, spent
         The total in escrow, the part not yet in a cap, and what the job has paid, also for results that
-        have not arrived.
+        have not arrived. `spent` includes `promised`.
     max_price
         Highest price in wei per fuel.
     miners, replicas, sample
@@ -208,6 +208,8 @@ class JobView(msgspec.Struct, frozen=True):
         Whether the client is drawing miners and asking them, before it opens the job.
     upload, download
         The progress of the transfers in each direction; None if there is none.
+    promised
+        The most that miners may collect under the job's former numbers, after a reorganisation.
     """
 
     state: str
@@ -254,6 +256,7 @@ class JobView(msgspec.Struct, frozen=True):
     is_asking: bool = False
     upload: TransferView | None = None
     download: TransferView | None = None
+    promised: str = "0"
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:

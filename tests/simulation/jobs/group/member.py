@@ -10,7 +10,7 @@ from noria.market.requester import job_config
 from noria.native.client import executor
 from noria.primitives.types import NOR
 from tests.childchain.parent import KEYS
-from tests.simulation.jobs.sweep import LIMIT, Sweep, User
+from tests.simulation.jobs.sweep import LIMIT, Program, Sweep, User
 from tests.simulation.kernel.trace import now, say
 from tests.simulation.kernel.world import World
 
@@ -26,6 +26,8 @@ class Member(User):
         Until when the issuer is off.
     vouchers
         The highest voucher by session key, and by job and assignment.
+    costs
+        The cost that each script has reported at its end, unless it was killed or its job is detached.
     """
 
     def __init__(self, world: World, sweep: Sweep) -> None:
@@ -33,6 +35,7 @@ class Member(User):
         super().__init__(world, sweep)
         self.issuer_returns_at = 0.0
         self.vouchers = defaultdict(dict)
+        self.costs = {}
 
     async def prepare(self) -> None:
         await super().prepare()
@@ -41,6 +44,11 @@ class Member(User):
         setup.FAUCET_WEI = setup.GAS_WEI = NOR // 5
         setup.faucet = self._ask_issuer
         self._watch_vouchers()
+
+    def script(self, program: Program) -> None:
+        super().script(program)
+        if self.sweep.kind != "detached" and not program.process.is_dead:
+            self.costs[program.process.name] = int(program.executor.stats().spent)
 
     async def pay(self, account: bytes, wei: int) -> None:
         """Let the issuer pay, and wait for the block."""

@@ -57,6 +57,8 @@ async def _check_budgets(member: Member) -> None:
     for index, program in enumerate(member.programs):
         name = program.process.name
         say(name, "has signed", signed[name] / LIMIT, "and paid", paid[name] / LIMIT)
+        if (cost := member.costs.get(name)) is not None:
+            member.world.require(cost >= paid[name], "the reported cost covers all pay", cost / LIMIT)
         if program.step.budget is not None:
             # A later script may adopt a detached job, and top it up.
             runs = member.programs[index:] if member.sweep.kind == "detached" else [program]

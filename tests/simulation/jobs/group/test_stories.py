@@ -2,16 +2,21 @@
 
 import asyncio
 import math
+from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
 from noria.bindings.market.calls import raise_cap_call, top_up_call
 from noria.bindings.sending import TransactionSender
 from noria.client.job import setup
+from noria.client.stored_jobs.charges import with_chain
+from noria.client.stored_jobs.store import job_values
 from noria.client.wallet import GroupDeclines
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.errors import BudgetSpent, NotFunded, OpeningOverdue
 from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle import opening
 from tests.hosting.chain import OWNER
 from tests.simulation.jobs.group.member import Member
@@ -68,7 +73,13 @@ async def two_openings_share_one_budget(world):
     assert all(paid)
     assert len(member.seen) == 4
     assert "promised before a reorganisation" in str(member.programs[0].errors[0])
-    assert has_said(member, "which the reported cost leaves out")
+    assert has_said(member, "which the reported cost includes")
+    with closing(JobJournal()) as journal:
+        (stored,) = journal.jobs()
+    (found,) = (each for each in await own_jobs(member) if each.job.number == stored.number)
+    listed = job_values(with_chain(replace(stored, is_alive=False), found))
+    assert int(listed["spent_wei"]) >= sum(paid)
+    assert "promised before a reorganisation" in listed["charges"][0]
 
 
 async def an_adopted_job_keeps_its_budget_beside_another_jobs_money(world):

@@ -4,8 +4,10 @@ The two differ after a reorganisation. The contract holds less if a top-up or a 
 if a transaction of the wallet's other job is replayed under this job's number. The job plans only with its
 own part, so that its calls fail with `BudgetSpent` before the `VoucherLedger` has to withhold a voucher.
 
-The user may also top a running job up from another program. That raises the budget as long as nothing else
-can explain the money: the job is outside a group, keeps its number, and knows the fate of all its top-ups.
+Outside a group, the user may also send a *direct* top-up to the contract, which raises the budget. The chain
+does not show who has meant which money for which job. Every job therefore records each top-up in the journal
+before it signs it. A recorded top-up is *stray* for every job but the one that has added it to its budget,
+and only money beyond the stray top-ups counts as direct.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import FundingUnknown, JobNotOpened, NotFunded
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
+from noria.market.requester.journal_writer import JournalWriter
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.patience import Patience
 from noria.market.requester.lifecycle.tracker import JobTracker
@@ -59,6 +62,7 @@ class JobEscrow:
         budget: JobBudget,
         vouchers: VoucherLedger,
         tracker: JobTracker,
+        writer: JournalWriter,
         warn: Callable[[str], None],
     ) -> None:
         self.granted: int | None = config.plan.budget
@@ -71,10 +75,11 @@ class JobEscrow:
         self._budget = budget
         self._vouchers = vouchers
         self._tracker = tracker
+        self._writer = writer
         self._warn = warn
         self._has_warned = False
         self._unconfirmed = 0
-        self._accepts_outside_money = not is_in_group(chain.access)
+        self._accepts_direct_top_ups = True
         self._first_number = 0
         self._first_excess: int | None = None
         # Elsewhere, a reverted top-up soon returns by itself.
@@ -119,11 +124,17 @@ class JobEscrow:
         """Return how much of the contract's total is known to be meant for this job; 0 if that is unknown."""
         self._first_number = self._first_number or self._tracker.number
         if self._first_excess is None:
-            # Nobody has seen this money arrive, so it may be a replayed top-up.
+            # Nobody has seen this money arrive, and an earlier release has recorded no top-ups.
             self._first_excess = max(0, held - granted)
         if self._tracker.number != self._first_number or not self._vouchers.has_one_opening:
-            self._accepts_outside_money = False
-        return held - self._first_excess if self._accepts_outside_money else 0
+            # Even a direct top-up may now be meant for another job. A group's job never has just one opening.
+            self._accepts_direct_top_ups = False
+        arrived = held - self._first_excess
+        if not self._accepts_direct_top_ups or arrived <= granted:
+            return 0
+        # The journal is read after the chain, so it has every stray top-up that `held` includes.
+        stray = self._writer.stray_wei(self._tracker.number)
+        return 0 if stray is None else arrived - stray
 
     def read_caps(self, caps: Mapping[MinerChannel, int]) -> None:
         """Adopt the contract's caps of these channels, as far as the budget covers them."""
@@ -156,7 +167,7 @@ class JobEscrow:
             self._has_warned = True
             self._warn(
                 f"a reorganisation has changed the job. Miners may still collect {exact_amount(stranded)} "
-                "that it had promised before, so the budget counts that, although the reported cost does not"
+                "that it had promised before, so the budget counts that"
             )
 
     # ------------------------------------------------------------ transactions
@@ -195,13 +206,17 @@ class JobEscrow:
             raise JobNotOpened(self._tracker.reverted)
         self.pending_top_ups += 1
         try:
-            await self._chain.top_up(self._tracker.number, amount)
-        except (ChainAccessError, asyncio.CancelledError):
-            self._accepts_outside_money = False  # A block may include it all the same.
-            raise
+            row = await self._send_top_up(self._tracker.number, amount)
         finally:
             self.pending_top_ups -= 1
+        self._writer.count_top_up(row)
         self.held += amount
+
+    async def _send_top_up(self, number: int, amount: int) -> int | None:
+        """Record and send a top-up, and return its row in the journal. No other code signs one."""
+        row = self._writer.add_top_up(number, amount)
+        await self._chain.top_up(number, amount)
+        return row
 
     def _add_to_budget(self, amount: int) -> None:
         if self.granted is not None:
@@ -253,9 +268,8 @@ class JobEscrow:
         caps = sum(row.cap for row in await self._chain.assignments(job.number))
         if (missing := self._budget.limit + self._surplus - job.free - caps) <= 0:
             return
-        self._accepts_outside_money = False  # This top-up does not raise the budget.
         await self._fund(missing)
-        await self._chain.top_up(job.number, missing)
+        await self._send_top_up(job.number, missing)  # It stays stray, because it does not raise the budget.
 
     async def _fund(self, amount: int) -> None:
         """Fill the wallet. Outside a group no sponsor is late, so the transaction reports any lack."""

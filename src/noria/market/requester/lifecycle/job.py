@@ -151,7 +151,9 @@ class JobLifecycle(Generic[A]):
         self._tracker = JobTracker(chain, config, self.roster)
         self._rest = JobRest(self.roster.current, lambda: is_idle() and self.is_at_rest)
         self._opener = JobOpener(chain, config, self._tracker, self.writer, self.ended, notices.budget)
-        self.escrow = JobEscrow(chain, config, self.budget, self.vouchers, self._tracker, notices.budget)
+        self.escrow = JobEscrow(
+            chain, config, self.budget, self.vouchers, self._tracker, self.writer, notices.budget
+        )
         self._is_lost = asyncio.Event()
         self._was_missing = False
         self._balance: int | None = None
@@ -186,12 +188,20 @@ class JobLifecycle(Generic[A]):
         """When a wait for the chain or for money has last explained a lack of progress."""
         return self.clock() if self.is_waiting else self.top_ups.excused_at
 
+    @property
+    def promised(self) -> int:
+        """The wei of the vouchers that name the job's former numbers, if a second opening may pay them."""
+        # An adopter does not know how many openings its predecessors have sent.
+        may_have_duplicate = self._opener.repeated_since is not None or self._adopted is not None
+        return self.vouchers.beside(self.number) if may_have_duplicate else 0
+
     def view(self) -> JobView:
         """Return a snapshot of the job, without the counts of units."""
         config = self.config
         assignments = tuple(each.view() for each in self.roster.current)
         if not assignments and self._adopted is not None and self._adopted.number == self.number:
             assignments = self._adopted.inherited_assignments()
+        promised = self.promised
         return JobView(
             state=self.state,
             requester=checksum_address(self.chain.requester),
@@ -202,7 +212,8 @@ class JobLifecycle(Generic[A]):
             job=self.number or None,
             balance=None if self._balance is None else str(self._balance),
             free=str(self.budget.free),
-            spent=str(self.budget.spent),
+            spent=str(self.budget.spent + promised),
+            promised=str(promised),
             spent_earlier=str(sum(int(each.earlier) for each in assignments)),
             is_directed=bool(config.plan.named),
             opened_block=0 if self._tracker.opened is None else self._tracker.opened.block,
@@ -633,7 +644,7 @@ class JobLifecycle(Generic[A]):
         if promised := self.vouchers.under(number):
             self._notices.miners(
                 f"a reorganisation has opened the job twice. Its miners may collect up to "
-                f"{exact_amount(promised)} in job {number}, which the reported cost leaves out"
+                f"{exact_amount(promised)} in job {number}, which the reported cost includes"
             )
 
     async def _read_closed_job(self) -> None:
