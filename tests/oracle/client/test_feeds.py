@@ -9,7 +9,11 @@ import pytest
 from noria.cli.oracle import listing
 from noria.oracle.client import names, survey
 from noria.oracle.client.trust import Seats, draw_chances
+from noria.oracle.hub.calls import report_call
+from noria.oracle.hub.views import read_feed
+from noria.oracle.sources.staleness import with_age_limits
 from noria.oracle.terms import FeedDefinition, FeedTerms
+from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.types import NOR, ZERO_HASH
 from tests.cli.command import assert_one_line_error
 from tests.oracle.client.world import PAGE
@@ -107,3 +111,31 @@ async def test_a_feed_warns_if_the_panel_will_drop_an_accepted_page(world, tmp_p
     (file := tmp_path / "copper.json").write_text(json.dumps(fields))
     opened = await world.run("feed", file, "--panel", "--fund", "1 NOR", "--accept", "stale", "--force")
     assert (opened.returncode, "max-stale" in opened.stderr) == (0, count == 3), opened.stderr
+
+
+@pytest.mark.long
+async def test_only_consent_or_an_earlier_opening_lets_a_feed_report_a_frozen_page(world):
+    file, written = world.source()
+
+    async def opened(*options):
+        outcome = await world.run("feed", file, "--panel", "--fund", "1 NOR", *options)
+        assert outcome.returncode == 0, outcome
+        return (
+            await read_feed(world.access, parse_address(outcome.stdout.strip()))
+        ).definition, outcome.stderr
+
+    limited, _ = await opened()
+    assert limited.source == with_age_limits(written).name != written.name
+    earlier, _ = await opened("--accept", "stale", "--every", "20s")
+    assert earlier.source == written.name
+    again, said = await opened("--every", "20s")
+    assert again == earlier
+    assert "can report a frozen page" in said
+
+    world.site.pages["/price"] = {"last": 5, "updated": "2020-01-01T00:00:00Z"}
+    assert (await opened("--force"))[0] == limited
+    assert (await opened("--force", "--every", "30s"))[0].source == written.name
+    await world.chain.advance(40)
+    report = await world.report(written, earlier.question, world.chain.now() // 20 * 20)
+    await world.chain.transact(world.chain.signers[0], report_call(earlier.address, report))
+    assert "stale pages alone" in await world.succeed("list", checksum_address(earlier.address))

@@ -22,7 +22,7 @@ from noria.oracle.panel.reporter import Reporter
 from noria.oracle.panel.signer import enlistment, signer_keys
 from noria.oracle.panel.view import PanelView
 from noria.oracle.sources.document import build_source
-from noria.oracle.sources.staleness import PANEL_FRESHNESS
+from noria.oracle.sources.staleness import PANEL_FRESHNESS, with_age_limits
 from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.types import NOR
 from tests.network.memory import MemoryNetwork
@@ -33,8 +33,8 @@ from tests.virtual_time import run_virtually
 
 BLOCK_SECONDS = 2
 GET = [{"url": "https://api.test/price", "path": "$.last"}]
-FRESH_GET = [GET[0] | {"headers": {"Cache-Control": "max-stale=300"}}]
-PRICE = build_source({"title": "Price", "returns": "number", "decimals": 0, "get": FRESH_GET})
+UNLIMITED_PRICE = build_source({"title": "Price", "returns": "number", "decimals": 0, "get": GET})
+PRICE = with_age_limits(UNLIMITED_PRICE)
 WORD = build_source({"title": "Word", "returns": "text", "get": GET})
 
 
@@ -201,8 +201,8 @@ class PanelNetwork:
     async def send(self, data, value=0):
         await self.run(TransactionSender(self.access, self.chain.keys[0]).send_call(ORACLE_HUB, data, value))
 
-    async def open(self, every=10, heartbeat=600, money=100 * NOR):
-        feed = FeedDefinition(PRICE.name, b"", FeedTerms(every, heartbeat, 100, 3_600, decimals=0))
+    async def open(self, every=10, heartbeat=600, money=100 * NOR, source=PRICE):
+        feed = FeedDefinition(source.name, b"", FeedTerms(every, heartbeat, 100, 3_600, decimals=0))
         await self.send(calls.open_call(feed), money)
         return feed
 

@@ -16,7 +16,7 @@ from noria.primitives.hexes import parse_data
 from noria.primitives.types import NOR
 from tests.oracle.chain import TEST_ORACLE
 from tests.oracle.events import Expired
-from tests.oracle.panel.network import PRICE, WORD, Member, panel_network, virtual
+from tests.oracle.panel.network import PRICE, UNLIMITED_PRICE, WORD, Member, panel_network, virtual
 
 pytestmark = pytest.mark.long
 
@@ -323,3 +323,14 @@ async def test_a_stale_page_stops_a_feed_with_a_warning_although_a_reporter_is_o
         for member in net.members[:3]:
             member.page_age = 0
         assert (await net.next(Reported)).value == 2_000
+
+
+@virtual
+async def test_a_source_without_a_limit_is_reported_from_stale_pages_with_a_warning(tmp_path):
+    async with panel_network(tmp_path, 4) as net:
+        for member in net.members:
+            member.value, member.page_age = 2_000, 600
+        await net.chain.publish(UNLIMITED_PRICE.terms, UNLIMITED_PRICE.data)
+        await net.open(every=4, source=UNLIMITED_PRICE)
+        assert (await net.next(Reported)).value == 2_000
+        assert any("all pages are stale" in str(member.status) for member in net.members)

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from noria.oracle.fetching.page import Page, Priority
 from noria.oracle.observer import replay
 from noria.oracle.page_reader import PageReader
-from noria.oracle.sources.document import build_source
-from noria.oracle.sources.staleness import PANEL_FRESHNESS, Freshness
+from noria.oracle.sources.document import InvalidSource, build_source
+from noria.oracle.sources.staleness import PANEL_FRESHNESS, Freshness, with_age_limits
 from tests.oracle.sources.making import FIELDS, NOW, with_function, with_paths
 
 THREE = with_paths("$.p", "$.p", "$.p", decimals=0)
@@ -50,8 +50,10 @@ def test_frozen_pages_neither_move_nor_outvote_fresh_ones(priority):
 
 
 @pytest.mark.parametrize("priority", Priority)
-def test_pages_that_are_all_old_count_because_they_may_be_meant(priority):
+def test_pages_that_are_all_old_count_only_without_a_limit(priority):
     assert reported(THREE, priority, page(5, 10**6), page(5, 10**6), {"p": 5}).number == 5
+    limited = with_age_limits(THREE)
+    assert reported(limited, priority, page(5, 10**6), page(5, 10**6), {"p": 5}).error == TOO_FEW
 
 
 def test_a_function_gets_a_daily_page_beside_a_live_one():
@@ -62,11 +64,33 @@ def test_a_function_gets_a_daily_page_beside_a_live_one():
     assert PANEL_FRESHNESS.stale_pages(source, pages, NOW) == {}
 
 
-def test_a_feed_takes_no_page_from_an_old_cache():
-    get = [{"url": "https://api0.test/", "path": "$.p", "headers": {"Cache-Control": "max-stale=300"}}]
-    source = build_source({**FIELDS, "decimals": 0, "get": get})
-    assert reported(source, Priority.FEED, page(5), age=300).number == 5
+def with_headers(*headers):
+    get = [{"url": "https://api0.test/", "path": "$.p", "headers": each} for each in headers]
+    return build_source({**FIELDS, "decimals": 0, "get": get})
+
+
+def test_a_lone_page_with_a_limit_fails_if_it_is_frozen_or_from_an_old_cache():
+    source = with_age_limits(with_headers({}))
+    assert reported(source, Priority.FEED, page(5, 3_600), age=300).number == 5
+    assert reported(source, Priority.FEED, page(5, 3_601)).error == TOO_FEW
     assert reported(source, Priority.FEED, page(5), age=301).error == TOO_FEW
+
+
+def test_the_limits_keep_what_the_author_has_written():
+    written = [{"x-key": "1"}, {"cache-control": "no-cache"}, {"Cache-Control": "max-stale=9"}]
+    limited = with_age_limits(with_headers(*written))
+    limited.check_public()
+    # These bytes decide the addresses of feeds.
+    written[0]["Cache-Control"] = "noria-fresh"
+    written[1]["cache-control"] = "no-cache, noria-fresh"
+    assert limited.data == with_headers(*written).data == with_age_limits(limited).data
+    computed = with_function("def f(pages): return 1")
+    assert (with_age_limits(computed).code, with_age_limits(computed).terms) == (
+        computed.code,
+        computed.terms,
+    )
+    with pytest.raises(InvalidSource, match=r"16 headers.*--accept stale"):
+        with_age_limits(with_headers({f"{number}-key": "" for number in range(16)}))
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Annotated, Final
 
 import typer
@@ -29,9 +30,11 @@ from noria.cli.shared.keys import KeyOptions
 from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.output import CliOutput
 from noria.cli.shared.quantities import parse_value
-from noria.oracle.client.feeds import open_feed, post_value
+from noria.oracle.client.feeds import open_feed, post_value, source_for_panel
 from noria.oracle.client.names import find_feed
-from noria.oracle.sources.staleness import PANEL_FRESHNESS
+from noria.oracle.sources.checks import stale_pages
+from noria.oracle.sources.doubts import Concern
+from noria.oracle.sources.staleness import PANEL_FRESHNESS, with_age_limits
 from noria.oracle.sources.values import show_number
 from noria.oracle.terms import FeedDefinition
 from noria.primitives.addresses import checksum_address
@@ -98,13 +101,22 @@ async def feed(
     terms = feed_terms(decimals, timing, spread, panel=panel)
     key = await keys.key(create=True)
     definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
+    limits_age = panel and Concern.STALE not in (checks.accept or ())
+    has_forced_stale = False
     if source is not None:
         purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
-        reading = await check_source(source, args, checks, purpose, expect=expect, spread=terms.spread)
+        # The trial shows whether the websites take the header with the limit.
+        tried = with_age_limits(source) if limits_age else source
+        reading = await check_source(tried, args, checks, purpose, expect=expect, spread=terms.spread)
+        now = int(time.time())
+        has_forced_stale = checks.force and bool(stale_pages(source, reading, now))
         # The panel does not know --accept, and the feed's money is never returned.
-        if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, int(time.time())):
+        if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, now):
             await announce_step(PANEL_DROPS_STALE, yes=checks.force)
     async with paying_account(key, node) as account:
+        if source is not None and limits_age:
+            source = await source_for_panel(account, definition, source, keeps_old_pages=has_forced_stale)
+            definition = replace(definition, source=source.name)
         await open_feed(account, definition, source, money)
     return CliOutput(checksum_address(definition.address), {"feed": definition.address})
 

@@ -125,6 +125,8 @@ def _warnings(feed: TitledFeed, now: int, check: Verification | None, namesakes:
         yield warning
     if check is not None and check.verdict == "false":
         yield "a reporter's record does not give its value: see `noria oracle verify`"
+    if check is not None and check.is_frozen:
+        yield "the last report rests on stale pages alone: unless old data is meant, its value is frozen"
     if namesakes > 1:
         yield f"{namesakes} feeds have this title, and anybody can open another: go by the address"
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.clock import signing_time
 from noria.oracle.client.trust import require_panel
@@ -10,6 +12,7 @@ from noria.oracle.hub.events import Reported
 from noria.oracle.hub.state import FeedState
 from noria.oracle.hub.views import read_feed, read_parameters, read_round_price
 from noria.oracle.sources.document import SourceDocument
+from noria.oracle.sources.staleness import FRESH_DIRECTIVE, with_age_limits
 from noria.oracle.terms import LATE_SECONDS, FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
@@ -44,6 +47,29 @@ async def open_feed(
     state = await read_feed(account.access, definition.address)
     if state is not None and (warning := money_warning(state)):
         account.report(f"warning: {warning}")
+
+
+async def source_for_panel(
+    account: OracleAccount, definition: FeedDefinition, written: SourceDocument, *, keeps_old_pages: bool
+) -> SourceDocument:
+    """Return the source for a panel's feed: the `written` one with age limits, unless it `keeps_old_pages`.
+
+    The two give feeds with different addresses. One that exists comes first, because a repeated command must
+    fund the feed that contracts read, and no money returns.
+    """
+    limited = with_age_limits(written)
+    if await read_feed(account.access, replace(definition, source=limited.name).address) is not None:
+        return limited
+    if await read_feed(account.access, replace(definition, source=written.name).address) is not None:
+        account.report(
+            "warning: this feed was opened without an age limit, so it can report a frozen page: for a new "
+            f'feed, give each page "headers": {{"Cache-Control": "{FRESH_DIRECTIVE}"}}'
+        )
+        return written
+    if keeps_old_pages:
+        return written
+    account.report("note: the panel counts no stale page, so reads may revert while a market is closed")
+    return limited
 
 
 async def post_value(account: OracleAccount, state: FeedState, number: int) -> Reported:

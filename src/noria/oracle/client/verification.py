@@ -22,6 +22,7 @@ from noria.oracle.observer_sandbox import FunctionSandbox
 from noria.oracle.record import InvalidRecord
 from noria.oracle.request_names import RequestName, page_headers
 from noria.oracle.sources.document import SourceDocument
+from noria.oracle.sources.staleness import has_only_stale_pages
 from noria.primitives.hexes import format_data, parse_data
 from noria.primitives.types import Address
 from noria.work.units.ids import blob_id
@@ -67,6 +68,16 @@ class Verification:
         if len(outcomes) > 1:
             return "partly reproduced"
         return outcomes.pop() if outcomes else "signed"
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether a reproduced observation had only stale pages."""
+        source = self.posted.source
+        return source is not None and any(
+            has_only_stale_pages(source, each.pages, self.posted.report.time)
+            for each in self.observations
+            if each.pages and each.outcome == "reproduced"
+        )
 
     @property
     def evidence(self) -> EvidenceSummary:

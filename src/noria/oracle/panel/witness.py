@@ -22,6 +22,7 @@ from noria.oracle.panel.schedule import RoundPlan
 from noria.oracle.panel.storage import ReporterStorageError
 from noria.oracle.request_names import RequestName
 from noria.oracle.sources.document import InvalidSource, SourceDocument, parse_published
+from noria.oracle.sources.staleness import has_only_stale_pages
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Hash32
 
@@ -137,9 +138,13 @@ class Witness:
     async def _read(self, subject: FeedState | Request, time: int) -> Reading:
         if isinstance(subject, FeedState):
             source = await self._source(subject.definition.source)
-            return await self._observe(
+            reading = await self._observe(
                 source, subject.definition.args, time, Priority.FEED, -subject.money, None
             )
+            if reading.error is None and has_only_stale_pages(source, reading.pages, time):
+                problem = "all pages are stale, but they count, because the source states no limit"
+                self._problems.add("frozen", f"feed 0x{subject.address.hex()}: {problem}")
+            return reading
         async with self._request_turn:
             asked = await read_asked(self._access, subject)
             if asked is None:

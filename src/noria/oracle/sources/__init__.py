@@ -15,7 +15,7 @@ its *concern* is the kind under which the author can accept it.
 Anybody can publish a document, so parsing never compiles or runs its code, and all reporters must accept
 exactly the same documents. Generated code is part of a source's name, and must never change. A published
 source is public for ever, so its author is warned of anything that looks like a key, and no such warning
-quotes it. The doubts are heuristics, and the panel never applies them.
+quotes it. The doubts are heuristics, and the panel applies only `staleness`.
 
 Only `trial` and `drafts` fetch pages, on the caller's event loop. The rest has no threads or tasks.
 """
