@@ -1,11 +1,13 @@
-"""A pool says once that a second run repeats its numbers, if a call really draws from its stream."""
+"""A pool or joblib says once that a second run repeats its numbers, if a call draws from its stream."""
 
 import random
 import uuid
 
+import joblib
 import numpy as np
 import pytest
 
+import noria.joblib  # noqa: F401
 from noria import Pool
 from noria.work.results import gaps
 from tests.client.runtime import python_runtime
@@ -38,6 +40,17 @@ def test_only_unseeded_draws_are_reported(caplog):
         assert [messages(pool, each, caplog) for each in others] == [0] * len(others)
     with Pool(1, local=True, runtime=python_runtime(), seed=1) as pool:
         assert messages(pool, unseeded[0], caplog) == 0
+
+
+@pytest.mark.parametrize(
+    ("task", "seed", "count"),
+    [(random.random, None, 1), (random.random, 1, 0), (lambda: random.Random(1).random(), None, 0)],
+)
+def test_joblib_says_it_too(caplog, task, seed, count):
+    gaps._tell_of_repeats.cache_clear()
+    with joblib.parallel_config(backend="noria", local=True, runtime=python_runtime(), seed=seed):
+        joblib.Parallel()([joblib.delayed(task)()])
+    assert caplog.text.count("a second run of this program repeats them") == count
 
 
 @pytest.mark.long

@@ -106,7 +106,9 @@ class PreparedFunction:
             self._generators -= generator_states(idle_generators(function, objects), 0)
         self._writers: dict[bytes, KeyWriter] = {}
         repeats_draws = streams is not None and not (streams.is_seeded or streams.is_secret)
-        subjects = ["draws", "pool"] if is_pool else ["draws"] if has_places else []
+        self._is_batch = type(function) is FunctionType and function.__code__ is CALL_SOME.__code__
+        # Pools and joblib replace processes whose numbers differ in each run, so their users are told.
+        subjects = ["draws", "pool"] if is_pool or self._is_batch else ["draws"] if has_places else []
         self._draw_subjects = frozenset(subjects if repeats_draws else ())
         self._map_key = b""
         self._checked = 0
@@ -248,8 +250,8 @@ class PreparedFunction:
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:
         """Look into a batch of joblib's tasks, which is the second argument of a copy of `CALL_SOME`."""
-        is_batch = type(self._function) is FunctionType and self._function.__code__ is CALL_SOME.__code__
-        return repeated_values(positional[1], is_isolated=False) if is_batch and positional[1][1:] else None
+        has_several = self._is_batch and positional[1][1:]
+        return repeated_values(positional[1], is_isolated=False) if has_several else None
 
 
 def _briefly(serialise: Callable[..., T], *arguments: object) -> T:

@@ -36,6 +36,7 @@ from noria.work.capture.graph import ABSENT, FunctionCapture, WalkHints
 from noria.work.capture.large.refusals import is_too_long, name_native_tier
 from noria.work.capture.large.repeats import repeated_values, share_objects
 from noria.work.capture.large.stored import StoredValue
+from noria.work.capture.methods import or_without_methods
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
@@ -377,7 +378,8 @@ class CapturedFunction:
     def _encode(self, encode: EncodeCall, *, is_single: bool) -> Call:
         """Encode a unit. Calls that are too large together get no files, because they can be split."""
         attempt = partial(self._with_own_packages, encode)
-        return _or_with_files(attempt, self._graph.options) if is_single else attempt(self._graph.options)
+        with_files = partial(_or_with_files, attempt)
+        return or_without_methods(with_files if is_single else attempt, self._graph.options)
 
     def _with_own_packages(self, encode: EncodeCall, options: CaptureOptions) -> Call:
         """Encode a call with the state of the user's named packages, or else without it. See `_or_afresh`."""
@@ -556,7 +558,7 @@ def capture(
         with_state = partial(on_either_runtime, guest, options)
         return _or_afresh(guest, with_state, lambda: on_either_runtime(guest.importing_own(), options))
 
-    return _or_with_files(with_own_packages, options)
+    return or_without_methods(partial(_or_with_files, with_own_packages), options)
 
 
 def _or_with_files(encode: Callable[[CaptureOptions], T], options: CaptureOptions) -> T:

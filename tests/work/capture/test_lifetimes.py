@@ -16,7 +16,7 @@ def test_a_fork_continues_its_parent_and_shares_no_container_with_it(capture):
     fork = capture.fork(None, WalkHints())
     assert (fork.first, fork.steps, fork.numbers) == (1, [], {7: 0})
     shared = [getattr(fork, name) for name in LIFETIMES if getattr(fork, name) is getattr(capture, name)]
-    assert [value for value in shared if not isinstance(value, int | frozenset)] == [capture.aliases]
+    assert [value for value in shared if not isinstance(value, int | str | frozenset)] == [capture.aliases]
 
 
 def test_a_roll_back_removes_later_steps_but_keeps_their_refusals(capture):

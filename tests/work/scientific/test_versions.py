@@ -150,6 +150,20 @@ def test_the_imports_of_a_named_package_count(old_pandas, tmp_path, monkeypatch)
         PreparedFunction(len, RuntimeChoice("python-science", ["lab_tables"]))
 
 
+def test_libraries_that_only_draw_count_for_code_that_draws(monkeypatch):
+    monkeypatch.setattr(versions, "_pair_for", lambda module, _: module)
+    for module in versions.PLOTTING:
+        monkeypatch.delitem(sys.modules, module, raising=False)
+
+    def compared(*words):
+        imports = versions.without_idle_plotting(frozenset({"matplotlib", "numpy"}), words)
+        return versions.compare_versions(imports, names=words) & {*versions.PLOTTING, "numpy"}
+
+    assert compared("mean", "config") == {"numpy"}
+    assert compared("plot") == {"matplotlib", "numpy"}
+    assert compared("plot", "contourf") == {"contourpy", "matplotlib", "numpy"}
+
+
 def test_a_script_and_its_error_name_the_versions(old_pandas, tmp_path):
     (tmp_path / "helper.py").write_text(SCRIPT)
     script = tmp_path / "job.py"

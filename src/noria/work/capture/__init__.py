@@ -12,7 +12,7 @@ A *recipe* is a call that recreates one object.
 module, and otherwise passes the object to one of these files:
 
 - Functions: `functions`, with their text from `source`, and their globals and imports from `dependencies`.
-- Classes: `classes` and `class_recipes`.
+- Classes: `classes` and `class_recipes`. `methods` leaves out those methods that cannot be sent.
 - Plain data: `data_writer`. Arrays and tables: `science_writer`, which moves large ones to `buffers`.
 - Other objects: `recipes` for known types, `libraries` for those of the scientific runtime, `pickled` for
   those that an earlier unit has returned, and `reduction` for the rest.
@@ -30,7 +30,7 @@ Invariants:
   too late, so it is repeated with `WalkHints` until it finds nothing new. `aliases` does the same for an
   argument that is also part of the function's data.
 - What the user's code needs and cannot be sent raises `CannotTravel` before any work is paid for. What only a
-  library refers to becomes a placeholder, which raises if it is used.
+  library or an unnamed method refers to becomes a placeholder, which raises if it is used.
 
 A walk runs in the thread that asks for it. `state.callers` lets it see the submitting thread's settings.
 """

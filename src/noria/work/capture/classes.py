@@ -19,6 +19,7 @@ from noria.work.capture.class_recipes import (
 from noria.work.capture.data_writer import hidden_attributes
 from noria.work.capture.dependencies import is_users
 from noria.work.capture.functions import annotations_by_value
+from noria.work.capture.methods import methods_of
 from noria.work.capture.origins import (
     CannotTravel,
     Origin,
@@ -126,6 +127,8 @@ def _add_class(graph: FunctionCapture, kind: type, needed_by: str) -> int:
     if "signatures" in graph.hints.introspection:
         written = annotations_of(kind)
         notes = annotations_by_value(graph, kind, space, label)
+    if is_users(module, graph):
+        graph.methods |= methods_of(kind)
     ignored = graph.options.ignored_attribute
     recipe = class_recipe(kind, unique_name, notes, ignored)
     number = graph.add((container.CALL, graph.call_data(recipe, f"class {name}", label)), kind)

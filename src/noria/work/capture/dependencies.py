@@ -87,8 +87,9 @@ def bind_dependencies(
     """Bind the globals and imports that a function uses."""
     is_own = is_users(home, graph)
     if home != "noria_calls":
+        is_needed = not graph.lenient
         graph.sources.append(
-            SentFunction(extract.text, needed_by, extract.uses, names, home, is_own, not graph.lenient)
+            SentFunction(extract.text, needed_by, extract.uses, names, home, is_own, is_needed, graph.method)
         )
     if extract.uses.searches_globals or "sys.modules[__name__]" in extract.uses.probed:
         _refuse_search(graph, home, _computed_lookup(home, needed_by))

@@ -62,6 +62,11 @@ def visit_function(graph: FunctionCapture, function: FunctionType, needed_by: st
     except SourceMissing as error:
         what = "lambda" if code.co_name == "<lambda>" else f"function {qualified}"
         refusal = CannotTravel(what, error.reason, error.remedy, needed_by)
+        # A library that generates a function often gives it other globals than those of its module.
+        modules = (home, str(function.__module__))
+        installed = [name for name in modules if origin_of(name, graph.guest) is Origin.INSTALLED]
+        refusal.package = installed[0].partition(".")[0] if installed else ""
+        refusal.is_users = not installed and home in sys.modules and is_users(home, graph)
         if graph.building and origin_of(graph.building[-1].__module__, graph.guest) is Origin.INSTALLED:
             # Installed packages generate methods without source, which few calls need.
             return graph.placeholder(refusal, needed_by).number

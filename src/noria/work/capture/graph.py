@@ -27,8 +27,8 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
-from types import FunctionType, ModuleType
+from functools import partial
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from noria.work.capture import recipes
@@ -44,6 +44,7 @@ from noria.work.capture.large.files import ValueFiles
 from noria.work.capture.large.repeats import TRACKED, visit_repeated
 from noria.work.capture.libraries import floating_point_checks, relocated, visit_library_object
 from noria.work.capture.lifetimes import StateLifetime, lifetimes_of, same, state
+from noria.work.capture.methods import CACHED, refuse_omitted, visit_method
 from noria.work.capture.origins import (
     CannotTravel,
     GuestModules,
@@ -85,7 +86,6 @@ CALL_PATH: Final = re.compile(r"^\[\d\](\[[^]]*\])?")
 """The start of the codec's error path within an encoded call."""
 OPEN_NAMES: Final = frozenset(kind.__name__ for kind in recipes.OPEN_TYPES)
 WEAK: Final = (weakref.WeakSet, weakref.WeakKeyDictionary, weakref.WeakValueDictionary)
-CACHED: Final = type(cache(len))
 EXTEND: Final = recipes.guest_function(extend_guest.extend)
 KEEP_ATTRIBUTES: Final = recipes.guest_function(tuple_guest.keep_attributes)
 KEEP_STATE: Final = recipes.guest_function(tuple_guest.keep_state)
@@ -188,8 +188,12 @@ class FunctionCapture:
     """Whether to recreate locks. True only in class attributes: other locks suggest that calls are meant
     to synchronise, which they cannot.
     """
-    deferred: list[tuple[bool, Callable[[], object]]] = state(list, inherit=None, truncate=True)
-    """Deferred actions, each with its value of `lenient`."""
+    methods: dict[int, str] = state(dict, inherit=None, truncate=False)
+    """The full names of the user's methods that their classes are about to visit, by `id`."""
+    method: str = state(str, inherit=None, truncate=False)
+    """The innermost method of the user through which the walk has come here, if any. See `methods`."""
+    deferred: list[tuple[bool, str, Callable[[], object]]] = state(list, inherit=None, truncate=True)
+    """Deferred actions, each with its values of `lenient` and `method`."""
     done: int = state(int, inherit=None, truncate=False)
     """The number of deferred actions that have started."""
     lenient: bool = state(lambda: True, inherit=None, truncate=False)
@@ -309,6 +313,9 @@ class FunctionCapture:
             if name in self.used_names:
                 raise error
         watchers = send_state(self, data)
+        for source in self.sources if self.options.omitted_methods else ():
+            if source.is_users:
+                refuse_omitted(self, source.uses.all_names, source.method)
         # The watchers wrap the encoder of results, and so must come after its extension.
         self.needs_extended_results |= bool(watchers)
         for is_needed, hook in (
@@ -423,6 +430,8 @@ class FunctionCapture:
             return number
         if type(value) is StepRef:
             return value.number
+        if id(value) in self.methods:
+            return visit_method(self, value, needed_by)
         if id(value) in self.repeated and type(value) not in TRACKED:
             return visit_repeated(self, self.repeated[id(value)])
         if issubclass(type(value), Pickled):
@@ -446,7 +455,9 @@ class FunctionCapture:
             return number
         if isinstance(value, type):
             return visit_class(self, value, needed_by)
-        if type(value) is CACHED:
+        if type(value) is MethodType:
+            refuse_omitted(self, [attribute_of(value.__func__, "__name__")], self.method)
+        elif type(value) is CACHED:
             self.caches.append(value)
         elif type(value) in WEAK:
             # A step of its own keeps a member alive, whose owner may not be sent.
@@ -647,21 +658,24 @@ class FunctionCapture:
 
     def drain(self) -> None:
         """Run the deferred actions, including any that they add."""
-        before = self.lenient, self.may_lock
+        before = self.lenient, self.may_lock, self.method
         try:
             self.may_lock = False
             while self.done < len(self.deferred):
-                self.lenient, action = self.deferred[self.done]
+                self.lenient, self.method, action = self.deferred[self.done]
                 self.done += 1
                 action()
+        except CannotTravel as error:
+            error.method = error.method or self.method
+            raise
         finally:
-            self.lenient, self.may_lock = before
+            self.lenient, self.may_lock, self.method = before
 
     def defer(self, module: str, action: Callable[[], object]) -> None:
         """Defer an action for code in `module` until the object being built has its step."""
         is_installed = origin_of(module, self.guest) is Origin.INSTALLED
         named = partial(blame, module.partition(".")[0], action) if is_installed else action
-        self.deferred.append((self.lenient and is_installed, named))
+        self.deferred.append((self.lenient and is_installed, self.method, named))
 
     @contextmanager
     def omit_if_lenient(self) -> Iterator[None]:

@@ -97,6 +97,10 @@ class CannotTravel(UnencodableValue):
         self.user = user
         self.package = ""
         """The installed package whose code needs the object, if any."""
+        self.is_users = False
+        """Whether the object is the user's own, so that no package is to blame."""
+        self.method = ""
+        """The user's method through which the code needs the object, if any. See `methods`."""
 
     def __str__(self) -> str:
         """Name the object, the reason, the remedy and the code that needs the object."""
@@ -112,10 +116,8 @@ class CannotTravel(UnencodableValue):
         if self.package and self.package not in self.reason:
             needed += f" [in the package {self.package}]"
         hint = NATIVE if NEEDS_NATIVE.search(self.reason) else ""
-        remedy = self.remedy
-        if self.package and self.reason.endswith(Origin.MISSING.value):
-            remedy = f'pass packages=["{self.package}"], which works unless the call runs that part of it'
-            remedy = compiled_remedy(self.package) or remedy
+        # The user cannot change an installed package's code.
+        remedy = package_remedy(self.package) if self.package else self.remedy
         return f"{self.what} cannot be sent{place}: {self.reason}; {remedy}{needed}{hint}"
 
 
@@ -213,6 +215,14 @@ def compiled_remedy(package: str) -> str:
     return f'{remedy}, with packages=["{package}"]' if needs_native_tier(package) else ""
 
 
+def package_remedy(package: str) -> str:
+    """Return what to advise if a call fails in an installed package, of which it has got only parts."""
+    return compiled_remedy(package) or (
+        f'pass packages=["{package}"] to send the whole package, '
+        "or else use NativeExecutor or Pool(native=True)"
+    )
+
+
 def compiled_refusal(
     what: str, package: str, origin: Origin, needed_by: str, guest: GuestModules
 ) -> CannotTravel:
@@ -238,7 +248,8 @@ def blame(package: str, action: Callable[[], object]) -> None:
     try:
         action()
     except CannotTravel as error:
-        error.package = error.package or package
+        if not error.is_users:
+            error.package = error.package or package
         raise
 
 

@@ -223,9 +223,17 @@ def package_files(spec: ModuleSpec) -> dict[str, Path]:
         for folder, folders, files in os.walk(root):
             folders[:] = [each for each in folders if each not in SKIPPED and not each.startswith(".")]
             for path in (Path(folder, file) for file in files if not file.startswith(".")):
-                if path.suffix not in (".pyc", ".pyi") and path.is_file():
+                if path.suffix != ".pyc" and path.is_file() and not _is_idle_stub(path):
                     found[f"{spec.name}/{path.relative_to(root).as_posix()}"] = path
     return found
+
+
+def _is_idle_stub(path: Path) -> bool:
+    """Whether a file serves only type checkers. With lazy_loader, a module reads its stub at its import."""
+    if path.suffix != ".pyi":
+        return False
+    module = path.with_suffix(".py")
+    return not module.is_file() or b"attach_stub" not in module.read_bytes()
 
 
 def _is_compiled(files: dict[str, Path]) -> bool:

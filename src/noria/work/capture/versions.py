@@ -53,7 +53,7 @@ USES: Final = {
     "contourpy": ("numpy",),
     "formulaic": ("pandas", "scipy"),
     "jinja2": ("markupsafe",),
-    "matplotlib": ("contourpy", "dateutil", "PIL"),
+    "matplotlib": ("dateutil", "PIL"),
     "mpl_toolkits": ("matplotlib",),
     "networkx": ("scipy",),
     "pandas": ("dateutil", "numpy"),
@@ -66,6 +66,11 @@ USES: Final = {
     "sympy": ("mpmath",),
 }
 """The libraries that compute a part of another's results. Metadata would omit the optional ones."""
+CONTOURS: Final = re.compile(r"contour|kde")
+"""Matplotlib imports contourpy only to draw contours, as seaborn's density plots do."""
+PLOTTING: Final = frozenset({"contourpy", "matplotlib", "mpl_toolkits", "seaborn"})
+DRAWING: Final = re.compile(r"plot|draw|savefig|figure")
+"""The words of code that lets a package draw."""
 PRELOADED: Final = frozenset(
     {"PIL", "charset_normalizer", "cloudpickle", "cycler", "dateutil", "jinja2", "joblib", "kiwisolver"}
     | {"markupsafe", "matplotlib", "narwhals", "numpy", "packaging", "pandas", "pyparsing", "scipy", "six"}
@@ -129,8 +134,20 @@ def compare_versions(
     used = list(science_packages().keys() & modules)
     for module in used:
         used.extend(one for one in USES.get(module, ()) if one not in used)
+    if "matplotlib" in used and ("contourpy" in sys.modules or any(map(CONTOURS.search, names))):
+        used.append("contourpy")
     pairs = (_pair_for(module, names) for module in used if module in PRELOADED or module not in sent)
     return frozenset(filter(None, pairs))
+
+
+def without_idle_plotting(imports: frozenset[str], names: Collection[str]) -> frozenset[str]:
+    """Return the imports of the sent packages that may affect a result. `names` are the words of the code.
+
+    Many packages can plot, and import Matplotlib only when they are asked to.
+    """
+    if imports.isdisjoint(PLOTTING) or any(map(DRAWING.search, names)):
+        return imports
+    return imports - {module for module in PLOTTING if module not in sys.modules}
 
 
 def compare_sources(texts: Iterable[str], sent: Collection[str] = ()) -> frozenset[VersionPair]:

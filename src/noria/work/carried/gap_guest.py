@@ -97,7 +97,7 @@ def _on_handler(_code: Any, _offset: int, error: Any) -> None:
     if not _is_sent(frame):
         return
     for _ in range(CAUSES_MAX):
-        if finding := _gap_of(error):
+        if finding := _gap_of(error) or _lack_of(error, frame):
             _tell(finding, frame)
             return
         error = error.__cause__
@@ -119,6 +119,20 @@ def _gap_of(error: Any) -> str:
     if type(text) is str and text.startswith(MESSAGES):
         return f"error | a feature ({text})"
     return _gap_of_library(error)
+
+
+def _lack_of(error: Any, handler: Any) -> str:
+    """Return the finding for a method that was not sent, or for a module that a sent package has needed."""
+    if type(error) is ImportError and str(error).startswith("the method "):
+        method, found, _ = str(error).partition(" was not sent")
+        return f"error | {method}" if found else ""
+    # A package that catches such an error itself has a fallback.
+    if type(error) is not ModuleNotFoundError or not _is_own(handler):
+        return ""
+    entry = error.__traceback__
+    while entry and not entry.tb_frame.f_code.co_filename.startswith("/sent/"):
+        entry = entry.tb_next
+    return f"module | {error.name}" if entry else ""
 
 
 def _gap_of_library(error: Any) -> str:

@@ -157,7 +157,7 @@ def decode_result(
         if not note.startswith(MISSED):
             exception.add_note(printable(note))
     notices = [note for note in raised.notes if note.startswith(MISSED)]
-    exception = unsent.explain(exception, notices, raised.message)
+    exception = unsent.explain(exception, notices, raised.message, raised.traceback)
     if advice := file_advice(exception):
         exception.add_note(advice)
     raise exception from RemoteTraceback(unsent.with_cell_names(raised.traceback))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import logging
 import re
 import sys
+from contextlib import suppress
 from functools import cache
+from importlib.machinery import PathFinder
 from typing import Final
 
 GAP: Final = "gap: "
@@ -41,6 +43,14 @@ def warning_of_gap(notice: str) -> str:
     match notice.removeprefix(GAP).split(" | "):
         case ["name", name, *_] if _is_missing_here(name):
             return ""
+        case ["module", name, *_] if not is_here(name):
+            return ""
+        case ["module", name, place, *_]:
+            return (
+                f"a package needed {name}, which the sandbox lacks, and a call has caught the error, so its "
+                f"result may differ from this machine's: add it to packages= if it is pure Python, or "
+                f"{NATIVE} [used by {place}]"
+            )
         case ["name" | "error", what, place, *_]:
             return (
                 f"the sandbox lacks {what}, and a call has caught the error, so its result may differ from "
@@ -63,6 +73,17 @@ def warning_of_gap(notice: str) -> str:
     return notice
 
 
+def is_here(module: str) -> bool:
+    """Whether this machine has a module. No code runs to find that out."""
+    parent = module.rpartition(".")[0]
+    path = getattr(sys.modules.get(parent), "__dict__", {}).get("__path__", ()) if parent else None
+    with suppress(ValueError, OSError, KeyError):
+        return module in sys.modules or (
+            module.replace(".", "").isidentifier() and PathFinder.find_spec(module, path) is not None
+        )
+    return False
+
+
 def _is_missing_here(name: str) -> bool:
     """Return whether this interpreter would raise the same error. A miner's word imports nothing."""
     module, _, attribute = name.partition(".")
@@ -73,6 +94,6 @@ def _is_missing_here(name: str) -> bool:
 def _tell_of_repeats() -> None:
     # This is only printed: the results are right, and a filter must not turn them into errors.
     LOGGER.warning(
-        "The pool's calls draw random numbers, and a second run of this program repeats them. For new "
-        "samples, give Pool another seed= in each run, such as seed=time.time_ns()."
+        "The calls draw random numbers, and a second run of this program repeats them. For new samples, "
+        "give Pool or joblib's parallel_config another seed= in each run, such as seed=time.time_ns()."
     )

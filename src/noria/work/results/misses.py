@@ -10,14 +10,20 @@ import re
 import sys
 import warnings
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
-from importlib.machinery import PathFinder
 from typing import Final
 
-from noria.work.capture.origins import CannotTravel, compiled_remedy
+from noria.work.capture.origins import (
+    CannotTravel,
+    GuestModules,
+    Origin,
+    compiled_remedy,
+    origin_of,
+    package_remedy,
+)
 from noria.work.capture.source import cell_name
 from noria.work.capture.versions import NATIVE_CALLS, VersionPair, python_notes, version_notes
+from noria.work.results.gaps import NATIVE, is_here
 from noria.work.results.notices import MISSED, SandboxWarning
 from noria.work.science_patches.notices import COUNT_MAX, LENGTH_MAX
 
@@ -33,11 +39,23 @@ NO_MODULE: Final = re.compile(r"(?:No module named '|`Import )([\w.]+)['`]")
 NO_NAME: Final = re.compile(r"name '(\w+)' is not defined")
 NO_METADATA: Final = re.compile(r"No package metadata was found for ([\w.-]{1,100})")
 NO_RESOURCES: Final = re.compile(r"resources for '(\w{1,100})[\w.]{0,200}'.{0,100}__spec__ is None")
-PARTLY_SENT: Final = 'only a whole package brings its data files and its metadata: pass packages=["{}"]'
+PARTLY_SENT: Final = "only a whole package brings its data files and its metadata: {}"
 ABSENT: Final = re.compile(r"^'Absent' object|^ was not sent: ")
 PLACEHOLDER: Final = (
     "the call used a part of an installed package that could not be copied: name the package in "
-    "packages= if it is pure Python, or do this step before the call, as with OmegaConf.resolve(config)"
+    "packages= if it is pure Python, do this step before the call, as with OmegaConf.resolve(config), or "
+    f"{NATIVE}"
+)
+SENT_FRAME: Final = re.compile(r'^  File "(/sent/|(?![/<])|(?=<cell|<main))([^"/.]+)', re.MULTILINE)
+"""A frame of code that has travelled, and its top-level module. The runtime's files have absolute names."""
+SEARCHED_LENGTH: Final = 64 << 10
+"""The innermost frames are at the end of a traceback."""
+IN_PARTS: Final = (
+    "the error arose in {}, of which the call got only parts. If the code works on this machine, {}"
+)
+IN_WHOLE: Final = (
+    "the error arose in {}, which may lack an optional dependency in the sandbox. If the code works on this "
+    f"machine, add that to packages=, or else {NATIVE}"
 )
 COPIED_LIBRARY: Final = (
     "the call got a copy of parts of {}, which lacks the code that this package generates while it runs: "
@@ -70,6 +88,8 @@ class UnsentState:
     """Gets the name of a global that the call has changed."""
     versions: frozenset[VersionPair] = frozenset()
     """The call's libraries that have another version in the sandbox."""
+    whole_packages: Collection[str] = ()
+    """The packages of ``packages=`` and their requirements, except the user's own."""
 
     def listener(self) -> Callable[[str], None]:
         """Return a function that warns of the misses in one unit's notices, if the script has them."""
@@ -85,7 +105,9 @@ class UnsentState:
 
         return warn
 
-    def explain(self, error: Exception, notices: list[str], message: str = "") -> Exception:
+    def explain(
+        self, error: Exception, notices: list[str], message: str = "", traceback: str = ""
+    ) -> Exception:
         """Return the call's error with notes on its misses, or `CannotTravel` for an unsent global."""
         for module, name in self._lookups(error):
             if refusal := self._refusal(module, name):
@@ -98,9 +120,11 @@ class UnsentState:
         elif type(error) is RecursionError and sys.getrecursionlimit() > 1000:
             notes.append(RECURSION.format(sys.getrecursionlimit()))
         elif found := NO_METADATA.search(message) or NO_RESOURCES.search(message):
-            notes.append(PARTLY_SENT.format(found[1]))
+            notes.append(PARTLY_SENT.format(package_remedy(found[1])))
         if self.copied_libraries and isinstance(error, ImportError | AttributeError):
             notes.append(COPIED_LIBRARY.format(min(self.copied_libraries)))
+        if not any(notes):
+            notes.append(self._package_advice(traceback))
         notes += version_notes(self.versions, error, NATIVE_CALLS)
         notes += [note for module, name in self._lookups(error) for note in python_notes(module, name)]
         for note in dict.fromkeys(filter(None, notes)):
@@ -162,13 +186,24 @@ class UnsentState:
 
     def _module_advice(self, name: str) -> str:
         root = name.partition(".")[0]
-        if root in sys.stdlib_module_names or root.startswith("noria") or not _is_here(name):
+        if root in sys.stdlib_module_names or root.startswith("noria") or not is_here(name):
             return ""
         reason = self._reason(name).partition("; ")[0] or "no import statement of the call names it"
         # A native call has no walks, and its miners install compiled packages too.
         if self.walks and (remedy := compiled_remedy(root)):
             return f"the module {name} cannot run in the sandbox: {remedy}"
         return f'the module {name} was not sent ({reason}): name it in packages=["{root}"]'
+
+    def _package_advice(self, traceback: str) -> str:
+        """Return the remedies if the innermost frame of the sent code lies in an installed package."""
+        frames = SENT_FRAME.findall(traceback[-SEARCHED_LENGTH:])
+        package = frames[-1][1] if frames else ""
+        if package in self.whole_packages:
+            return IN_WHOLE.format(package)
+        is_sent = any(package in modules for _, modules, _ in self.walks)
+        if is_sent and origin_of(package, GuestModules()) is Origin.INSTALLED:
+            return IN_PARTS.format(package, package_remedy(package))
+        return ""
 
     def _reason(self, what: str) -> str:
         return next((refusals[what] for *_, refusals in self.walks if what in refusals), "")
@@ -189,14 +224,3 @@ def _remedy(module: str) -> str:
     if remedy := compiled_remedy(root):
         return f"name it in the code. Otherwise, {remedy}"
     return f'name it in the code, or send its whole module with packages=["{root}"]'
-
-
-def _is_here(module: str) -> bool:
-    """Whether this machine has a module. No code runs to find that out."""
-    parent = module.rpartition(".")[0]
-    path = getattr(sys.modules.get(parent), "__dict__", {}).get("__path__", ()) if parent else None
-    with suppress(ValueError, OSError, KeyError):
-        return module in sys.modules or (
-            module.replace(".", "").isidentifier() and PathFinder.find_spec(module, path) is not None
-        )
-    return False

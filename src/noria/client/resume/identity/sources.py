@@ -29,8 +29,8 @@ LINE_READERS: Final = frozenset(
 FILE_READERS: Final = LINE_READERS | {
     *("__file__", "__path__", "__spec__", "co_filename", "getfile", "getsourcefile", "getabsfile")
 }
-LATER_METADATA: Final = re.compile(r"\w+\.(dist-info/entry_points\.txt|editable\.dist-info/.*)")
-"""What bundles lacked up to release 0.6.0. It is in no fingerprint, so that the released ones stay valid."""
+LATER_METADATA: Final = re.compile(r"\w+\.(dist-info/entry_points\.txt|editable\.dist-info/.*)|.*\.pyi")
+"""What the bundles of earlier releases lacked. It is in no fingerprint, so that their folders stay valid."""
 QUOTED_NAME: Final = re.compile(r"'(\w+)'")
 
 
@@ -102,11 +102,13 @@ def packages_in(bundle: bytes, own: Container[str], layout: SourceLayout) -> Fin
 
 
 def later_metadata_in(bundle: bytes) -> dict[str, str]:
-    """Hash what `packages_in` leaves out, for each distribution."""
+    """Hash what `packages_in` leaves out, for each distribution and each package with stubs."""
     found: dict[str, list[bytes]] = {}
     with zipfile.ZipFile(io.BytesIO(bundle)) as archive:
         for name in archive.namelist():
             if name.partition("/")[0].endswith(".dist-info"):
                 files = found.setdefault(f"the metadata of {name.partition('.')[0]}", [])
                 files += [archive.read(name)] if LATER_METADATA.fullmatch(name) else []
+            elif LATER_METADATA.fullmatch(name):
+                found.setdefault(f"the stubs of {name.partition('/')[0]}", []).append(archive.read(name))
     return {part: digest_of(files).hex()[:16] for part, files in found.items()}

@@ -21,7 +21,7 @@ from noria.work.capture.state.library_state import send_library_state
 from noria.work.capture.state.own_packages import loaded_modules, locate_modules, refuse_secrets
 from noria.work.capture.state.settings import send_arguments, send_dask_arrays, send_loggers
 from noria.work.capture.state.survey import GUEST, CaptureSummary, is_new
-from noria.work.capture.versions import compare_versions, words_in
+from noria.work.capture.versions import compare_versions, without_idle_plotting, words_in
 from noria.work.carried import state_guest
 from noria.work.results.misses import UnsentState
 from noria.work.results.tables import own_tables
@@ -84,11 +84,13 @@ def send_state(graph: FunctionCapture, data: bytes) -> list[Watcher]:
 
 def _note_versions(summary: CaptureSummary, libraries: set[str]) -> None:
     graph = summary.graph
-    used = libraries | graph.imported | graph.seen.packages | graph.options.bundle_imports
+    used = libraries | graph.imported | graph.seen.packages
     if not graph.used_names.isdisjoint(("import_module", "__import__")):
         used.update(text.partition(".")[0] for text in summary.texts)
     code = " ".join(source.text for source in summary.sources if source.is_users)
-    graph.versions = compare_versions(used, graph.options.bundled, words_in(code))
+    words = words_in(code)
+    used |= without_idle_plotting(graph.options.bundle_imports, words)
+    graph.versions = compare_versions(used, graph.options.bundled, words)
 
 
 def _warn_of_plugins(summary: CaptureSummary) -> None:
@@ -183,5 +185,6 @@ def unsent_of(function: FunctionCapture, arguments: list[FunctionCapture]) -> Un
         },
         {name: file for walk in walks for file, name in walk.cells.items()},
         {name for walk in walks for name in science_packages().keys() & walk.module_steps.keys()},
+        whole_packages=function.options.bundled - function.guest.own,
         versions=function.versions.union(*(walk.versions for walk in arguments)),
     )

@@ -46,6 +46,8 @@ class CaptureOptions:
         The modules that ``packages=`` sends, and the runtime's libraries that they import.
     constructs_estimators
         Whether estimators of another version are sent as constructor calls.
+    omitted_methods
+        The refusals of earlier walks, whose methods become placeholders.
     """
 
     setup: CallSetup = NO_SETUP
@@ -57,6 +59,7 @@ class CaptureOptions:
     bundled: frozenset[str] = frozenset()
     bundle_imports: frozenset[str] = frozenset()
     constructs_estimators: bool = True
+    omitted_methods: tuple[CannotTravel, ...] = ()
 
     def initializes(self, names: dict[str, Any], name: str) -> bool:
         """Return whether the initializer's own code assigns a global."""
@@ -84,6 +87,8 @@ class SentFunction:
     is_users: bool
     is_needed: bool
     """False for the code that a library brings along, most of which never runs."""
+    method: str
+    """The user's method through which the walk has reached it, if any."""
 
 
 class CaptureSummary:
