@@ -72,6 +72,8 @@ class UnitFolder:
         The folder of every unit, or None.
     inputs
         That folder without those of ``--writes``, which change from run to run. A resumed run compares this.
+    details
+        The times and execute bits of a native command's files.
     models_digest
         What a resumed run compares of the ``hf://`` models; empty without any.
     places, writer
@@ -104,6 +106,7 @@ class UnitFolder:
         self._reporter = reporter
         self.source: FolderSource | None = None
         self.inputs: FolderSource | None = None
+        self.details = b""
         self.models_digest = b""
         self._current: CurrentFolder | None = None
         self._is_native = bool(native_bytes)
@@ -139,7 +142,9 @@ class UnitFolder:
                 files.on_reading = lambda done, total: progress.update(
                     done, f"{done / 1e6:,.0f} MB", "", total
                 )
-                self.source = files.call(None)[2].inputs
+                unit = files.call(None)[2]
+                self.source = unit.inputs
+                self.details = unit.details
                 if models := files.models():
                     self.models_digest = models.digest
             if script is not None:

@@ -52,6 +52,8 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     connect: tuple[str, ...] = ()
     zone: tuple[str, ...] = ()
     """The time zone of the first run, which all lines share. Releases up to 0.5.0 used UTC."""
+    mirrored: str = ""
+    """With ``--mirror``, the folder in which the calls work. Their results may hold its name."""
 
 
 class RunRecord:
@@ -95,7 +97,11 @@ class RunRecord:
 
 @contextmanager
 def opened_record(
-    output_dir: Path, command: Sequence[str], files_id: bytes, connect: tuple[str, ...] = ()
+    output_dir: Path,
+    command: Sequence[str],
+    files_id: bytes,
+    connect: tuple[str, ...] = (),
+    mirrored: str = "",
 ) -> Iterator[RunRecord]:
     """Lock a folder's record, or create it.
 
@@ -118,7 +124,8 @@ def opened_record(
     with lock:
         earlier = _read(folder / "run", _SavedRun)
         zone = earlier.zone if earlier else command_zone()
-        run = _SavedRun(earlier.id if earlier else os.urandom(16), tuple(command), files_id, connect, zone)
+        run_id = earlier.id if earlier else os.urandom(16)
+        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored)
         if run != earlier:
             # A command that has only failed may be corrected.
             if any(ending.error is None for ending in _endings(lines)):
@@ -145,6 +152,8 @@ def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
         return f"of another command, `{shlex.join(earlier.command)[:300]}`"
     if earlier.connect != run.connect:
         return f"from --connect {','.join(earlier.connect)}" if earlier.connect else "without --connect"
+    if earlier.mirrored != run.mirrored:
+        return f"from --mirror in {earlier.mirrored}" if earlier.mirrored else "without --mirror"
     return "from other --files, or from before a change to them"
 
 

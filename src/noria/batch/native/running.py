@@ -112,7 +112,8 @@ def run_lines(
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
         files_id = b"" if folder.inputs is None else folder.inputs.folder.id
         files_id += folder.models_digest
-        record = stack.enter_context(opened_record(place, command.template, files_id, connect))
+        mirrored = str(Path.cwd()) if command.mirror else ""
+        record = stack.enter_context(opened_record(place, command.template, files_id, connect, mirrored))
         if folder.places is not None:
             folder.give_folders(record.steady_folders(folder.places.folders()))
         calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter)
@@ -121,6 +122,7 @@ def run_lines(
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
                     executor._use_zone(record.zone)
+                    executor._use_details(folder.details)
                     if folder.writer is not None:
                         executor._use_writer(folder.writer)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)

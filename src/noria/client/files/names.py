@@ -8,6 +8,9 @@ not sent, and the rest, which it keeps. An *alias* stands for the root::
 
 No name has a part of its root, so a project can move without changing the keys of ``resume``. One executor
 never gives two files the same name, because a jail outlives a call, and may cache what it has read by path.
+
+With ``mirror``, a call works under the current folder's own name, so a path needs an alias only if its
+spelling would not lead to it there.
 """
 
 from __future__ import annotations
@@ -19,15 +22,12 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import filterfalse
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-from noria.client.files.outside import OutsideNames
+from noria.client.files.outside import SHARED_FOLDERS, OutsideNames
 from noria.client.files.renaming import CURRENT, JAIL_FOLDER, OUTER, RENAMED, Renaming
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import real_path
-
-SHARED_FOLDERS: Final = (Path("/"), Path("/tmp"))
-"""A missing path in these may mean the call's scratch space, or a file of the miner."""
 
 
 class _Location(NamedTuple):
@@ -50,14 +50,15 @@ class PathNames:
         Says whether ``writes=`` covers a relative path.
     """
 
-    def __init__(self, *, is_native: bool) -> None:
+    def __init__(self, *, is_native: bool, mirror: bool = False) -> None:
         self.base = Path("/")
         # A program whose current folder was deleted can still make calls without files.
         with suppress(FileNotFoundError):
             self.base = Path.cwd()
-        self.outside = OutsideNames(self.base, is_native=is_native)
+        self.outside = OutsideNames(self.base, is_native=is_native, mirror=mirror)
         self.is_written: Callable[[str], bool] = lambda _name: False
         self._is_native = is_native
+        self._mirror = mirror
         self._lock = threading.Lock()
         self._working: dict[str, Path] = {}
         """For each top-level name of the working folder, the folder that it has come from."""
@@ -69,7 +70,12 @@ class PathNames:
     def choose(self, existing: Sequence[Path], missing: Sequence[Path], shared: Collection[str]) -> Renaming:
         """Name the paths of one call. `shared` has the top-level names of ``files=``."""
         current = Path.cwd()
-        kept = {path for path in existing if is_plain(path)}
+        renaming = Renaming(tuple(existing))
+        if self._mirror:
+            existing, missing = self._unmirrored(existing, missing)
+        # After `os.chdir`, a relative path would have a false absolute name in a mirror of the first folder.
+        keeps_relative = current == self.base or not self._mirror
+        kept = {path for path in existing if keeps_relative and is_plain(path)}
         tops = {path.parts[0] for path in kept}
         with self._lock:
             is_shared = current != self.base and not tops.isdisjoint(shared)
@@ -101,7 +107,6 @@ class PathNames:
                     locations[path] = _Location(root, rest)
                     outputs.add(path)
         aliases = self._aliases(locations.values())
-        renaming = Renaming(tuple(existing))
         for path, (root, rest) in locations.items():
             alias = aliases[root]
             if self._is_native and alias == CURRENT and (path in outputs or self.is_written(str(rest))):
@@ -115,8 +120,23 @@ class PathNames:
             renaming.add(path, alias, root, rest)
         return renaming
 
+    def is_mirrored(self, path: Path) -> bool:
+        """Return whether a path is absolute, and leads into the working folder of a call with ``mirror``."""
+        return self._mirror and path.is_relative_to(self.base) and is_plain(path.relative_to(self.base))
+
+    def _unmirrored(self, existing: Sequence[Path], missing: Sequence[Path]) -> tuple[list[Path], list[Path]]:
+        """Let paths keep their spelling under ``mirror``, and return those that may still need an alias."""
+        with self._lock:
+            near = [path for path in missing if self.outside.sent_as(path)]
+            for path in filterfalse(self.is_mirrored, filterfalse(is_plain, (*existing, *near))):
+                self.outside.admit(path)
+        return list(filterfalse(self.is_mirrored, existing)), list(filterfalse(self.is_mirrored, missing))
+
     def _is_private(self, root: Path) -> bool:
         """Whether a root is the user's own. A top-level folder, such as ``/opt``, may be anyone's."""
+        if self._mirror:
+            # Miners know the folders above the current one, and a call can write there.
+            return root == self.base
         return root not in SHARED_FOLDERS and (root == self.base or root.parent != Path("/"))
 
     def _aliases(self, locations: Iterable[_Location]) -> dict[Path, Path]:

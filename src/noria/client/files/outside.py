@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 import re
+import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +22,9 @@ TAKEN: Final = re.compile(r"/(usr|dev)(/|\Z)|/tmp\Z")
 TAKEN_IN_JAIL: Final = re.compile(r"/(s?bin|lib(32|64)?|etc|proc|sys|run|job|noria|packages)(/|\Z)")
 LINKS_MAX: Final = 64
 """A call gets the first free one of a path's folders as a link, so this is ample for a dozen disks."""
+SHARED_FOLDERS: Final = (Path("/"), Path("/tmp"))
+"""A call has its own of these. A missing path in them may mean its scratch space, or a file of the miner."""
+IS_LINK: Final = "{!r} may be a link in a call, and programs such as find, tar and du do not follow links: {}"
 LINK_IT: Final = "make a link to it in the current folder, and use the link's name"
 UNREACHED: Final = "a call must spell an outside path as files= or writes= does, and cannot expand your ~"
 
@@ -33,12 +38,16 @@ class OutsideNames:
         The absolute form of each path and of its folders. The user has chosen the links among these.
     """
 
-    def __init__(self, base: Path, *, is_native: bool) -> None:
+    def __init__(self, base: Path, *, is_native: bool, mirror: bool = False) -> None:
         self.base = base
         self.named: set[Path] = set()
         self._is_native = is_native
-        self._spellings: set[Path] = set()
-        self._tops: set[str] = set()
+        self._mirror = mirror
+        self._linked: list[Path] = []
+        """The options' paths that a jail may show as links themselves, and not below one."""
+        # `admit` replaces the next three while other threads read them, so they never change in place.
+        self._spellings: frozenset[Path] = frozenset()
+        self._tops: frozenset[str] = frozenset()
         self._links: dict[str, str] = {}
 
     def add(self, text: str) -> str:
@@ -55,12 +64,54 @@ class OutsideNames:
             raise ValueError("holds the current folder: name the files or folders in it that the calls need")
         if not spelled.is_absolute() and str(spelled) != name:
             raise ValueError(f"leads up and down the same folder: spell it as {name!r}, also in the calls")
+        self._add_spelling(spelled, name)
+        if self._is_native and self._may_be_link(whole.parent):
+            self._linked.append(spelled)
+        return name
+
+    def admit(self, path: Path) -> None:
+        """Let an outside argument of a call with ``mirror`` keep its spelling, if a link can lead to it.
+
+        The link stands for its highest possible folder, so that the calls of a map need only a few.
+        """
+        is_normal = str(path) == os.path.normpath(path) and Path.cwd() == self.base
+        if not is_normal or self.keeps(path) or relative_name(self.base / path, self.base) is not None:
+            return
+        for top in (*reversed(path.parents), path) if len(self._links) < LINKS_MAX // 2 else ():
+            name = os.path.relpath(self.base / top, self.base)
+            if without_levels(f"{name}/") not in ("", "./") and (top.is_absolute() or str(top) == name):
+                with suppress(ValueError):
+                    self._add_spelling(top, name)
+                    return
+
+    def link_notice(self, command: str = "") -> str:
+        """Say that an option's path may be a link, unless the text of a `command` only leads through it."""
+        for spelled in self._linked:
+            name = str(spelled)
+            if name in command and not re.search(rf"{re.escape(name)}(?!/[^\s'\"])", command):
+                continue
+            remedies = [f"name what it holds, as in '{name}/*'"] if (self.base / spelled).is_dir() else []
+            if self._mirror or Path(os.path.normpath(self.base / spelled)).parent in SHARED_FOLDERS:
+                remedies.append(LINK_IT)
+            else:
+                remedies.append("pass mirror=True (--mirror)")
+            return IS_LINK.format(name, ", or ".join(remedies))
+        return ""
+
+    def _may_be_link(self, parent: Path) -> bool:
+        """Judge a path by its parent. A jail links the highest folder that it does not use itself."""
+        if parent in SHARED_FOLDERS:
+            return True
+        if self._mirror:
+            return Path(sys.prefix).is_relative_to(parent)
+        return self.base.is_relative_to(parent)
+
+    def _add_spelling(self, spelled: Path, name: str) -> None:
         if spelled.is_absolute() or self._is_native:
             # The folder above a jail's working folder is its root.
             self._add_links(Path(os.path.normpath("/" / spelled)), Path(sent_name(name)))
-        self._spellings.add(spelled)
-        self._tops.add(_top(name))
-        return name
+        self._tops |= {_top(name)}
+        self._spellings |= {spelled}
 
     @property
     def working_folder(self) -> str:
@@ -94,10 +145,12 @@ class OutsideNames:
         is_taken = TAKEN.match(str(link)) or (self._is_native and TAKEN_IN_JAIL.match(str(link)))
         if is_taken or not str(link).isprintable():
             raise ValueError(f"cannot have that name where a call runs: {LINK_IT}")
+        links = dict(self._links)
         for name, folder in zip([link, *link.parents[:-1]], [target, *target.parents[:-1]], strict=False):
-            known = self._links.setdefault(str(name), str(folder))
+            known = links.setdefault(str(name), str(folder))
             if known != str(folder):
                 raise ValueError(f"a call could not tell from {script_name(known)!r}: {LINK_IT}")
+        self._links = links
 
 
 def script_name(name: str) -> str:

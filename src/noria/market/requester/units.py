@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from copy import copy
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Final, Protocol, TypeAlias
@@ -124,6 +124,8 @@ class WorkUnit:
         Learns of a rerun, in a job with audits.
     is_rerun, former
         Whether the unit repeats a returned result, and that result's receipts by assignment key.
+    earlier_folders
+        Yields folders that are as good as `folder`, and with which an earlier job may have ordered the unit.
 
     Raises
     ------
@@ -157,6 +159,7 @@ class WorkUnit:
     former: dict[int, SignedReceipt] = field(default_factory=dict)
     lot: SeatLot = field(default_factory=SeatLot)
     secrets: tuple[str, ...] = ()
+    earlier_folders: Callable[[], Iterable[FolderSource]] = tuple
     base_limit: int = field(init=False)
     input_bytes: int = field(init=False)
     input_id: BlobId = field(init=False)
@@ -199,6 +202,17 @@ class WorkUnit:
             self.input_id = input_id(parts)
         self.fuel_limit = fuel_limit
         self.unit_id = unit_id(self.named_program, self.input_id, fuel_limit)
+
+    def match_kept(self, kept: Collection[bytes]) -> None:
+        """Take one of the `earlier_folders` if only that gives the unit an id that miners have `kept`."""
+        if not kept or self.unit_id in kept:
+            return
+        for source in self.earlier_folders():
+            other = unit_id(folder_program(self.program, source.folder.id), self.input_id, self.fuel_limit)
+            if other in kept:
+                self.folder = source
+                self.unit_id = other
+                return
 
     def cap_long_limit(self, most: int) -> None:
         """Lower `long_limit` to `most`, less the unit's `offset`, but not to the base limit or below."""

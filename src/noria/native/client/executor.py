@@ -530,6 +530,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """Write the calls' files to the places of a command's ``--writes``."""
         self._backend.calls.files.use_writer(writer)
 
+    def _use_details(self, details: bytes) -> None:
+        """Give the files of `use_folder` their times and execute bits."""
+        self._backend.calls.files.fixed_details = details
+
     def _use_zone(self, zone: tuple[str, ...]) -> None:
         """Give commands the time zone in which their run began."""
         self._backend.zone = zone

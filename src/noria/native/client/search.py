@@ -27,6 +27,7 @@ from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call, split_input
 from noria.native.client.consent import consent_lack
+from noria.native.client.mirror import LACKS_MIRROR, predates_mirror
 from noria.native.connections.destinations import InvalidDestination, check_canonical
 from noria.native.python_versions import how_to_add
 from noria.native.shapes import price_lack, shape_lack, shapes_of, too_little
@@ -166,7 +167,7 @@ class NativeSearch:
             terms = await hiring_terms(self._access, miner, max_price, banned)
             if isinstance(terms, str):
                 return NoNativeOffer(f"is {terms}")
-            machine = await self.offer_of(miner, call.command[0] if call.command else "")
+            machine = await self.offer_of(miner, call.command[0] if call.command else "", bool(call.folder))
             if isinstance(machine, NoNativeOffer):
                 return machine
             if call.command and not machine.has_command:
@@ -206,8 +207,10 @@ class NativeSearch:
         # The job presumes that kept units are paid, which holds only for those from before its start.
         return msgspec.structs.replace(renewed, kept=machine.kept, has_command=machine.has_command)
 
-    async def offer_of(self, miner: Address, command: str) -> NativeOffer | NoNativeOffer:
-        """Ask one miner for its machine, and whether that has a command."""
+    async def offer_of(
+        self, miner: Address, command: str, mirror: bool = False
+    ) -> NativeOffer | NoNativeOffer:
+        """Ask one miner for its machine, and whether that has a command. It must also know `mirror`."""
         if (contact := await self._access.contact(miner)) is None:
             return NoNativeOffer("is not registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
@@ -216,7 +219,7 @@ class NativeSearch:
             await connection.connect(contact)
             machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
-            return machine
+            return NoNativeOffer(LACKS_MIRROR) if mirror and predates_mirror(connection.agent) else machine
         except MinerTooOld:
             return NoNativeOffer(PEER_TOO_OLD)
         except MinerRefused as refusal:

@@ -288,6 +288,9 @@ class NativeJobThread(JobThread):
         connect = self._connect or split_input(first.parts[0].data)[0].connect
         offers, refusing = split_by_consent(offers, connect)
         problems |= refusing
+        kept = {unit for offer in offers.values() for unit in offer.machine.kept}
+        for unit in units:
+            unit.match_kept(kept)
         # If no miner fits, a later call still gets the present prices.
         self._machines = [each.machine for each in offers.values()]
         offers, first = choose_miners(offers, problems, units or [first], plan, settings.miners)

@@ -228,8 +228,13 @@ class Connection:
         self._check_release(miner)
         return answer
 
+    @property
+    def agent(self) -> str:
+        """The miner's agent string, which names its release. It is empty until the first answer."""
+        return next((info.agent for info in self._transport.peers() if info.peer == self._peer), "")
+
     def _check_release(self, miner: Address) -> None:
-        if any(info.peer == self._peer and is_too_old(info.agent) for info in self._transport.peers()):
+        if is_too_old(self.agent):
             name_old_miner(miner)
             raise MinerTooOld(miner)
 

@@ -41,6 +41,7 @@ from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.assignment.payment import NativePayment
 from noria.native.client.assignment.room import MinerReport, NativeRoom
 from noria.native.client.connections.repeats import LostCalls, count_interruption
+from noria.native.client.mirror import LACKS_MIRROR, refuses_mirror
 from noria.native.client.search import lacks
 from noria.work.units.receipts import Receipt
 
@@ -102,6 +103,7 @@ class NativeAssignment:
         self.wanted: Shape | None = None
         self.left_at = -math.inf
         self._is_greeted = False
+        self._lacks_mirror = False
         self._closing_reason = ""
         self._has_stopped_cleanly = False
         self._lost_calls = LostCalls(self.claimant.miner)
@@ -167,6 +169,8 @@ class NativeAssignment:
             return f"has left the job: {self.channel.reason}"
         if not self.has_offer.is_set():
             return "has made no offer"
+        if unit.call.folder and self._lacks_mirror:
+            return LACKS_MIRROR
         return lacks(self.machine, unit.call, unit.work)
 
     def may_take(self, unit: NativeUnit) -> bool:
@@ -326,6 +330,7 @@ class NativeAssignment:
         known = set(welcome.known)
         self.needs_offer = self._is_greeted
         self._is_greeted = True
+        self._lacks_mirror = False
         self._closing_reason = ""
         # The limit of repeats is for a call that crashes its miner, which then returns within minutes.
         now = self.channel.clock()
@@ -413,6 +418,9 @@ class NativeAssignment:
             # This client has not asked for that, so the miner is stopping or has seen a reorganisation.
             self.outbox.pause()
             self._order_again(attempt, "cancels the call")
+        elif refuses_mirror(message):
+            self._lacks_mirror = True
+            self.give_up(attempt, LACKS_MIRROR)
         else:
             lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
             self.give_up(attempt, "could not run it: " + "\n    ".join(lines))

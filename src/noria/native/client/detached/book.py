@@ -117,11 +117,12 @@ class _StoredOrderInput(msgspec.Struct, frozen=True):
 
 
 class _StoredInputFolder(msgspec.Struct, frozen=True):
-    """The stored form of a call's input files: their manifest, and each chunk's path and offset."""
+    """The stored form of a call's input files: their manifest, and each chunk's place or bytes."""
 
     manifest: bytes
     places: list[tuple[BlobId, bytes, int]]
     kept: bytes = b""
+    in_memory: dict[BlobId, bytes] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,7 +309,8 @@ class OrderBook:
         stored = self._unpack(self._input(name), _StoredInputFolder)
         places = {chunk: (Path(os.fsdecode(path)), offset) for chunk, path, offset in stored.places}
         kept = Path(os.fsdecode(stored.kept)) if stored.kept else None
-        return FolderSource(Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX), places, kept=kept)
+        folder = Folder.parse(stored.manifest, bytes_max=FOLDER_BYTES_MAX)
+        return FolderSource(folder, places, in_memory=stored.in_memory, kept=kept)
 
     def save_order(self, attempt: Attempt) -> None:
         """Store an order with its number and its exact input. The user's files stay where they are."""
@@ -356,7 +358,7 @@ class OrderBook:
                         file.writelines(map(source.read, entry.chunks))
             except (OSError, ChunkUnavailable) as error:
                 raise self._failure(error) from error
-        return FolderSource(source.folder, places, kept=source.kept)
+        return replace(source, places=places)
 
     def withdraw(self, nonce: bytes) -> None:
         """Note that nobody wants a call any more. Its order stays until the miner confirms that."""
@@ -433,4 +435,5 @@ def _pack_folder(source: FolderSource) -> bytes:
         if chunk in source.places:
             path, offset = source.places[chunk]
             places.append((chunk, os.fsencode(path.absolute()), offset))
-    return pack(_StoredInputFolder(source.folder.manifest, places, os.fsencode(source.kept or "")))
+    kept = os.fsencode(source.kept or "")
+    return pack(_StoredInputFolder(source.folder.manifest, places, kept, dict(source.in_memory)))

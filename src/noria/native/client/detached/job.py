@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.lost_branches import is_in_group
+from noria.client.files.details import relocated
 from noria.client.logs.masking import masking
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.assignment.session import MinerSession
@@ -210,8 +211,8 @@ class DetachedJob:
         # The order keeps the values that its secrets had, and one of release 0.6.0 does not list them.
         unit.work.secrets = tuple({*unit.work.secrets, *work.secrets})
         unit.work.log = masking(work.log, unit.work.secrets)
-        if work.folder_id == unit.work.folder_id:
-            unit.work.folder = work.folder  # The files may have moved.
+        if work.folder is not None and unit.work.folder is not None:
+            unit.work.folder = relocated(unit.work.folder, work.folder)
 
     def abandon(self, nonce: bytes) -> None:
         """Drop a call for which nobody waits, unless it has a miner."""

@@ -258,6 +258,8 @@ def _environment_fingerprint(native: NativeCalls) -> Fingerprint:
         "the names of the secrets": tuple(sorted(secret_names)),
         # A call may have caught a refusal, and returned a fallback.
         "connect": native.limits.connect,
+        # A result may hold the name of the working folder.
+        "the folder of mirror": native.limits.folder,
     }
     return Fingerprint({name: digest_of(value) for name, value in options.items() if value})
 

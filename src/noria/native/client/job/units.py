@@ -77,6 +77,7 @@ class NativeUnitTable:
 
     def add(self, work: WorkUnit) -> None:
         """Schedule a unit whose first part is its header."""
+        work.match_kept(self._kept)
         unit = self.open[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
         self.counts.units += 1
         self._lifecycle.writer.note_retry(work.retry_of)

@@ -3,6 +3,9 @@
 A miner finds a running call or a kept result by the unit's id, which hashes the payload. A set of strings has
 another order in each process, so the resume folder keeps such pickles until their unit has ended. A jail runs
 them with the user's files and secrets, so they are sealed with a key that the folder does not hold.
+
+The same tables keep the times of a unit's files. These need no seal, because a later run uses them only to
+find a unit that a miner has already. See `noria.native.client.details`.
 """
 
 from __future__ import annotations
@@ -18,12 +21,13 @@ from noria.client.resume.record import ResultRecord
 from noria.client.resume.stored import pack, unpack
 from noria.client.resume.symbols import SetOrder
 from noria.client.resume.tables import ResumeTables
+from noria.native.client.details import EARLIER_MAX, KEPT_SECONDS
 from noria.native.client.functions import NativeCall
 from noria.primitives.hashes import blake3
 from noria.primitives.seals import seal, unseal
 
-KEPT_SECONDS: Final = 30 * 86_400
-"""How long pickles stay after their call's time limit: well over a week in a queue and a day at a miner."""
+DETAILS_SUFFIX: Final = b" details"
+"""Follows a unit's seed in the rows for its details."""
 
 
 class _SentPickles(msgspec.Struct, frozen=True, array_like=True):
@@ -77,9 +81,27 @@ def as_first_sent(record: ResultRecord, sent: NativeCall, seconds: int, secret: 
     return sent
 
 
+def note_details(record: ResultRecord, details: bytes, seconds: int) -> list[bytes]:
+    """Store the details of a unit with a time limit of `seconds`, and return those of earlier runs."""
+    tables = record.run.tables
+    seed = record.seed + DETAILS_SUFFIX
+    digest = blake3(details)
+    query = "select digest from sent_pieces where seed = ? and digest != ? limit ?"
+    earlier = [_piece(tables, other) for (other,) in tables.query(query, seed, digest, EARLIER_MAX)]
+    now = int(time.time())
+    tables.write(
+        ("delete from sent where expiry < ?", [(now,)]),
+        ("insert or ignore into sent values (?, ?, x'')", [(seed, now + seconds + KEPT_SECONDS)]),
+        ("insert or ignore into sent_pieces values (?, ?)", [(seed, digest)]),
+        ("insert or ignore into pieces values (?, ?)", [(digest, details)]),
+    )
+    return earlier
+
+
 def forget_sent(record: ResultRecord) -> None:
-    """Delete the pickles of a unit that has ended."""
-    record.run.tables.write(("delete from sent where seed = ?", [(record.seed,)]))
+    """Delete the pickles and the details of a unit that has ended."""
+    seeds = [(record.seed,), (record.seed + DETAILS_SUFFIX,)]
+    record.run.tables.write(("delete from sent where seed = ?", seeds))
 
 
 def _piece(tables: ResumeTables, digest: bytes) -> bytes:

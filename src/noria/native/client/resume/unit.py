@@ -23,7 +23,7 @@ from noria.native.calls import Call
 from noria.native.client.functions import NativeCall
 from noria.native.client.identity.calls import is_covered
 from noria.native.client.result import NativeResult
-from noria.native.client.resume.sent_pickles import as_first_sent, forget_sent
+from noria.native.client.resume.sent_pickles import as_first_sent, forget_sent, note_details
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.values.returned import save_appendix
 from noria.primitives.disk.storage_faults import is_disk_full
@@ -80,6 +80,7 @@ class ResumedUnit:
         self._take_over_prepayments()
         self._has_other_files = False
         self._has_stored_pickles = False
+        self._has_stored_details = False
         self._withdraw_replaced()
         if (self.is_prepaid or has_checkpoint) and not record.problem:
             if self._is_kept:
@@ -105,6 +106,11 @@ class ResumedUnit:
         """Return the call with the payload by which a miner may know it. A prepaid one needs no payload."""
         self._has_stored_pickles = sent.outline is not None and not self.is_prepaid
         return as_first_sent(self._record, sent, seconds, secret) if self._has_stored_pickles else sent
+
+    def note_details(self, details: bytes, seconds: int) -> list[bytes]:
+        """Store the times of the unit's files, and return earlier ones. A prepaid order keeps its own."""
+        self._has_stored_details = not (self.is_prepaid or self._record.problem)
+        return note_details(self._record, details, seconds) if self._has_stored_details else []
 
     def note_order(self, unit: WorkUnit) -> None:
         """Prepare for the result of an attempt, which a later run may get."""
@@ -160,7 +166,7 @@ class ResumedUnit:
             if release is not None:
                 if self.is_prepaid:
                     run.tables.end_prepayment((call.key for call in self._record.calls), self._record.seed)
-                if self._has_stored_pickles:
+                if self._has_stored_pickles or self._has_stored_details:
                     forget_sent(self._record)
                 run.folder.after_flush(release)
             if not run.open_units:
