@@ -35,6 +35,7 @@ from noria.work.guest.kinds import UnencodableValue
 from noria.work.preludes.gaps import watcher_of
 from noria.work.preludes.observers import observed
 from noria.work.preludes.patch_code import packed_modules
+from noria.work.preludes.prints import returning_prints
 from noria.work.preludes.shortcuts import with_shortcuts
 from noria.work.preludes.streams import KeyWriter, may_draw
 from noria.work.results.positions import positions_finisher
@@ -62,6 +63,8 @@ class PreparedFunction:
         Whether the calls have ``writes=``.
     dropped
         Warns if a call changes a global.
+    returns_prints
+        Whether the calls' standard output returns with their results.
 
     Raises
     ------
@@ -80,6 +83,7 @@ class PreparedFunction:
         pool_watch: CodeWatch | None = None,
         has_places: bool = False,
         dropped: DroppedGlobals | None = None,
+        returns_prints: bool = False,
     ) -> None:
         is_pool = pool_watch is not None
         self._check_code = pool_watch(function) if pool_watch else lambda _: None
@@ -91,6 +95,7 @@ class PreparedFunction:
         self.has_files = self._captured.has_files
         self.kind = kind_of(function)
         self._function = function
+        self._returns_prints = returns_prints
         self._choice = choice
         self._on_change = None if dropped is None else dropped.warn
         self._streams = streams
@@ -246,6 +251,10 @@ class PreparedFunction:
             call = replace(call, unsent=replace(call.unsent, on_change=self._on_change))
         watcher = watcher_of(call.pieces[0], has_packages=bool(self._choice.bundle))
         subjects = watcher.subjects(call, self._draw_subjects if watches_draws else frozenset())
+        if self._returns_prints:
+            call = returning_prints(call, is_batch=self._is_batch)
+            # That observer would lead ``sys.__stdout__`` to the log.
+            subjects -= {"prints"}
         return with_shortcuts(observed(call, subjects))
 
     def _repeated_in_batch(self, positional: Sequence[Any]) -> dict[int, object] | None:

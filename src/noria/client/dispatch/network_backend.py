@@ -66,6 +66,11 @@ class NetworkBackend:
         other.fuel_limit = fuel_limit or self.fuel_limit
         return other
 
+    @property
+    def returns_prints(self) -> bool:
+        """Whether the calls' standard output returns with their results."""
+        return self.sandbox.returns_prints
+
     def check_open(self) -> None:
         """Raise `RuntimeError` after shutdown or in a forked process."""
         self._job.check_open()

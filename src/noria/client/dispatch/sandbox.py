@@ -27,6 +27,7 @@ class SandboxCalls:
     streams: RandomStreams
     files: ExecutorFiles
     objects: ReturnedObjects
+    returns_prints: bool = False
     pool_watch: CodeWatch | None = None
     dropped: DroppedGlobals = field(default_factory=DroppedGlobals)
 
@@ -43,6 +44,7 @@ class SandboxCalls:
         trust_results: bool,
         writes: Iterable[AnyPath] | None = None,
         is_confidential: bool = False,
+        returns_prints: bool = False,
     ) -> Self:
         """Validate the options. `noria.Executor` documents them and their errors."""
         streams = RandomStreams(seed, is_sealed=is_confidential)
@@ -53,7 +55,7 @@ class SandboxCalls:
             runtime, packages, has_folder, setup, is_seeded=streams.is_seeded, values_bytes_max=room
         )
         objects = ReturnedObjects(choice.packages, trusts=trust_results, is_confidential=is_confidential)
-        return cls(choice, streams, executor_files, objects)
+        return cls(choice, streams, executor_files, objects, returns_prints)
 
     def prepare(self, fn: Callable[..., Any]) -> PreparedFunction:
         """Copy a function for single calls or for a map."""
@@ -64,4 +66,5 @@ class SandboxCalls:
             pool_watch=self.pool_watch,
             has_places=self.files.places is not None,
             dropped=self.dropped,
+            returns_prints=self.returns_prints,
         )

@@ -80,4 +80,5 @@ def _for_this_machine(native: NativeCalls) -> NativeCalls:
         replace(native.options, cores_per_call=cores, memory=memory, gpu_price=None), None
     )
     trial.streams = RandomStreams(0 if native.streams.is_seeded else None)
+    trial.returns_prints = False
     return trial

@@ -105,6 +105,11 @@ def is_unnamed(part: str) -> bool:
     return "<lambda>" in part or "<locals>" in part
 
 
+def prints_of(*, returns_prints: bool) -> Fingerprint:
+    """Return the part for ``logs="stdout"``. Results from runs without it lack their standard output."""
+    return Fingerprint({'logs="stdout"': b""} if returns_prints else {})
+
+
 def seed_of(streams: RandomStreams) -> Fingerprint:
     """Return the part for the option ``seed``."""
     return Fingerprint({"seed": blake3(streams.key(b"fingerprint", 0))} if streams.is_seeded else {})

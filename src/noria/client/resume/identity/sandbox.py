@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from noria.client.dispatch.sandbox import SandboxCalls
 from noria.client.resume.identity.encodings import EncodingHasher
-from noria.client.resume.identity.fingerprint import Fingerprint, digest_of, seed_of
+from noria.client.resume.identity.fingerprint import Fingerprint, digest_of, prints_of, seed_of
 from noria.client.resume.identity.plain import plain
 from noria.client.resume.identity.sources import SourceLayout, packages_in
 from noria.client.resume.identity.steps import StepOutline
@@ -39,7 +39,7 @@ class SandboxIdentities:
         choice.options = replace(choice.options, constructs_estimators=False)
         self._choice = choice
         self._layout = SourceLayout()
-        self._options = seed_of(sandbox.streams)
+        self._options = seed_of(sandbox.streams) | prints_of(returns_prints=sandbox.returns_prints)
         if choice.bundle:
             self._options |= packages_in(choice.bundle, choice.own, self._layout)
 

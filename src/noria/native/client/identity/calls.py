@@ -19,6 +19,7 @@ from noria.client.resume.identity.fingerprint import (
     FingerprintBuilder,
     digest_of,
     is_unnamed,
+    prints_of,
     seed_of,
 )
 from noria.client.resume.identity.plain import plain
@@ -59,7 +60,7 @@ class NativeIdentities:
         if native.limits.gpus:
             # Code that falls back to the processor computes other numbers there.
             self._env |= Fingerprint({"the number of GPUs": digest_of(native.limits.gpus)})
-        self._options = self._env | seed_of(native.streams)
+        self._options = self._env | seed_of(native.streams) | prints_of(returns_prints=native.returns_prints)
         self._options |= Fingerprint({PYTHON_VERSION: digest_of(PYTHON)})
         self._cores = Fingerprint({"the number of cores": digest_of(native.limits.cores)})
         self._roots: list[Any] = []
