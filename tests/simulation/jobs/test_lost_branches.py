@@ -20,7 +20,7 @@ from tests.hosting.chain import OWNER, STRANGER
 from tests.simulation.jobs.invariants import locked_wei, own_jobs
 from tests.simulation.jobs.scenario import play
 from tests.simulation.jobs.shared_stories import check, errors_of, has_said
-from tests.simulation.jobs.steps import BeginBranch, Kill, LoseBranch, Pause, StallFinality, Wait
+from tests.simulation.jobs.steps import BeginBranch, Kill, LoseBranch, Pause, Stall, StallFinality, Wait
 from tests.simulation.jobs.sweep import LIMIT, Run, Sweep, User
 from tests.simulation.kernel.trace import TRACE
 
@@ -157,6 +157,25 @@ async def a_groups_node_keeps_a_running_jobs_pay_for_its_closing(world):
     await user.wait(60)
     (waiting,) = user.miners[0].service.status().assignments
     assert await world.until(lambda: waiting.on_chain.committed == waiting.record.earned > 0, 10)
+
+
+async def a_sleeping_miner_loses_pay_only_by_missing_the_closing(world, is_stalled, misses_closing):
+    stall = [StallFinality(math.inf)] if is_stalled else []
+    asleep = Run(9), Pause(20), Stall("miner0", 40)
+    user = await begin(world, Sweep("native", (7,) * 3, (1,)), *stall, *asleep)
+    (assignment,) = user.miners[0].service.status().assignments
+    assert assignment.record.earned > assignment.on_chain.committed == 0
+    if misses_closing:
+        await user.interrupt()
+    assert await user.wait(100)
+    await Pause(45).play(user)
+    assert (await own_jobs(user))[0].committed == (0 if misses_closing else assignment.record.earned)
+
+
+@pytest.mark.parametrize("misses_closing", [False, True])
+@pytest.mark.parametrize("is_stalled", [pytest.param(False, marks=pytest.mark.soak), True])
+def test_a_sleeping_miner_loses_pay_only_by_missing_the_closing(is_stalled, misses_closing):
+    check(a_sleeping_miner_loses_pay_only_by_missing_the_closing, is_stalled, misses_closing)
 
 
 async def a_sender_gets_past_lost_transactions_that_it_cannot_repeat(world):
