@@ -39,7 +39,7 @@ from noria.hosting.services.client.hosted_service import (
     open_hosted,
 )
 from noria.hosting.services.client.packing import PackedService, pack_service
-from noria.hosting.services.home import ONLY_DATA_LASTS
+from noria.hosting.services.home import about_lasting
 from noria.primitives.errors import BadArgument, OperationError
 
 GO_ON: Final = "to go on, repeat the same command, which pays nothing twice"
@@ -273,6 +273,6 @@ def _describe(result: InstalledVersion | DeployedService) -> CliOutput:
         f"{who} can visit it: `noria app open {record.name}`",
         dates(record, is_native),
         LOSS,
-        ONLY_DATA_LASTS,
+        about_lasting(keeps_home=result.keeps_home),
     ]
     return CliOutput("\n".join(lines), fields | {"native": True, "visitors": visitors})

@@ -13,7 +13,7 @@ from noria.hosting.client.kept_options import NOTHING_KEPT
 from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.packing import ServiceOptions, pack_service
 from noria.hosting.services.client.versions import ServiceVersion
-from noria.hosting.services.home import MARKER
+from noria.hosting.services.home import MARKER, MOVE_HOME, about_lasting
 from noria.hosting.services.host import fleeting
 from noria.hosting.services.messages import GetService, ServiceStatus
 from noria.hosting.version import FILES, KEPT_HOME
@@ -43,6 +43,15 @@ async def test_a_person_is_asked_only_before_the_home_folder_is_lost(path, ends_
     hosted = Mock(announce=AsyncMock())
     await warn_of_fleeting(hosted, Mock(fleeting_files=AsyncMock(return_value=(path,))), ends_jail=ends_jail)
     assert (hosted.announce.called, hosted.report.called) == (asks, not asks)
+
+
+async def test_a_deployment_that_keeps_the_home_folder_advises_only_the_copy():
+    hosted = Mock(announce=AsyncMock())
+    hosts = Mock(fleeting_files=AsyncMock(return_value=("~/db",)))
+    await warn_of_fleeting(hosted, hosts, ends_jail=True, will_keep_home=True)
+    (text,) = hosted.announce.call_args.args
+    assert MOVE_HOME in text
+    assert "--keep-home" not in text + about_lasting(keeps_home=True)
 
 
 @pytest.mark.long
@@ -91,6 +100,7 @@ def test_the_advice_keeps_the_home_folder_through_updates_a_rollback_and_a_backu
     says(*shlex.split(re.search(r"`noria (app exec .*?)`", status)[1]))
     update = noria(*DEPLOY, "--keep-home", *COMMAND)
     assert (update.returncode, "~/.app/notes" in update.stderr) == (0, True), update.stderr
+    assert "--keep-home" not in update.stdout + update.stderr
     assert shell(f"{WRITE}; cat ~/.app/notes") == "saved\n"
     Path("app.py").write_text(SERVER + "# changed")
     update = noria(*DEPLOY, *COMMAND)

@@ -11,11 +11,13 @@ from noria.primitives.errors import Error
 from noria.primitives.text import one_line
 
 
-async def warn_of_fleeting(hosted: HostedApp, hosts: ServiceHosts, *, ends_jail: bool) -> None:
+async def warn_of_fleeting(
+    hosted: HostedApp, hosts: ServiceHosts, *, ends_jail: bool, will_keep_home: bool = False
+) -> None:
     """Name the files that the running host shows outside ``/data``.
 
     A command that `ends_jail` lets a person stop it if some are in the home folder. Those in ``/tmp`` are
-    too often meant to be lost for a question.
+    too often meant to be lost for a question. See `about_fleeting` for `will_keep_home`.
     """
     paths: tuple[str, ...] = ()
     with suppress(Error):  # A remark must not prevent a rescue.
@@ -23,7 +25,7 @@ async def warn_of_fleeting(hosted: HostedApp, hosts: ServiceHosts, *, ends_jail:
     if not paths:
         return
     prefix = "warning: this command deletes the server's scratch folders, and" if ends_jail else "warning:"
-    text = one_line(f"{prefix} {about_fleeting(hosted.name, paths)}")
+    text = one_line(f"{prefix} {about_fleeting(hosted.name, paths, will_keep_home=will_keep_home)}")
     if ends_jail and any(map(is_in_home, paths)):
         await hosted.announce(text)
     else:

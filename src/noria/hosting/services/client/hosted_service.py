@@ -78,6 +78,7 @@ class DeployedService:
 
     installed: InstalledVersion
     settings: ServiceSettings
+    keeps_home: bool
 
 
 @asynccontextmanager
@@ -199,7 +200,7 @@ class HostedService:
                 self._hosts, old, new.settings, packed.foreign, self._report, packed.binaries, present
             )
             await try_on_seated(self._hosts, old, new.settings, self._report)
-            await self._warn_of_fleeting(ends_jail=True)
+            await self._warn_of_fleeting(ends_jail=True, will_keep_home=bool(new.options.keeps_home))
         else:
             new = await self._open(terms, new, ended, None, packed.foreign, packed.binaries)
         basis = await self._await_hosts(new.settings, basis, at_once)
@@ -481,7 +482,8 @@ class HostedService:
                     hidden = await self._warn_of_hidden(new.folder)
             except Error as error:  # The version serves, so the command must not fail.
                 self._report(f"warning: it is not known whether changed files hide yours: {error}")
-            return DeployedService(dataclasses.replace(installed, hidden=hidden), new.settings)
+            installed = dataclasses.replace(installed, hidden=hidden)
+            return DeployedService(installed, new.settings, keeps_home=bool(new.options.keeps_home))
         reason = failure.describe(installed.version)
         # The cause lies with the hosts or the money, so the previous code would fare no better.
         if not failure.is_own:
