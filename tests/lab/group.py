@@ -40,7 +40,7 @@ def start_founding(
 
 
 def invitation_of(command: Command) -> str:
-    return command.line_with("noria network join").removesuffix(" --native").split()[-1]
+    return command.line_with("noria network join").partition("noria network join")[2].split()[0]
 
 
 def start_job(machine: Machine, options: str = "", *, turns: int = 0) -> Command:

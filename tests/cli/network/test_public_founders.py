@@ -90,6 +90,12 @@ def test_a_founder_runs_native_code_only_for_named_accounts(tmp_path: Path) -> N
     assert member.join_command("LINE") == "noria network join LINE"
 
 
+def test_only_a_groups_host_invites_further_hosts(tmp_path: Path) -> None:
+    for member, flag in ((Member("uni", "hbqy7rk2va6hm3xe"), " --hosting"), (FOUNDER, "")):
+        host = with_options(tmp_path, member, {"hosting": True}, print)
+        assert host.join_command("LINE") == f"noria network join LINE{flag}"
+
+
 async def test_no_miner_of_a_public_network_runs_native_code_for_members() -> None:
     node = SimpleNamespace(spec=SimpleNamespace(is_public=True), config=replace(MINER, native=True))
     assert await start_native(node, None, 1) is None

@@ -139,7 +139,10 @@ class Member(msgspec.Struct, frozen=True):
 
     def join_command(self, line: str) -> str:
         """Return the command with which another machine joins the group."""
-        return f"noria network join {line}{' --native' if self.is_native else ''}"
+        native = " --native" if self.is_native else ""
+        # An application needs three hosts, so a group's host is of no use alone.
+        hosting = " --hosting" if self.settings.get("hosting") and not self.is_public else ""
+        return f"noria network join {line}{native}{hosting}"
 
     def group_keys(self) -> GroupKeys:
         """Return the keys with which members greet each other."""
