@@ -280,11 +280,11 @@ class Executor(BudgetFirst, futures.Executor):
             raise InvalidOption("env", PUBLIC_ENV)
         settings = replace(settings, linger_seconds=linger_of(linger, settings))
         run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice)
-        self.choice = settings.choice
         self._runtime = runtime
         self._sandbox = sandbox
         self._job = VerifiedJob(settings, console, sandbox.files, sandbox.choice.versions.lines)
         self._job_thread = self._job.thread
+        self.choice = self._job_thread.policy
         if run is not None:
             run.view = self._job_thread.view
             self._job.corrections.on_void = run.checks.void

@@ -120,10 +120,10 @@ class ProgramExecutor:
         settings = settings_of(
             budget, options, program=given, developer=developer, warns_of_waits=console is None
         )
-        self.choice = settings.choice
         self._name = given.name
         self._job = VerifiedJob(settings, console, self._files)
         self._job_thread = self._job.thread
+        self.choice = self._job_thread.policy
         self.job = self._job.handle
         try:
             if settings.choice.sample and self._job_thread.program.source is None:

@@ -79,7 +79,7 @@ from noria.market.requester.program_download import download_program
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.market.requester.verification.local_execution import PoolExecution
-from noria.market.requester.verification.policy import VerificationPolicy, evaluate
+from noria.market.requester.verification.policy import VerificationPolicy, evaluate, without_local_runs
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -104,7 +104,7 @@ MAP_UNITS_MAX: Final = 4_096
 """The largest window of a map. What miners claim of their size must not decide this machine's memory."""
 UNCHECKED: Final = (
     "the requested confidence or sample does not hold, because this machine cannot run the job's program: "
-    "install it with `noria runtime install`, or name the module's file"
+    "install it with `noria runtime install`, or name the module's file. The confidence is only {:.6g}"
 )
 
 LOGGER: Final = logging.getLogger("noria.jobs")
@@ -368,7 +368,7 @@ class JobThread:
         self._local_runs = local_execution_for(self.program.source, self.job_key)
         self._trial_runs = local_execution_for(self.program.source, self.job_key)
         if self._local_runs is None and (settings.has_confidence or settings.choice.sample):
-            self._warn(UNCHECKED, MachineTrouble)
+            self._warn(UNCHECKED.format(self.policy.confidence), MachineTrouble)
         config = await job_config(connected, self.program, settings)
         self.has_wages = await connected.has_wages()
         if config.audit and config.cover is None and config.court is None:
@@ -502,6 +502,12 @@ class JobThread:
         """Return the royalty in wei per fuel that a new job would pay, or raise `WrongDeveloper`."""
         royalty = self._connected.royalty(self.program.id, self.settings.developer)
         return self._threads.ask(royalty, CONNECT_SECONDS)
+
+    @property
+    def policy(self) -> VerificationPolicy:
+        """The job's policy, with the confidence that it gives on this machine."""
+        choice = self.settings.choice
+        return without_local_runs(choice) if self.program.source is None else choice
 
     def policy_for(self, fuel_limit: int, input_bytes: int, is_excluded: bool = False) -> VerificationPolicy:
         """Return how the job verifies a unit: two replicas replace audits that no penalty backs.

@@ -8,7 +8,7 @@ machine cannot run units, further replicas decide, and these can be dishonest to
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import comb
 from typing import Final, SupportsFloat
 
@@ -118,6 +118,12 @@ def _lost_majority(replicas: int, p: float) -> float:
 def evaluate(replicas: int, sample: float, liars: float = LIARS) -> VerificationPolicy:
     """Return the policy with these settings, including its confidence."""
     return VerificationPolicy(replicas, sample, liars, 1.0 - wrong_probability(replicas, sample, liars))
+
+
+def without_local_runs(policy: VerificationPolicy) -> VerificationPolicy:
+    """Return a policy with the confidence that it gives if miners decide disputes, and no sample runs."""
+    wrong = wrong_probability(policy.replicas, 0.0, policy.liars, third_opinion=True)
+    return replace(policy, confidence=1.0 - wrong)
 
 
 def choose(confidence: float, *, liars: float = LIARS, replicas_min: int = 1) -> VerificationPolicy:
