@@ -90,7 +90,7 @@ class ResultRecord:
             changes = replace(report.changes, permit=partial(edits.note_removals, inputs))
             place(placed, replace(report, changes=changes))
 
-        files.source = inputs.rewound(files.source, edits.backups)
+        files.source = inputs.rewound(files.source, edits.writer)
         files.place = note_and_place
 
     def describe(self, sent: object) -> None:

@@ -163,7 +163,8 @@ class StoredValues:
             return paths
         sent = call.inputs.present if call.inputs else EMPTY_FOLDER
         due = {name: placed[name] for name in lost}
-        if not self._writer.reserve(placed_digests.keys() - due, versions_in(sent)):
+        removed_later = {name for name in superseded if name not in versions_in(sent)}
+        if not self._writer.reserve(placed_digests.keys() - due - removed_later, versions_in(sent)):
             due = placed
             if not due:
                 return None

@@ -65,7 +65,7 @@ class ChangeWriter:
         reasons = {}
         for path in sorted([*files, *folders], reverse=True):
             name = path.rstrip("/")
-            if not places.covers(name) or places.link_in(name):
+            if not places.covers(name):
                 continue
             if name in self._needed:
                 reasons[name] = NEEDED
@@ -81,6 +81,9 @@ class ChangeWriter:
     def _has_other_name(self, name: str, removed: set[str], spelling: str) -> bool:
         """Return whether a path is only a link's target here, or a written file's other `spelling`."""
         places = self._places
+        if places.link_in(name):
+            return True
+        # A place may be a link. To remove that at home would not touch its target.
         if any(os.path.islink(places.base / step) for step in removed.intersection(steps_of(name))):  # noqa: PTH114
             return True
         return spelling != name and os.path.lexists(places.path(spelling))

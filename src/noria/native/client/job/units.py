@@ -17,6 +17,7 @@ from noria.native.calls import split_input
 from noria.native.client.assignment.ahead import CallTimes
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
+from noria.native.client.reports import agreed_log
 from noria.native.client.result import NativeResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Wei
@@ -150,6 +151,7 @@ class NativeUnitTable:
         if len({(each.status, each.output) for each in results}) == 1:
             result = replace(
                 results[0],
+                log=agreed_log([each.log for each in results]),
                 replicas=tuple(each.replicas[0] for each in results),
                 cost=Wei(sum(each.cost for each in results)),
                 release=partial(self._release, attempts),
