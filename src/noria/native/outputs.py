@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
-from noria.native.jail.worker import DETAILS
+from noria.native.jail.folder import DETAILS
 from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
 from noria.work.results.decode import MalformedResult

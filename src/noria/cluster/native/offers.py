@@ -21,13 +21,15 @@ from noria.native.miner.places import MachineProfile, spare_seconds
 
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""
+MIRROR: Final = "mirror"
+"""The feature of a jail that knows `Call.folder`. An agent of 0.7.0 could not read such an order."""
 _VERSIONS: Final = tuple(f"3.{minor}{build}" for minor in range(11, 40) for build in ("", "t"))
 
 
 def features_of(paths: Sequence[Path], pythons: Sequence[Path]) -> frozenset[str]:
     """Return the Pythons, added folders and commands that a jail has. Reads the disk."""
     view = View(paths, pythons, ())
-    features = [f"python:{version}" for version in view.pythons]
+    features = [MIRROR, *(f"python:{version}" for version in view.pythons)]
     features += [f"path:{os.path.normpath(path.absolute())}" for path in paths]
     features += [f"command:{name}" for name in sorted(view.commands())]
     return frozenset([each for each in features if each.isprintable() and len(each) <= 300][:FEATURES_MAX])
@@ -53,7 +55,15 @@ def place_of(offer: Offer, seconds: float, count: int) -> MachineProfile:
 
     pythons = [version for version in _VERSIONS if f"python:{version}" in offer.features]
     return MachineProfile(
-        offer.cores, offer.memory_bytes, pythons, has_command, offer.gpus, seconds, count, offer.allowed
+        offer.cores,
+        offer.memory_bytes,
+        pythons,
+        has_command,
+        offer.gpus,
+        seconds,
+        count,
+        offer.allowed,
+        MIRROR in offer.features,
     )
 
 
@@ -66,6 +76,8 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
     else:
         folders = [f"path:{folder}" for folder in PurePosixPath(call.command[0][:300]).parents]
         features = [each for each in folders if any(each in offer.features for offer in offers)][:1]
+    if call.folder:
+        features.append(MIRROR)
     return ResourceNeed(
         kind=NATIVE,
         cores=call.cores,

@@ -6,9 +6,9 @@ import posix
 from contextlib import suppress
 from typing import Final
 
-from noria.native.bootstrap.lookups import WORK
+from noria.native.bootstrap.lookups import TOP
 
-FOLDERS: Final = (WORK, "/tmp", "/dev/shm")
+FOLDERS: Final = (TOP, "/tmp", "/dev/shm")
 Listing = dict[str, tuple[int, ...]]
 """The inode, time and size of each file. A link has only the first, and a folder none."""
 
@@ -24,7 +24,6 @@ def listing() -> Listing:
                 # Another thread or process may remove it meanwhile.
                 with suppress(OSError):
                     if entry.is_symlink():
-                        # Each sent file is a link, and this needs no system call.
                         found[entry.path] = (entry.inode(),)
                     elif not entry.is_dir():
                         status = entry.stat()

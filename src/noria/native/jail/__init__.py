@@ -13,9 +13,10 @@ The flow:
 
 - `process.Jail` starts bubblewrap through `launcher.py`, with the mounts of `view.py` and the filter of
   `seccomp.py`. `network.py` adds the sockets for a relay.
-- `inputs.py` lays out a call's files, and `cores.py` chooses its cores.
+- `placing.py` plans a call's working folder, `inputs.py` lays out its files, and `cores.py` picks its cores.
 - `exchange.Exchange` sends the call to `worker.py`, and receives its output, log and files.
-- In the worker, `copies.py` copies the files that a call may change, and keeps the intact ones for the next.
+- In the worker, `folder.py` fills the working folder and finds the changes. `copies.py` keeps the intact
+  files for the next call. In the node, `links.py` links the files that are too large to copy.
 - Meanwhile `watch.Watch` enforces the limits, with the measurements of `usage.py`. `peaks.py` keeps the
   highest of them for the call's report. `kills.py` finds the cause if the kernel kills for lack of memory.
 - `checkpoints.CheckpointKeeper` saves a failed call's checkpoint, with `versions.py` and `leftovers.py`.
@@ -26,9 +27,10 @@ Invariants:
 - Every byte from the worker's socket is hostile, and has a bound.
 - The worker reads a call's new files, because a link could lead the node to the miner's keys. The node reads
   only checkpoints, and follows no link.
+- A call can reach no inode that another job gets.
 - A jail's folder is removed only when all its processes are dead.
 
 Bubblewrap dies with the thread that has started it, so one thread runs a jail from its start to its end. It
 checks the limits between its waits for the socket. Checkpoints and `segments.py` have threads of their own.
-The sources of `worker.py` and `copies.py` are copied into each jail, and may use only the standard library.
+Each jail gets the sources of `worker.py`, `folder.py` and `copies.py`, which use only the standard library.
 """

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from noria.native.calls import FOLDER_BYTES_MAX
-from noria.native.jail import worker
+from noria.native.jail.folder import DETAILS, DETAILS_BYTES_MAX
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
 from noria.primitives.errors import Error
 from noria.work.files.manifest import CHUNK_BYTES, FILES_MAX, Entry, Folder, InvalidFolder
@@ -53,7 +53,7 @@ def list_tree(work: Path) -> dict[str, os.stat_result]:
 
 
 def lost_files(tree: Mapping[str, os.stat_result], checkpoint: str, ignored: Collection[str]) -> list[str]:
-    """Return the first of the call's new files outside its checkpoint. Its given files are links."""
+    """Return the first of the call's new files outside its checkpoint."""
     files = (path for path, status in tree.items() if stat.S_ISREG(status.st_mode) and path not in ignored)
     outside = [path for path in files if not f"{path}/".startswith(f"{checkpoint}/")]
     outside = [path for path in outside if "/__pycache__/" not in f"/{path}"]
@@ -71,7 +71,7 @@ def spool_folder(
     UnusableCheckpoint, OSError
         If the folder cannot be sent.
     """
-    details = f"{name}/{worker.DETAILS}"
+    details = f"{name}/{DETAILS}"
     inside = {path: status for path, status in tree.items() if path.startswith(f"{name}/")}
     inside.pop(details, None)
     files = [path for path, status in inside.items() if stat.S_ISREG(status.st_mode)]
@@ -112,21 +112,23 @@ def spool_files(contents: Mapping[str, Iterator[bytes]], spool: Path) -> Folder:
 
 def read_chunks(path: Path) -> Iterator[bytes]:
     """Yield the chunks of a regular file, whatever its mode."""
-    path.chmod(0o600)
+    # Other jails may share this inode, so its mode changes only if it must.
+    if not os.access(path, os.R_OK):
+        path.chmod(0o600)
     with path.open("rb") as file:
         while data := file.read(CHUNK_BYTES):
             yield data
 
 
 def _details(work: Path, inside: Mapping[str, os.stat_result]) -> bytes:
-    """Return the rows that `worker.restore_folder` reads, the oldest first."""
+    """Return the rows that `folder.restore_folder` reads, the oldest first."""
     rows = []
     for path, status in sorted(inside.items(), key=lambda item: (item[1].st_mtime_ns, item[0])):
         target = os.readlink(work / path) if stat.S_ISLNK(status.st_mode) else ""  # noqa: PTH115 - it is exact
         rows.append((path, status.st_mtime_ns, stat.S_IMODE(status.st_mode), target))
     data = json.dumps(rows).encode()
-    if len(data) > worker.DETAILS_BYTES_MAX:
-        raise UnusableCheckpoint(f"its names and links exceed {worker.DETAILS_BYTES_MAX >> 20} MiB")
+    if len(data) > DETAILS_BYTES_MAX:
+        raise UnusableCheckpoint(f"its names and links exceed {DETAILS_BYTES_MAX >> 20} MiB")
     return data
 
 

@@ -87,6 +87,8 @@ class MachineProfile:
         How many such machines add to the miner's totals.
     allowed
         The destinations that it can reach. The host also checks the miner's own list.
+    can_mirror
+        Whether it runs calls with a `Call.folder`.
     """
 
     cores: int
@@ -97,6 +99,7 @@ class MachineProfile:
     seconds: float = math.inf
     count: int = 1
     allowed: AllowList = field(default_factory=AllowList)
+    can_mirror: bool = True
 
     @property
     def shape(self) -> Shape:
@@ -114,6 +117,8 @@ class MachineProfile:
             reasons.append(f"has no command {call.command[0][:100]!r}")
         if call.connect and (missing := self.allowed.missing(call.connect)):
             reasons.append(not_allowed(missing))
+        if call.folder and not self.can_mirror:
+            reasons.append("has an agent that is too old for mirror (its owner can update Noria there)")
         if call.seconds + spare_seconds(call) > self.seconds:
             longest = max(0, int(self.seconds) - spare_seconds(call))
             reasons.append(f"allows a time limit of {longest:,} s, not {call.seconds:,} s")

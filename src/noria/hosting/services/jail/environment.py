@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.hosting.services.jail import processes, worker
 from noria.hosting.services.settings import SENT_PACKAGES
-from noria.native.jail import copies
+from noria.native.jail import copies, folder
 from noria.native.jail import worker as native_worker
 from noria.native.jail.process import ServiceJailOptions
 from noria.native.jail.view import VENV, Python, site_folder
@@ -45,13 +45,13 @@ def resident(data: Path, python: Python, packages: Sequence[Path]) -> ServiceJai
         f"{venv}/lib/python{python.version}/site-packages/noria.pth": sites.encode(),
         "jupyter/jupyter_server_config.json": json.dumps(JUPYTER).encode(),
     }
-    for module in (copies, native_worker, processes, worker):
+    for module in (copies, folder, native_worker, processes, worker):
         files[f"code/{module.__name__.replace('.', '/')}.py"] = Path(str(module.__file__)).read_bytes()
     names = "python", "python3", f"python{python.version}", python.program.name
     links = {f"{venv}/bin/{name}": str(python.program) for name in names}
-    for index, folder in enumerate(packages):
+    for index, package in enumerate(packages):
         for name in PREFIX_FOLDERS:
-            if (folder / name).is_dir():
+            if (package / name).is_dir():
                 links.setdefault(f"{venv}/{name}", f"{site_folder(index)}/{name}")
     return ServiceJailOptions(data, _START, files, links)
 

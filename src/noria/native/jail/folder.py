@@ -1,0 +1,290 @@
+"""A jail's working folder: it fills that before each call, and afterwards finds what the call has changed.
+
+This module runs in the jail's worker, with only the standard library. A *name* is a path in a manifest.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import re
+import stat
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+
+COPIES_MODULE = "noria_copies"
+"""The name of `copies` in a jail. The runner inherits it, so it must hide no module of a call."""
+if __package__:
+    from noria.native.jail import copies
+else:
+    copies = importlib.import_module(COPIES_MODULE)
+
+WORK, FILES = "/job", "/noria/files"
+TOP = "/noria/top"
+"""A link to the mount that is or holds the working folder."""
+PLAN = "/noria/plan.json"
+"""The node's `placing.FolderPlan`. It is missing until a call has files."""
+CREATED = f"{FILES}/.noria/created"
+DETAILS = ".noria-details"
+"""Travels in a checkpoint folder. It is a JSON list with each entry's path, time, mode and link target."""
+DETAILS_BYTES_MAX = 16 << 20
+FILES_MAX = 16_384
+LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
+"""Begins the name of a path that lies so many folders above the working folder."""
+_PLACE_LENGTH_MAX = 2048
+
+
+class Layout:
+    """Translates between names and *places*, which are paths relative to the mount.
+
+    The `steps` lead from the mount down to the working folder. With the one step ``study``, the name ``a``
+    has the place ``study/a``, and ``.noria-up-1/store`` has the place ``store``.
+    """
+
+    def __init__(self, steps: Sequence[str] = ()) -> None:
+        self.steps = tuple(steps)
+        self.levels = ["".join(f"{step}/" for step in steps[:end]) for end in range(len(steps), -1, -1)]
+        """The places of the working folder and of each folder above it."""
+
+    def place_of(self, name: str) -> str:
+        """Return the place of a name. No two names have the same."""
+        found = LEVEL.match(name) if self.steps else None
+        if found and (level := int(found[1])) <= len(self.steps):
+            rest = name[found.end() :]
+            if rest.partition("/")[0] != self.steps[-level]:
+                return self.levels[level] + rest
+        return self.levels[0] + name
+
+    def name_of(self, place: str) -> str:
+        """Return the name of a place."""
+        level = next(level for level, start in enumerate(self.levels) if place.startswith(start))
+        rest = place.removeprefix(self.levels[level])
+        return f".noria-up-{level}/{rest}" if level else rest
+
+
+class WorkingFolder:
+    """The working folder of this jail. Its methods run only while no process of a call does.
+
+    Attributes
+    ----------
+    top, path
+        The absolute paths of the mount, and of the working folder.
+    """
+
+    def __init__(self) -> None:
+        self.top = os.readlink(TOP)
+        self._is_mirror = os.path.islink(WORK)
+        self.path = os.readlink(WORK) if self._is_mirror else WORK
+        self.given = copies.GivenFiles(self.top)
+        self._layout = Layout(self.path.removeprefix(self.top).split("/")[1:])
+        self._plan = b""
+        self._has_details = False
+        self._files: dict[str, tuple[str, copies.Placement]] = {}
+        """The name and the placement of each sent file, by its absolute path."""
+        self._folders: dict[str, int | None] = {}
+        self._mode_notes: list[str] = []
+
+    def fill(self, checkpoint: str | None, ask_for_links: Callable[[], None]) -> None:
+        """Give the folder the next call's files, and enter it."""
+        self._read_plan()
+        os.makedirs(self.path, exist_ok=True)
+        os.chdir(self.path)
+        for name in self._folders:
+            # A checkpoint may have this name.
+            with suppress(FileExistsError, NotADirectoryError):
+                os.makedirs(self._path_of(name))
+        self._add_files(ask_for_links)
+        if checkpoint and os.path.isdir(f"{FILES}/{checkpoint}"):
+            restore_folder(checkpoint)
+        self._add_others()
+        # Each new entry changes the time of its folder, so these times come last.
+        for name, time_ns in self._folders.items():
+            if time_ns is not None:
+                with suppress(NotADirectoryError):
+                    os.utime(self._path_of(name), ns=(time_ns, time_ns))
+        self.given.watch()
+
+    def new_files(self, lost: list[str], checkpoint: str | None) -> dict[str, str]:
+        """Return the absolute paths of the new files and empty folders by their names, after `given.check`.
+
+        A link counts if it leads to a regular file. `lost` gets the reasons why something does not return.
+        A checkpoint file does not. There is at most one more than `FILES_MAX`, for the node to refuse.
+        """
+        found = ((self._layout.name_of(place), f"{self.top}/{place}") for place in self._new_places(lost))
+        return dict(islice(((name, path) for name, path in found if name != checkpoint), FILES_MAX + 1))
+
+    def notes(self) -> list[str]:
+        """Return what the call has removed, and the execute bits that `new_files` has found, in order."""
+        files = (name for path, (name, _) in self._files.items() if self._is_removed(path))
+        notes = [copies.REMOVED + name for name in files]
+        # A client that sends neither details nor a folder would take a removed folder for a file.
+        if self._has_details or self._is_mirror:
+            folders = (name for name in self._folders if not os.path.isdir(self._path_of(name)))
+            notes += [copies.REMOVED + name for name in folders]
+            notes += [copies.ORDINARY, *self._mode_notes]
+        self._mode_notes = []
+        return sorted(notes, key=lambda note: (note != copies.ORDINARY, note))
+
+    def clear(self) -> None:
+        """Leave only the intact files."""
+        for folder, names in self.given.kept_names().items():
+            empty(folder, names)
+
+    def _path_of(self, name: str) -> str:
+        return f"{self.top}/{self._layout.place_of(name)}"
+
+    def _read_plan(self) -> None:
+        """Take the node's plan if it is new, and remove the files that differ in it."""
+        with suppress(FileNotFoundError), open(PLAN, "rb") as file:
+            if (text := file.read()) == self._plan:
+                return
+            self._plan = text
+            plan = json.loads(text)
+            earlier = self._files
+            rows = plan["files"].items()
+            self._files = {self._path_of(name): (name, copies.Placement(*row)) for name, row in rows}
+            self._folders = plan["folders"]
+            self._has_details = plan["has_details"]
+            if outdated := {path for path in self.given.intact if self._files.get(path) != earlier[path]}:
+                self.given.intact -= outdated
+                self.clear()
+
+    def _add_files(self, ask_for_links: Callable[[], None]) -> None:
+        linked = []
+        for path in self._files.keys() - self.given.intact:
+            name, placement = self._files[path]
+            # A checkpoint may have taken the name of this file or of its folder.
+            if os.path.lexists(path) or not os.path.isdir(os.path.dirname(path)):
+                continue
+            if placement.way == copies.HARD_LINK:
+                linked.append(path)
+            elif placement.way == copies.SYMBOLIC_LINK:
+                os.symlink(f"{FILES}/{name}", path)
+            else:
+                self.given.copy(path, f"{FILES}/{name}", placement)
+        if linked:
+            ask_for_links()
+        for path in linked:
+            name, placement = self._files[path]
+            self.given.add(path, f"{FILES}/{name}", placement)
+
+    def _add_others(self) -> None:
+        """Add the folders below `CREATED`, and the links through which the names of the levels work."""
+        # The requester may also have sent a file with one of these names.
+        for mark, _, _ in os.walk(CREATED):
+            with suppress(OSError):
+                os.mkdir(self._path_of(f"{mark}/".removeprefix(f"{CREATED}/")))
+        for level in range(1, len(self._layout.levels)):
+            with suppress(FileExistsError):
+                os.symlink("/".join([".."] * level), f".noria-up-{level}")
+
+    def _new_places(self, lost: list[str]) -> Iterator[str]:
+        pending = [""]
+        while pending:
+            folder = pending.pop()
+            if len(folder) > _PLACE_LENGTH_MAX:
+                yield folder * 2  # Deeper names could not be opened. The node refuses this one as too long.
+                return
+            os.chmod(f"{self.top}/{folder}", 0o755)
+            entries = list(os.scandir(f"{self.top}/{folder}"))
+            if not entries and not self._was_there(folder):
+                yield folder
+            for entry in entries:
+                if entry.path in self.given.intact:
+                    continue
+                place = folder + entry.name
+                if entry.is_dir(follow_symlinks=False):
+                    pending.append(f"{place}/")
+                elif self._returns(entry, self._layout.name_of(place), lost):
+                    yield place
+
+    def _was_there(self, folder: str) -> bool:
+        return folder in self._layout.levels or os.path.isdir(f"{FILES}/{self._layout.name_of(folder)}")
+
+    def _returns(self, entry: os.DirEntry[str], name: str, lost: list[str]) -> bool:
+        """Return whether something other than a folder is a new or edited file."""
+        path = entry.path
+        if entry.is_file(follow_symlinks=False):
+            status = entry.stat(follow_symlinks=False)
+            # Other calls may share this inode, so its mode changes only if it must.
+            if not status.st_mode & stat.S_IRUSR:
+                os.chmod(path, 0o444)
+            is_new = not self.given.is_unedited(path, status)
+            self._note_mode(name, path, status.st_mode, is_new=is_new)
+            return is_new
+        if os.path.isfile(path):
+            return os.readlink(path) != f"{FILES}/{name}" and os.access(path, os.R_OK)
+        if os.path.isdir(path) and not os.path.realpath(path).startswith((self.top, FILES)):
+            lost.append(f"{name!r} is only a link to a folder")
+        return False
+
+    def _note_mode(self, name: str, path: str, mode: int, *, is_new: bool) -> None:
+        # Without a mirror, each sent file has the owner's bit, and passes it on to its copies.
+        bits = stat.S_IXUSR if self._is_mirror else stat.S_IXGRP | stat.S_IXOTH
+        was_program = path in self._files and self._files[path][1].mode & bits
+        if mode & bits and (is_new or not was_program):
+            self._mode_notes.append(copies.PROGRAM + name)
+        elif was_program and not mode & stat.S_IXUSR:
+            self._mode_notes.append(copies.NO_PROGRAM + name)
+
+    def _is_removed(self, path: str) -> bool:
+        if path in self.given.intact:
+            return False
+        try:
+            return stat.S_ISDIR(os.lstat(path).st_mode)
+        except OSError as error:
+            # A failed call may have left a folder that nobody can enter.
+            return not isinstance(error, PermissionError)
+
+
+def restore_folder(name: str) -> None:
+    """Give the working folder a writable copy of a checkpoint folder, as the last attempt left it.
+
+    Programs often find their latest checkpoint by its time or through a link. The list of these is a
+    stranger's, so it is applied here, where it can do no more than the call itself.
+    """
+    import shutil
+
+    for source, _, files in os.walk(f"{FILES}/{name}"):
+        folder = source.removeprefix(f"{FILES}/")
+        os.makedirs(folder, exist_ok=True)
+        for file in files:
+            if (folder, file) != (name, DETAILS):
+                shutil.copyfile(f"{source}/{file}", f"{folder}/{file}")
+    malformed = OSError, ValueError, TypeError, OverflowError, RecursionError
+    with suppress(*malformed), open(f"{FILES}/{name}/{DETAILS}", "rb") as details:
+        rows = json.loads(details.read(DETAILS_BYTES_MAX))
+        for path, _, _, target in rows:
+            if target:
+                os.symlink(target, path)
+        # A new link changes the time of its folder, so the times come last.
+        for path, nanoseconds, mode, target in rows:
+            with suppress(FileNotFoundError):  # Pipes and sockets do not travel.
+                os.utime(path, ns=(nanoseconds, nanoseconds), follow_symlinks=False)
+                if not target:
+                    os.chmod(path, mode & 0o777)
+
+
+def empty(folder: str, kept: Collection[str] = ()) -> None:
+    """Remove the content of a folder that no running process can change. Follow no link.
+
+    Subfolders move to the top first, so no depth exhausts the stack or the length of a path.
+    """
+    os.chmod(folder, 0o755)
+    pending = [folder]
+    while pending:
+        current = pending.pop()
+        for name in os.listdir(current):
+            path = f"{current}/{name}"
+            if current == folder and name in kept:
+                continue
+            if stat.S_ISDIR(os.lstat(path).st_mode):
+                os.chmod(path, 0o700)
+                pending.append(f"{folder}/{os.urandom(16).hex()}")
+                os.rename(path, pending[-1])
+            else:
+                os.unlink(path)
+        if current != folder:
+            os.rmdir(current)

@@ -1,0 +1,230 @@
+"""Sent files are ordinary files, a call's changes are reported, and none reaches another call."""
+
+import base64
+import json
+import os
+import sys
+import zlib
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from noria._core import MachineFailure
+from noria.native.bootstrap.references import OUTSIDE_VARIABLE
+from noria.native.calls import Call, InvalidCall, pack_header
+from noria.native.jail import launcher, links, placing, worker
+from noria.native.jail.copies import SENT_DETAILS
+from noria.native.jail.folder import Layout
+from noria.native.jail.sent_files import CHANGED
+from noria.native.outputs import split_result
+from noria.work.files.manifest import CHUNK_BYTES
+from noria.work.units.receipts import Status
+from tests.native.jails import source_of
+
+pytestmark = pytest.mark.slow
+
+TIME = 1_700_000_000
+PROJECT = "/home/ada/lab/study"
+BIG = b"B" * (CHUNK_BYTES + 1)
+LOOK = "stat -c '%F %a %Y' big middle; cksum big middle"
+
+
+def detailed(files, spool, programs=(), time=TIME):
+    rows = {name: (time * 10**9, name in programs) for name in files}
+    return source_of(files | {SENT_DETAILS: json.dumps(rows).encode()}, spool)
+
+
+def notes_of(ended):
+    line = ended.log.decode().partition(worker.GONE)[2].split("\n")[0]
+    return zlib.decompress(base64.b64decode(line)).decode().split("\0") if line else []
+
+
+@pytest.fixture
+def linked(monkeypatch, tmp_path):
+    """Files of which two are linked, and one of these is shared. Calls own them, as without root."""
+    monkeypatch.setattr(placing, "COPIED_BYTES_MAX", 10)
+    adopt = links.LinkedFiles._adopt
+
+    def hand_over(self, entry, placement):
+        if os.geteuid() == 0:
+            os.chown(self._jail.files / entry.path, launcher.NOBODY, launcher.NOBODY)
+        return adopt(self, entry, placement)
+
+    monkeypatch.setattr(links.LinkedFiles, "_adopt", hand_over)
+    return detailed({"big": BIG, "middle": b"m" * 100, "small": b"s"}, tmp_path / "in")
+
+
+@pytest.mark.parametrize(
+    ("folder", "modes"),
+    [("", ["744", "555", "755"]), (PROJECT, ["644", "444", "755"])],
+    ids=["job", "mirror"],
+)
+def test_sent_files_are_ordinary_and_have_their_times(bench, tmp_path, monkeypatch, folder, modes):
+    monkeypatch.setattr(placing, "COPIED_BYTES_MAX", 10)
+    files = {"d/a": b"a", "d/big": BIG, "d/run": b"r", "d/": b""}
+    script = "pwd -P; stat -c %Y d; find . -type f -printf '%P %m %Ts\\n' | sort"
+    for time in TIME, TIME + 1:
+        rows = {name: (time * 10**9, name == "d/run") for name in files}
+        sent = {name: files[name] for name in files if name != "d/"} | {
+            SENT_DETAILS: json.dumps(rows).encode()
+        }
+        lines = bench.stdout(script, files=source_of(sent, tmp_path / "in"), folder=folder).splitlines()
+        listed = [f"{name} {mode} {time}" for name, mode in zip(files, modes, strict=False)]
+        assert lines == [folder or "/job", str(time), *listed]
+
+
+@pytest.mark.parametrize(
+    ("folder", "expected"),
+    [("", "o nplain rd/ rd/a rempty/ xb xnew"), (PROJECT, "o nplain rd/ rd/a rempty/ xb xnew")],
+    ids=["job", "mirror"],
+)
+def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder, expected):
+    files = {"d/a": b"a", "b": b"b", "c": b"c", "plain": b"p", "run": b"r", "empty/": b""}
+    script = "rm -r d empty; chmod +x b; chmod -x plain; cp c copy; touch new; chmod +x new"
+    source = detailed(files, tmp_path / "in", programs=("plain", "run"))
+    ended = bench.run(script, files=source, folder=folder)
+    assert notes_of(ended) == expected.split()
+    assert [entry.path for entry in split_result(ended.status, ended.output)[1].entries] == ["copy", "new"]
+    assert notes_of(bench.run("true", files=source, folder=folder)) == ["o"]
+    if not folder:
+        # A client of 0.7.0 sends no details.
+        assert notes_of(bench.run(script, files=source_of(files, tmp_path / "in"))) == ["rd/a"]
+
+
+def test_a_long_list_of_notes_says_that_it_is_cut():
+    removed = [f"r{os.urandom(20).hex()}" for _ in range(1000)]
+    for start, expected in (["o"], ["o", "c"]), ([], removed[:2]):
+        line = worker.gone_line([*start, *removed])
+        assert len(line) < worker.GONE_BYTES_MAX + 100
+        assert zlib.decompress(base64.b64decode(line.split()[-1])).decode().split("\0")[:2] == expected
+    line = worker.gone_line(["o", f"r{os.urandom(9000).hex()}"])
+    assert zlib.decompress(base64.b64decode(line.split()[-1])) == b"o\0c"
+
+
+POKE = "touch -r {0} /tmp/t; chmod u+w {0}; printf X 1<> {0}; chmod u-w {0}; touch -r /tmp/t {0}"
+
+
+@pytest.mark.long
+def test_no_change_of_a_linked_file_reaches_a_later_call(bench, linked):
+    first = bench.stdout(LOOK, files=linked, owner="later")
+    assert first.startswith(f"regular file 555 {TIME}\n" * 2)
+    for script, name in [
+        ("! echo 1 >> big", ""),
+        ("touch big middle; chmod 0 big middle", ""),
+        ("chmod u+w big; : 1<> big", ""),
+        ("mv big b && rm b middle", ""),
+        (POKE.format("big"), "big"),
+        (POKE.format("middle"), "middle"),
+        ("chmod u+w big; exec >> big; rm big; echo", "big"),
+    ]:
+        ended = bench.run(script, files=linked, owner="later")
+        if name:
+            assert (ended.status, ended.output.decode()) == (Status.FAILED, CHANGED.format(name)), script
+        else:
+            assert (ended.status, split_result(ended.status, ended.output)[1].entries) == (Status.OK, ())
+        assert bench.stdout(LOOK, files=linked, owner="later") == first, script
+
+
+@pytest.mark.long
+def test_a_change_fails_the_calls_of_its_own_job_and_no_other(bench, linked):
+    def wait_for(name, count):
+        while len(found := list(bench.folder.glob(f"jails/*/work/{name}"))) < count:
+            assert not any(run.done() for run in readers)
+            os.sched_yield()
+        return found
+
+    read = "mkfifo go; cat go; rm go; head -c1 big"
+    readers = [bench.start(read, files=linked, owner=owner) for owner in ("own", "other")]
+    gates = wait_for("go", 2)
+    writer = bench.start(f"{POKE.format('big')}; touch done; sleep 100", files=linked, owner="own")
+    wait_for("done", 1)
+    writer.stop()
+    for gate in gates:
+        gate.write_bytes(b"")
+    own, other = (run.result(100) for run in readers)
+    assert own.output.decode() == CHANGED.format("big")
+    assert split_result(other.status, other.output)[0] == b"B"
+    assert bench.stdout("head -c1 big", files=linked, owner="own") == "B"
+
+
+def test_the_jails_of_a_job_share_a_file_and_do_not_read_it_again(bench, linked, monkeypatch):
+    monkeypatch.setattr(links.LinkedFiles, "_has_chunks", None)
+    limits = [{}, {"memory_bytes": 256 << 20}, {}]
+    assert len({bench.stdout("stat -c %i big", files=linked, owner="shares", **one) for one in limits}) == 1
+
+
+@pytest.mark.long
+def test_a_linked_file_counts_as_written_only_as_far_as_it_grows(new_bench, linked, tmp_path):
+    bench = new_bench(storage_bytes=10 << 20)
+    large = detailed({"big": bytes(9 << 20)}, tmp_path / "large")
+    assert bench.run("sleep 0.3", files=large).status == Status.OK
+    grow = "chmod u+w big; exec >> big; rm big; head -c 20M /dev/zero; sleep 100"
+    assert bench.run(grow, files=large, seconds=60).milliseconds < 50_000
+
+
+def test_a_failed_call_with_a_checkpoint_has_dropped_only_what_it_wrote(bench, linked):
+    script = "mkdir run; mv big run; echo 1 >> small; exit 1"
+    ended = bench.run(script, files=linked, checkpoint="run", folder=PROJECT, env=OUTSIDE)
+    assert b'[["dropped", "", ""], ["dropped", "small", ""]]' in ended.log
+    assert "run/big" in [entry.path for entry in split_result(ended.status, ended.output)[1].entries]
+
+
+LINKS = "/store\t.noria-up-1/store\n/mnt\t.noria-up-4/mnt\n/mnt/far\t.noria-up-4/mnt/far"
+OUTSIDE = ((OUTSIDE_VARIABLE, LINKS),)
+
+
+def test_a_mirror_has_outside_paths_as_ordinary_folders(bench, tmp_path, monkeypatch):
+    monkeypatch.setattr(placing, "COPIED_BYTES_MAX", 10)
+    files = {
+        "a": b"a",
+        ".noria-up-1/store/b": b"b",
+        ".noria-up-1/store/big": BIG,
+        ".noria-up-4/mnt/far": b"f",
+    }
+    options = {"files": detailed(files, tmp_path / "in"), "folder": PROJECT, "env": OUTSIDE}
+    look = "find ../store -type f | sort; cat /mnt/far /job/.noria-up-1/store/b /job/a"
+    assert bench.stdout(look, **options) == "../store/b\n../store/big\nfba"
+    move = "import os; os.rename('../store/b', '/job/b'); os.rename('a', '../store/a')"
+    assert bench.new_files(move, is_python=True, **options) == {".noria-up-1/store/a": b"a", "b": b"b"}
+    ended = bench.run("cd ..; rm -r study; ln -s /tmp study", **options)
+    assert {"ra", "r.noria-up-4/mnt/far"} < set(notes_of(ended))
+    assert bench.stdout(look, **options) == "../store/b\n../store/big\nfba"
+
+
+@pytest.mark.parametrize("folder", ["/tmp", "/usr/src/app", "/job/a", "/proc/1", str(Path(sys.base_prefix))])
+def test_a_folder_that_the_jail_needs_is_refused_for_free(bench, folder):
+    with pytest.raises(MachineFailure, match="move the project, or do without mirror"):
+        bench.run("true", folder=folder)
+
+
+@pytest.mark.parametrize("folder", ["/", "a", "/a/", "/a/../etc", "//a", "/.home/a", "/a\nb", "/a" * 33])
+def test_a_folder_is_a_plain_absolute_path(bench, folder):
+    with pytest.raises(InvalidCall, match="cannot work in"):
+        pack_header(Call(1, 64 << 20, 1, b"", ("true",), folder=folder))
+    # An agent gets the header without that check.
+    with pytest.raises(MachineFailure, match="cannot work in"):
+        bench.run("true", folder=folder)
+
+
+PARTS = st.sampled_from(["lab", "study", "a", ".noria-up-1", ".noria-up-2", ".noria-up-3"])
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.sets(st.lists(PARTS, min_size=1, max_size=3).map("/".join), min_size=2))
+def test_no_two_names_have_one_place(names):
+    layout = Layout(["lab", "study"])
+    assert {layout.name_of(layout.place_of(name)) for name in names} == names
+
+
+VALUES = st.none() | st.booleans() | st.integers() | st.floats() | st.just("1")
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.binary(max_size=20) | st.lists(VALUES, max_size=3).map(lambda row: json.dumps({"a": row}).encode()))
+def test_any_details_give_a_time_that_a_disk_takes(tmp_path_factory, data):
+    spool = tmp_path_factory.getbasetemp() / "details"
+    plan = placing.plan_folder(source_of({"a": b"", SENT_DETAILS: data}, spool), Call(1, 64 << 20, 1, b""))
+    assert list(plan.files) == ["a"]
+    os.utime(spool, ns=(plan.files["a"].time_ns or 0,) * 2)
