@@ -11,7 +11,7 @@ for lack of one.
 - Sending: `arguments.py` finds the paths, `trees.py` lists them, `names.py` names them, and `hashing.py`
   hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder. `absolute_names.py` lets a call reach
   that through the current folder's name, and `outside.py` covers paths outside that folder.
-  `hub` covers the models of Hugging Face's cache.
+  `hub` covers the caches of Hugging Face and PyTorch, and `hidden.py` the hidden files that may travel.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `advice.py` explains its errors.
@@ -22,7 +22,7 @@ for lack of one.
 
 Invariants:
 
-- Hidden files, private keys and unnamed links that leave their folder are never sent.
+- Private keys are never sent, and neither are unnamed hidden files and links that leave their folder.
 - A unit with a folder holds one call. Grouped calls would see each other's files.
 - Miners choose the names of returned files. These stay inside the output folder and the places of
   ``writes=``, and cross no unnamed link. They replace files only in those places.

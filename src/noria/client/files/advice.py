@@ -24,6 +24,9 @@ QUOTED: Final = re.compile(r"'([^']+)'")
 STAYED_BEHIND: Final = (
     "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
 )
+UNSENT_HIDDEN: Final = (
+    'hidden files often hold secrets, so {!r} stays here: rename it, or add "hidden://{}" to files='
+)
 IN_THE_WAY: Final = (errno.EEXIST, errno.EROFS, errno.EACCES)
 """The errors of creating or changing a file that was sent."""
 FROM_INITARGS: Final = (
@@ -81,7 +84,7 @@ def advise(
     elif is_missing and folder in sent and not is_here:
         _correct(error, f"the call has the folder {folder!r}, but {name!r} is not on your machine either")
     elif is_missing and folder in sent and posixpath.basename(name).startswith("."):
-        _correct(error, f"hidden files are never sent: give {name!r} a name without a leading dot")
+        _correct(error, UNSENT_HIDDEN.format(name, posixpath.basename(name)))
     elif name and not is_covered and (folder or not is_missing) and (needed := places_for([name])):
         error.add_note(f"If the call writes to {name!r}, set {writes_option(needed, places)}")
 

@@ -10,6 +10,7 @@ import msgspec
 from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.hub.cache import LIBRARY_VARIABLES
 from noria.client.files.hub.sent import FOLDER, SentModels
+from noria.client.files.hub.torch_cache import TORCH_HOME
 from noria.native.bootstrap.references import (
     MODEL_LINK,
     MODEL_LINKS_VARIABLE,
@@ -35,10 +36,14 @@ class ModelVariables:
         """Return the header for a call with these models, and these pieces in its payload."""
         if models is None:
             return call
-        # The hub could answer with a newer revision than the one that was sent.
-        env = {"HF_HUB_OFFLINE": "1", **dict(call.env)}
-        for name in ("HF_HUB_CACHE", *(env.keys() & LIBRARY_VARIABLES)):
-            env[name] = f"/{FOLDER}"
+        env = dict(call.env)
+        if models.revisions:
+            # The hub could answer with a newer revision than the one that was sent.
+            env.setdefault("HF_HUB_OFFLINE", "1")
+            for name in ("HF_HUB_CACHE", *(env.keys() & LIBRARY_VARIABLES)):
+                env[name] = f"/{FOLDER}"
+        if models.has_torch_cache:
+            env["TORCH_HOME"] = f"/{FOLDER}/{TORCH_HOME}"
         # Other variables need another jail, so no call meets a model that was loaded from older weights.
         env[MODELS_VARIABLE] = models.digest.hex()
         caches = sorted({revision.repository.parent for revision in models.revisions})

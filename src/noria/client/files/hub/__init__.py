@@ -1,11 +1,11 @@
-"""Models from Hugging Face's cache on this machine, which ``files=["hf://name"]`` gives to native calls.
+"""Models from this machine's caches, which ``files=["hf://name", "torch://name"]`` gives to native calls.
 
-`cache.py` knows the cache's layout, `sent.py` makes a read-only cache for calls from the named models, and
-`advice.py` explains what a call has sought there in vain.
+`cache.py` knows the layout of Hugging Face's cache, and `torch_cache.py` that of PyTorch's. `sent.py` makes a
+read-only cache for calls from the named models, and `advice.py` explains what a call has missed there.
 
 Invariants:
 
 - Only named models are sent. Links lead only to the cache's blobs, so the token beside it stays here.
 - Models lie outside a call's working folder. Calls with them still share units, and a warm jail keeps them.
-- Nothing here imports the hub's library or opens a connection.
+- Nothing here imports those libraries or opens a connection.
 """

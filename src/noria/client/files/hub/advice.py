@@ -8,6 +8,7 @@ from typing import Final
 
 from noria.client.files.hub.cache import PREFIX, SCHEME, CachedRevision, HubModel, find_revisions
 from noria.client.files.hub.sent import FOLDER
+from noria.client.files.hub.torch_cache import CHECKPOINTS, TORCH_HOME, TorchModel, hub_folder
 from noria.work.functions import CannotTravel
 from noria.work.results.decode import RemoteError
 
@@ -20,6 +21,10 @@ _PART: Final = r"\w[\w.+-]{,99}"
 _LOOKUP: Final = re.compile(
     rf"{re.escape(FOLDER)}/({PREFIX}{_PART})(?:/(refs|snapshots)/({_PART}(?:/{_PART}){{,8}}))?", re.ASCII
 )
+_TORCH_LOOKUP: Final = re.compile(
+    rf"{re.escape(FOLDER)}/{TORCH_HOME}/hub/(?:{CHECKPOINTS}/({_PART})|(?={_PART}\Z)([^_]+_.+_.+))", re.ASCII
+)
+"""It matches a file of weights, or a repository's folder."""
 _ADDRESS: Final = re.compile(r"\A(hf:/*|(https?:/+)?(huggingface|hf)\.co/)")
 _ELSEWHERE: Final = re.compile(rf"(?!{re.escape(FOLDER)}/)(?:.*/)?({PREFIX}{_PART})/refs/.+", re.ASCII)
 _LOCAL_DIR: Final = "/.cache/huggingface/download/"
@@ -61,6 +66,13 @@ def model_advice(
     return sentences
 
 
+def torch_advice(patterns: Sequence[str]) -> list[str]:
+    """Return a sentence for the weights and repositories that a call has missed in PyTorch's cache."""
+    lookups = filter(None, map(_TORCH_LOOKUP.fullmatch, patterns))
+    names = list(dict.fromkeys(lookup[1] or lookup[2] for lookup in lookups))
+    return [_unsent_torch(TorchModel(name)) for name in names[:SHOWN_MAX]]
+
+
 def is_about_file(error: Exception) -> bool:
     """Return whether a call's error may stem from a missing file, even if its class is not imported here."""
     return isinstance(error, OSError) or (
@@ -96,6 +108,15 @@ def _unsent(model: HubModel) -> str:
     except CannotTravel:
         remedy = f"{model.download}, and {remedy}"
     return f"a call looked for the model {model.name}, which it lacks: {remedy}"
+
+
+def _unsent_torch(model: TorchModel) -> str:
+    remedy = f'send it with files=["{model}"]'
+    try:
+        model.find(hub_folder())
+    except CannotTravel:
+        remedy = f"load it once on this machine, and {remedy}"
+    return f"a call looked for {model.name} in PyTorch's cache: {remedy}, or load the model into a global"
 
 
 def _incomplete(files: dict[HubModel, list[str]]) -> Iterator[str]:

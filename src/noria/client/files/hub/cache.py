@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from noria.client.files.errors import refusal
+from noria.client.files.hub.torch_cache import TORCH_SCHEME
 
 SCHEME: Final = "hf://"
 PREFIX: Final = "models--"
@@ -108,7 +109,7 @@ class CachedRevision(NamedTuple):
 
 def is_model(name: object) -> bool:
     """Return whether an entry of ``files=`` names a model."""
-    return isinstance(name, str) and name.startswith(SCHEME)
+    return isinstance(name, str) and name.startswith((SCHEME, TORCH_SCHEME))
 
 
 def cache_folders() -> list[Path]:

@@ -12,9 +12,17 @@ from typing import Final, TypeAlias
 from noria.client.files.errors import refusal
 from noria.client.files.hashing import Version
 from noria.client.files.hub.cache import CachedRevision, HubModel, find_revisions, is_blob
+from noria.client.files.hub.torch_cache import (
+    CHECKPOINTS,
+    TORCH_HOME,
+    TORCH_SCHEME,
+    TRUSTED_LIST,
+    TorchModel,
+    hub_folder,
+)
 from noria.client.files.output import say
 from noria.client.files.snapshot import OnReading, hash_trees, source_of
-from noria.client.files.trees import LocalFile, Tree, amount_of, check_size
+from noria.client.files.trees import LocalFile, Tree, amount_of, check_size, scan
 from noria.primitives.hashes import blake3
 from noria.work.files.manifest import Folder
 from noria.work.files.source import FolderSource, version_digest
@@ -22,6 +30,9 @@ from noria.work.files.source import FolderSource, version_digest
 FOLDER: Final = ".noria/models"
 """The place of the cache among a call's files. No jail shows it in the working folder."""
 
+Model: TypeAlias = HubModel | TorchModel
+_Files: TypeAlias = dict[str, LocalFile]
+"""The files of a model by their paths below `FOLDER`."""
 _Listing: TypeAlias = dict[str, tuple[CachedRevision, Version]]
 """The files of a model by their paths in its repository."""
 
@@ -33,13 +44,13 @@ class SentModels:
     Attributes
     ----------
     digests
-        What ``resume`` compares for each model: the names and the content of its snapshot's files.
+        What ``resume`` compares for each model: the names and the content of its files.
     revisions
-        Where they come from.
+        Where those from Hugging Face come from.
     """
 
     source: FolderSource
-    digests: Mapping[HubModel, bytes]
+    digests: Mapping[Model, bytes]
     revisions: Sequence[CachedRevision]
     bytes_max: int
     _joined: tuple[FolderSource, FolderSource] | None = field(default=None, init=False)
@@ -48,6 +59,11 @@ class SentModels:
     def digest(self) -> bytes:
         """One digest for all models."""
         return blake3(repr(sorted((str(model), one) for model, one in self.digests.items())).encode())
+
+    @property
+    def has_torch_cache(self) -> bool:
+        """Whether some come from PyTorch's cache."""
+        return any(isinstance(model, TorchModel) for model in self.digests)
 
     def added_to(self, files: FolderSource | None) -> FolderSource:
         """Return a call's files together with the models, or raise `CannotTravel` if they are too large."""
@@ -68,23 +84,31 @@ class NamedModels:
     """The models of one executor. A script may download them until its first call. Thread-safe."""
 
     def __init__(self, names: Sequence[str], bytes_max: int) -> None:
-        self._models = sorted(set(map(HubModel.parse, names)))
+        self._torch_models = sorted({TorchModel.parse(one) for one in names if one.startswith(TORCH_SCHEME)})
+        self._models = sorted({HubModel.parse(one) for one in names if not one.startswith(TORCH_SCHEME)})
         self._bytes_max = bytes_max
-        self._latest: tuple[dict[HubModel, _Listing], SentModels] | None = None
+        self._latest: tuple[dict[HubModel, _Listing], dict[TorchModel, _Files], SentModels] | None = None
 
     def read(self, on_reading: OnReading) -> SentModels | None:
         """Return the models as they are now, if any are named. Raises `CannotTravel` or `FileChanged`."""
-        if not self._models:
+        if not self._models and not self._torch_models:
             return None
         listings = {model: _list(model) for model in self._models}
+        torch_files = {model: _list_torch(model, self._bytes_max) for model in self._torch_models}
         latest = self._latest
-        if latest is None or latest[0] != listings:
-            latest = listings, self._hash(listings, on_reading)
+        if latest is None or latest[:2] != (listings, torch_files):
+            latest = listings, torch_files, self._hash(listings, torch_files, on_reading)
             self._latest = latest
-        return latest[1]
+        return latest[2]
 
-    def _hash(self, listings: Mapping[HubModel, _Listing], on_reading: OnReading) -> SentModels:
-        trees = {model: _resolve(model, listing) for model, listing in listings.items()}
+    def _hash(
+        self,
+        listings: Mapping[HubModel, _Listing],
+        torch_files: Mapping[TorchModel, _Files],
+        on_reading: OnReading,
+    ) -> SentModels:
+        trees: dict[Model, Tree] = {model: _resolve(model, listing) for model, listing in listings.items()}
+        trees.update((model, Tree(Path(TORCH_HOME), files)) for model, files in torch_files.items())
         whole = Tree(Path(FOLDER))
         for tree in trees.values():
             whole.files |= tree.files
@@ -95,7 +119,7 @@ class NamedModels:
         hash_trees([whole], on_reading)
         digests = {model: _digest(tree, whole) for model, tree in trees.items()}
         for model, tree in trees.items():
-            if self._latest is None or self._latest[1].digests[model] != digests[model]:
+            if self._latest is None or self._latest[2].digests[model] != digests[model]:
                 say(f"the calls get {str(model)!r} ({amount_of([tree])})")
         revisions = {revision for listing in listings.values() for revision, _ in listing.values()}
         source = source_of({FOLDER: whole}, self._bytes_max)
@@ -125,6 +149,19 @@ def _list(model: HubModel) -> _Listing:
     return listing
 
 
+def _list_torch(model: TorchModel, bytes_max: int) -> _Files:
+    hub = hub_folder()
+    top = f"/{TORCH_HOME}/hub"
+    # PyTorch creates this file if it is missing, which fails in a read-only cache. Calls get an empty one.
+    files = {f"{top}/{TRUSTED_LIST}": LocalFile(str(hub), None)}
+    for path in model.find(hub):
+        # As in ``files=``, only a link that the user has named may leave its folder.
+        named = (hub / CHECKPOINTS, hub / CHECKPOINTS / model.name, hub / model.name)
+        tree = scan(path, hub, bytes_max, lambda real: real.endswith("/__pycache__"), named=named)
+        files |= {f"{top}/{path.relative_to(hub)}{name}": file for name, file in tree.files.items()}
+    return files
+
+
 def _files_below(folder: str) -> Iterator[str]:
     for entry in list(os.scandir(folder)):
         if entry.is_dir(follow_symlinks=False):
@@ -151,7 +188,9 @@ def _resolve(model: HubModel, listing: _Listing) -> Tree:
 def _digest(tree: Tree, hashed: Tree) -> bytes:
     rows = []
     for name in sorted(tree.files):
-        _, _, kind, rest = name.split("/", 3)
-        if kind == "snapshots":
+        _, top, kind, rest = name.split("/", 3)
+        if top == TORCH_HOME:
+            rows.append((rest, version_digest(hashed.chunks[name])))
+        elif kind == "snapshots":
             rows.append((rest.partition("/")[2], version_digest(hashed.chunks[name])))
     return blake3(repr(rows).encode())

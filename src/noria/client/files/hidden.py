@@ -1,0 +1,60 @@
+"""The entries of ``files=`` that let hidden files travel with their folders, such as ``hidden://.z*``.
+
+Hidden files often hold secrets. A plain path is no consent to send one, because `Path.glob` and `os.listdir`
+also find ``.env``. So the user names them with a scheme, which no listing produces.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import Final
+
+SCHEME: Final = "hidden://"
+PATTERN: Final = re.compile(r"\.\w[^/]*")
+"""A letter must follow the dot, so that no entry covers all hidden files."""
+ZARR_METADATA: Final = (".zarray", ".zattrs", ".zgroup", ".zmetadata")
+
+
+class HiddenNames:
+    """The names of the hidden files that the user has chosen to send.
+
+    Raises
+    ------
+    ValueError
+        If an entry is malformed or too wide.
+    """
+
+    def __init__(self, entries: Iterable[str] = ()) -> None:
+        self._patterns = [entry.removeprefix(SCHEME) for entry in entries]
+        for pattern in self._patterns:
+            if not PATTERN.fullmatch(pattern):
+                raise ValueError(
+                    f"files= names {SCHEME + pattern!r}, but {SCHEME} takes only a file's name, with a "
+                    f"letter after its dot: write one such as {SCHEME}.zarray or {SCHEME}.z*"
+                )
+
+    def admits(self, path: str) -> bool:
+        """Return whether a hidden path is sent. Folders, such as ``.git``, and links never are."""
+        name = path.rpartition("/")[2]
+        is_named = any(fnmatchcase(name, pattern) for pattern in self._patterns)
+        return is_named and os.path.isfile(path) and not os.path.islink(path)  # noqa: PTH113, PTH114
+
+
+NO_HIDDEN: Final = HiddenNames()
+
+
+def is_hidden_entry(name: object) -> bool:
+    """Return whether an entry of ``files=`` names hidden files."""
+    return isinstance(name, str) and name.startswith(SCHEME)
+
+
+def unsent_line(paths: list[str]) -> str:
+    """Return the line that names these hidden paths. It advises sending only those known to be harmless."""
+    more = f" and {len(paths) - 3:,} more" if len(paths) > 3 else ""
+    line = f"hidden files stay here: {', '.join(map(repr, paths[:3]))}{more}"
+    if any(path.rpartition("/")[2] in ZARR_METADATA for path in paths):
+        line += f'; to send Zarr\'s metadata, add "{SCHEME}.z*" to files= (--files)'
+    return line
