@@ -312,7 +312,7 @@ def kill(event, arguments):
 
 sys.addaudithook(kill)
 with Pool(1, local=True, native=True, mirror=True, writes=["inbox", "booked/"], resume="run") as pool:
-    print(pool.apply(book, [Path("inbox/3"), Path("inbox/4")]))
+    print(pool.apply(book, [Path("inbox/3"), Path("inbox/4").absolute()]))
 """
 
 
