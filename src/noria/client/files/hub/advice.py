@@ -21,10 +21,12 @@ _PART: Final = r"\w[\w.+-]{,99}"
 _LOOKUP: Final = re.compile(
     rf"{re.escape(FOLDER)}/({PREFIX}{_PART})(?:/(refs|snapshots)/({_PART}(?:/{_PART}){{,8}}))?", re.ASCII
 )
+_WEIGHTS: Final = r"[\w*][\w.+*-]{,99}"
 _TORCH_LOOKUP: Final = re.compile(
-    rf"{re.escape(FOLDER)}/{TORCH_HOME}/hub/(?:{CHECKPOINTS}/({_PART})|(?={_PART}\Z)([^_]+_.+_.+))", re.ASCII
+    rf"{re.escape(FOLDER)}/{TORCH_HOME}/hub/(?:{CHECKPOINTS}/({_WEIGHTS})|(?={_PART}\Z)([^_]+_.+_.+))",
+    re.ASCII,
 )
-"""It matches a file of weights, or a repository's folder."""
+"""It matches a file or a listing of weights, or a repository's folder."""
 _ADDRESS: Final = re.compile(r"\A(hf:/*|(https?:/+)?(huggingface|hf)\.co/)")
 _ELSEWHERE: Final = re.compile(rf"(?!{re.escape(FOLDER)}/)(?:.*/)?({PREFIX}{_PART})/refs/.+", re.ASCII)
 _LOCAL_DIR: Final = "/.cache/huggingface/download/"
