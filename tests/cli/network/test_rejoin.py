@@ -1,5 +1,6 @@
 """What the commands say about a split and its causes, and how they heal it."""
 
+import asyncio
 import os
 import shutil
 import signal
@@ -8,11 +9,13 @@ import sys
 import httpx
 import pytest
 
+from noria.bindings.members import is_member
 from noria.client.providers.endpoint import Endpoint
 from noria.client.providers.light.splits import OTHER_CHAIN
+from noria.client.providers.rpc_access import RpcAccess
 from noria.operate.network.group.folder import load_member, running_pid
 from noria.operate.network.group.releases import LACKS_HANDOVER, split_risks
-from noria.primitives.addresses import checksum_address
+from noria.primitives.addresses import checksum_address, parse_address
 from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, line_with
 from tests.cli.network.computers import computer as computer
@@ -37,11 +40,19 @@ def node_of(machine):
     return Endpoint(load_member(machine.folder).url).call("noria_status")
 
 
+def is_member_at(machine, account):
+    async def ask():
+        async with RpcAccess(load_member(machine.folder).url) as access:
+            return await is_member(access, account)
+
+    return asyncio.run(ask())
+
+
 @pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("runtime")
 def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tmp_path):
-    winner, loser, laptop = map(computer, ("winner", "loser", "laptop"))
+    winner, loser, laptop, guest = map(computer, ("winner", "loser", "laptop", "guest"))
     creating = winner.start("create", "uni", "--machines", "2", *LOCAL, program=SHORT_DAY)
     line = line_with(creating, "noria network join").split()[-1]
     for child in (creating, loser.start("join", line, *LOCAL, program=SHORT_DAY)):
@@ -49,6 +60,12 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
     wait_for("finality", lambda: node_of(loser)["finalised"]["epoch"] > 1, SPLIT_SECONDS)
     peer = node_of(winner)["peerId"]
     assert "chain already" in loser.output("rejoin", peer)
+    guests_line = loser.output("invite").split()[-1]
+    guest.output("use", guests_line)
+    account = parse_address(noria("wallet", "address", environment=guest.environment).stdout.strip())
+    wait_for("the admission", lambda: is_member_at(winner, account), SPLIT_SECONDS)
+    admitted = node_of(winner)["epoch"]
+    wait_for("its finality", lambda: node_of(winner)["finalised"]["epoch"] > admitted, SPLIT_SECONDS)
 
     def block(text):
         (loser.folder / "node" / "blocked-peers").write_text(text)
@@ -61,6 +78,8 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
         miner = node_of(other)["miner"]["address"]
         assert [each.lower() for each in own.status()["unknown_releases"]] == [miner]
         own.output("lost", miner, "--yes")
+    # Only the chain that will be given up gets this expulsion.
+    loser.output("invite", "--revoke", guests_line)
     assert "Your wallet contains" in laptop.output("use", loser.output("invite").split()[-1])
     for own in (winner, loser):
         wait_for(
@@ -74,6 +93,7 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
         assert "has split" in own.run("status").stderr
         assert "has split" in noria("status", environment=own.environment).stderr
 
+    assert (is_member_at(winner, account), is_member_at(loser, account)) == (True, False)
     assert_one_line_error(loser.run("rejoin", node_of(loser)["peerId"]), 2, "is this machine")
     refused = loser.run("rejoin", peer)
     assert "gives up its blocks from number" in refused.stderr
@@ -88,6 +108,7 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
     for own in (winner, loser):
         assert node_of(own)["split"] is None
         assert not node_of(own)["miner"]["standing"]["fault"]
+        wait_for("the second expulsion", lambda own=own: not is_member_at(own, account), SPLIT_SECONDS)
 
     assert "discarded" in laptop.output("rejoin", node_of(loser)["peerId"], "--yes")
     script = file_with(tmp_path / "script.py", "def main():\n    return 7 * 1111\n")
