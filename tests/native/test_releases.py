@@ -8,6 +8,7 @@ import pytest
 
 from noria.market.messages import Collect, Hello, Native, decode_request
 from noria.market.requester.errors import NoMachine
+from noria.native.client.mirror import LACKS_MIRROR
 from noria.native.client.search import NativeSearch, NoNativeOffer
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import OLDEST_PEER, PEER_TOO_OLD, release_of
@@ -94,3 +95,21 @@ async def test_a_search_takes_no_offer_from_an_old_miner(release, named):  # noq
     offers = [await search.offer_of(miner.address, "") for _ in range(2)]
     assert offers == [NoNativeOffer(PEER_TOO_OLD) if release == TOO_OLD else miner.machine] * 2
     assert len(named()) == (release == TOO_OLD)
+    if release != TOO_OLD:
+        offer = await search.offer_of(miner.address, "", mirror=True)
+        assert offer == (miner.machine if release == TODAY else NoNativeOffer(LACKS_MIRROR))
+
+
+@virtual
+async def test_calls_with_mirror_avoid_a_hired_miner_that_refuses_the_option():
+    old = Miner(1, cores=4, failure="invalid native call: Object contains unknown field `folder`")
+    async with native_job(old, other := Miner(2)) as world:
+        for _ in range(2):
+            old.orders.clear()
+            units = await world.run(*calls(3, folder="/home/ada/study"))
+            assert set(map(miner_of, units)) == {other.address}
+        assert not old.orders
+    async with native_job(Miner(3, failure=old.failure)) as world:
+        [unit] = await world.run(call_of(folder="/home/ada/study"))
+    assert isinstance(unit.error, NoMachine)
+    assert LACKS_MIRROR in str(unit.error)

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from noria.cli.job.report import describe_job
+from noria.client.files.details import with_details
 from noria.client.job import recovery
 from noria.client.receipt_files import JobReceipt
 from noria.client.stored_jobs.store import failure_values, job_values, usage_values
@@ -176,7 +177,7 @@ async def test_a_restarted_miner_gets_its_lost_calls_and_files_without_the_scrip
     folder = FolderSource(Folder([Entry("data", 4, (chunk,))]), {chunk: (tmp_path / "data", 0)})
     await group.start(1)
     group.machines[0].file = b"picture"
-    await group.detach(range(5), folder=folder)
+    await group.detach(range(5), folder=with_details(folder, b'{"data":[1,false]}', 100))
     group.machines[0].finish(2)
     await group.released(2)
     await group.stop(0)

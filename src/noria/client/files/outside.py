@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from noria.client.files.output import say
 from noria.client.files.spellings import relative_name
 from noria.work.carried.lookup_guest import sent_name
 
@@ -84,8 +85,8 @@ class OutsideNames:
                     self._add_spelling(top, name)
                     return
 
-    def link_notice(self, command: str = "") -> str:
-        """Say that an option's path may be a link, unless the text of a `command` only leads through it."""
+    def tell_of_links(self, command: str) -> None:
+        """Say once that an option's path may be a link, unless a `command` only names what lies in it."""
         for spelled in self._linked:
             name = str(spelled)
             if name in command and not re.search(rf"{re.escape(name)}(?!/[^\s'\"])", command):
@@ -95,8 +96,9 @@ class OutsideNames:
                 remedies.append(LINK_IT)
             else:
                 remedies.append("pass mirror=True (--mirror)")
-            return IS_LINK.format(name, ", or ".join(remedies))
-        return ""
+            self._linked = []
+            say(IS_LINK.format(name, ", or ".join(remedies)))
+            return
 
     def _may_be_link(self, parent: Path) -> bool:
         """Judge a path by its parent. A jail links the highest folder that it does not use itself."""
