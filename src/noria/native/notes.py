@@ -21,6 +21,12 @@ ZONED: Final = "zoned"
 """The kind of the row which confirms that a command has got the time zone of its hints."""
 LARGE_HOME: Final = "large home"
 """The kind of the row which says that the jail has ended, because its home was too large to keep."""
+PACKAGED: Final = "packaged"
+"""The kind of the row which confirms that a command has got its packages."""
+TAIL: Final = "tail"
+"""The kind of the rows with the last lines of a failed call's files. Their names are ``NUMBER:PATH``."""
+TAIL_FILES: Final = 3
+TAIL_LINES: Final = 8
 SIGNALLED: Final = "noria: the call got its signal before the time limit"
 
 

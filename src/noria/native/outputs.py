@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Final
 
 from noria.native.calls import FOLDER_BYTES_MAX, STDOUT_BYTES_MAX, Call
 from noria.native.jail.folder import DETAILS
@@ -11,6 +12,9 @@ from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, Entry, Folder, 
 from noria.work.files.source import FolderSource
 from noria.work.results.decode import MalformedResult
 from noria.work.units.receipts import Status
+
+KEPT: Final = "~kept/"
+"""Goes before the files of ``keep_on_failure``. It sorts after any checkpoint, and so ends their spool."""
 
 
 def pack_output(stdout: bytes | bytearray, files: Folder) -> bytes:
@@ -35,7 +39,7 @@ def split_result(status: Status, output: bytes) -> tuple[bytes, Folder]:
 
 
 def with_checkpoint(status: Status, output: bytes, checkpoint: Folder) -> bytes:
-    """Add a checkpoint to the output of a call that has raised an exception or failed otherwise."""
+    """Add a checkpoint and kept files to the output of a call that has raised or failed otherwise."""
     if status == Status.OK:
         return pack_output(split_output(output)[0], checkpoint)
     return output + b"\0" + checkpoint.manifest
@@ -47,6 +51,25 @@ def is_checkpoint(files: Folder, call: Call) -> bool:
     if not call.checkpoint or not paths or files.chunk_bytes != CHUNK_BYTES:
         return False
     return paths == [call.checkpoint] or all(path.startswith(f"{call.checkpoint_path}/") for path in paths)
+
+
+def is_salvage(files: Folder, call: Call) -> bool:
+    """Return whether a folder holds only what a failed call may return: its checkpoint and its kept files."""
+    rest = without_kept(files, call)
+    return is_checkpoint(rest, call) if rest.entries else bool(files.entries)
+
+
+def without_kept(files: Folder, call: Call) -> Folder:
+    """Return a failed call's files without those that its ``keep_on_failure`` has asked for."""
+    if not call.keep_on_failure:
+        return files
+    rest = (one for one in files.entries if not is_kept(one.path, call))
+    return Folder(rest, files.chunk_bytes, bytes_max=FOLDER_BYTES_MAX)
+
+
+def is_kept(path: str, call: Call) -> bool:
+    """Return whether a path in a failed call's manifest is a file of its ``keep_on_failure``."""
+    return path.startswith(KEPT) and not path.endswith("/") and call.keeps(path.removeprefix(KEPT))
 
 
 def has_folder(files: Folder, name: str) -> bool:

@@ -9,6 +9,10 @@ from pathlib import Path
 from typing import Final
 
 SCRIPT_BYTES_MAX: Final = 1 << 20
+HOW_TO_ADD: Final = (
+    "install it, or use --native-path; if a Python package has it, name that in packages= or --packages"
+)
+"""The remedies for a command that a machine lacks."""
 _PYTHON: Final = re.compile(rb"#!(/bin/sh\n'''exec' .*python.*\n' '''|.*/python[\w.]*(?: .*)?)\n")
 """How installers begin a script. They use the shell if the interpreter's path is long or has a space."""
 

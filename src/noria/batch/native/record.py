@@ -41,6 +41,8 @@ class Ending(msgspec.Struct, frozen=True):
     stdout: bytes = b""
     files: tuple[str, ...] = ()
     error: str | None = None
+    kept: str | None = None
+    """The folder with a failed call's files of ``--keep-on-failure``."""
 
 
 class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -54,6 +56,7 @@ class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
     """The time zone of the first run, which all lines share. Releases up to 0.5.0 used UTC."""
     mirrored: str = ""
     """With ``--mirror``, the folder in which the calls work. Their results may hold its name."""
+    packages: tuple[str, ...] = ()
 
 
 class RunRecord:
@@ -102,13 +105,14 @@ def opened_record(
     files_id: bytes,
     connect: tuple[str, ...] = (),
     mirrored: str = "",
+    packages: tuple[str, ...] = (),
 ) -> Iterator[RunRecord]:
     """Lock a folder's record, or create it.
 
     Raises
     ------
     OperationError
-        If another run uses the folder, or it has results of another command, other files or other
+        If another run uses the folder, or it has results of another command, other files, packages or
         destinations. A call may have caught a refusal, so its result depends on `connect`.
     """
     folder = output_dir / NAME
@@ -125,7 +129,7 @@ def opened_record(
         earlier = _read(folder / "run", _SavedRun)
         zone = earlier.zone if earlier else command_zone()
         run_id = earlier.id if earlier else os.urandom(16)
-        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored)
+        run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored, packages)
         if run != earlier:
             # A command that has only failed may be corrected.
             if any(ending.error is None for ending in _endings(lines)):
@@ -154,6 +158,9 @@ def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
         return f"from --connect {','.join(earlier.connect)}" if earlier.connect else "without --connect"
     if earlier.mirrored != run.mirrored:
         return f"from --mirror in {earlier.mirrored}" if earlier.mirrored else "without --mirror"
+    if earlier.packages != run.packages:
+        lost = [pin for pin in earlier.packages if pin not in run.packages]
+        return f"from --packages with {', '.join(lost)[:300]}" if lost else "from fewer --packages"
     return "from other --files, or from before a change to them"
 
 

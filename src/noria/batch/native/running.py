@@ -22,9 +22,11 @@ from noria.client.dispatch.options import (
 from noria.client.files.hub.cache import is_model
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.client.commands.packages import pinned_versions
 from noria.native.client.connections.option import owner_list
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.limits import NativeCallOptions
+from noria.native.client.requirements import PackageResolver
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.system import require_linux
 
@@ -47,6 +49,8 @@ class NativeCommand:
         Files and folders whose returned files keep their paths.
     mirror
         Whether the calls work under the current folder's own name. See `NativeExecutor`.
+    packages
+        The Python packages whose programs and modules the command gets.
     options
         The limits, retries and destinations of each call.
     is_local
@@ -59,6 +63,7 @@ class NativeCommand:
     output_dir: Path | None = None
     writes: Sequence[str] = field(default=(), kw_only=True)
     mirror: bool = field(default=False, kw_only=True)
+    packages: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
 
@@ -113,7 +118,10 @@ def run_lines(
         files_id = b"" if folder.inputs is None else folder.inputs.folder.id
         files_id += folder.models_digest
         mirrored = str(Path.cwd()) if command.mirror else ""
-        record = stack.enter_context(opened_record(place, command.template, files_id, connect, mirrored))
+        pins = pinned_versions(PackageResolver(command.packages)) if command.packages else ()
+        record = stack.enter_context(
+            opened_record(place, command.template, files_id, connect, mirrored, pins)
+        )
         if folder.places is not None:
             folder.give_folders(record.steady_folders(folder.places.folders()))
         calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter)
@@ -121,6 +129,7 @@ def run_lines(
             calls.deliver_ready()
             if calls.due:
                 with job.executor(partial(_connect, job, command), folder) as executor:
+                    executor._serve_command_line()
                     executor._use_zone(record.zone)
                     executor._use_details(folder.details)
                     if folder.writer is not None:
@@ -148,6 +157,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         # The places follow, once they know the files of the lines that earlier runs have finished.
         "writes": [] if command.writes else None,
         "mirror": command.mirror,
+        "packages": command.packages,
         "progress": False,
         "logs": job.options.get("logs", False),
     }

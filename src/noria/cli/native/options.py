@@ -107,6 +107,15 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    keep_on_failure: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="PATH",
+            help="File or folder that returns from a failed call too, to a new folder. May be repeated.",
+            show_default=False,
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
     signal: Annotated[
         str | None,
         typer.Option(
@@ -122,6 +131,15 @@ class CallOptions:
             metavar="NAME[:PORT]",
             help="Servers that calls may reach, separated by commas. The miners must allow them.",
             show_default="none",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
+    packages: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME[==VERSION]",
+            help="A Python package whose programs and modules the command gets. May be repeated.",
+            show_default=False,
             rich_help_panel=_PANEL,
         ),
     ] = None
@@ -145,6 +163,8 @@ class CallOptions:
             "--gpu-price": self.gpu_price,
             "--retries": self.retries,
             "--checkpoint": self.checkpoint,
+            "--keep-on-failure": self.keep_on_failure or None,
+            "--packages": self.packages or None,
             "--signal": self.signal,
             "--connect": self.connect or None,
             "--mirror": self.mirror or None,
@@ -159,7 +179,7 @@ def refuse_sandbox_options(files: Files, options: Mapping[str, object]) -> None:
     if files.path.suffix in (".py", ".pyw", ".wasm"):
         raise BadArgument(
             f"--native runs an installed command, not {files.script}: remove --native, or call a function "
-            "with noria.NativeExecutor, which also installs its packages, or use the miners' own Python: "
+            "with noria.NativeExecutor, or start Python, with --packages for what the script imports: "
             "noria job run --native --files script.py --map FILE -- python3 script.py {}"
         )
     function = None if files.function == "main" else files.function

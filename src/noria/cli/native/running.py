@@ -23,7 +23,7 @@ from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
-from noria.native.client.limits import NativeCallOptions
+from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
 
 NO_INPUT: Final = (
@@ -52,6 +52,7 @@ def run_command(
         output_dir=files.output_dir,
         writes=files.writes or (),
         mirror=native.mirror,
+        packages=native.packages or (),
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,
             memory=native.memory,
@@ -63,6 +64,7 @@ def run_command(
             checkpoint=native.checkpoint,
             signal=native.signal,
             connect=tuple(native.connect or ()),
+            keep_on_failure=kept_paths(native.keep_on_failure),
         ),
         is_local=is_local,
     )
@@ -88,6 +90,8 @@ def run_command(
 def _print_report(line: Line, ending: Ending) -> None:
     result = output_fields(ending.stdout) if ending.error is None else {"error": ending.error}
     details = {"log": ending.log, "files": ending.files, "cost_wei": ending.cost_wei}
+    if ending.kept is not None:
+        details["kept"] = ending.kept
     print_record({"line": line.number, "input": line.text, **result, **details})
 
 

@@ -101,7 +101,7 @@ OPTIONS: Final = {
     **_native("gpus gpu_memory", "the sandbox has no GPU"),
     **_native("gpu_price", "the sandbox has no GPU", ExecutorKind.NATIVE),
     **_native("retries", "a call in the sandbox would fail again in the same way"),
-    **_native("checkpoint", "a failed call in the sandbox returns no files"),
+    **_native("checkpoint keep_on_failure", "a failed call in the sandbox returns no files"),
     **_native("signal", "a call in the sandbox has no time limit and no signals"),
     **_native("connect", "the sandbox has no network"),
     **_native("secrets", "a call in the sandbox reaches no server: use env"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
@@ -22,7 +23,10 @@ from noria.native.miner.places import MachineProfile, spare_seconds
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""
 MIRROR: Final = "mirror"
-"""The feature of a jail that knows `Call.folder`. An agent of 0.7.0 could not read such an order."""
+"""The feature of a jail that knows `Call.folder`, `Call.keep_on_failure` and the packages of commands.
+
+An agent of 0.7.0 could not read an order with one of the first two, and runs a command without packages.
+"""
 _VERSIONS: Final = tuple(f"3.{minor}{build}" for minor in range(11, 40) for build in ("", "t"))
 
 
@@ -76,7 +80,9 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
     else:
         folders = [f"path:{folder}" for folder in PurePosixPath(call.command[0][:300]).parents]
         features = [each for each in folders if any(each in offer.features for offer in offers)][:1]
-    if call.folder:
+    if call.command_packages is not None and any(_gives_packages(offer, call) for offer in offers):
+        features = [MIRROR, *features] if call.machine_program else [MIRROR]
+    if call.folder or call.keep_on_failure:
         features.append(MIRROR)
     return ResourceNeed(
         kind=NATIVE,
@@ -88,3 +94,8 @@ def need_of(call: Call, offers: Sequence[Offer]) -> ResourceNeed:
         features=frozenset(features),
         connect=parse_destinations(call.connect),
     )
+
+
+def _gives_packages(offer: Offer, call: Call) -> bool:
+    """Return whether a machine can run a command with its packages. If none can, an older one may try."""
+    return MIRROR in offer.features and not place_of(offer, math.inf, 1).lacks(call)

@@ -12,7 +12,7 @@ from noria.cluster.messages import BadReport
 from noria.cluster.native.messages import INLINE_BYTES_MAX, AgentCallOutcome
 from noria.native.calls import Call
 from noria.native.machine import Ended
-from noria.native.outputs import is_checkpoint, split_result, spooled
+from noria.native.outputs import is_salvage, split_result, spooled
 from noria.work.files.source import ChunkUnavailable
 from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import blob_id
@@ -79,7 +79,7 @@ def _check_files(call: Call, status: Status, output: bytes, file: Path | None) -
         folder = split_result(status, output)[1]
     except MalformedResult:
         raise BadReport("the output of its call is malformed") from None
-    if status is not Status.OK and folder.entries and not is_checkpoint(folder, call):
+    if status is not Status.OK and folder.entries and not is_salvage(folder, call):
         raise BadReport("it has sent other files than the checkpoint of a failed call")
     size = 0 if file is None else file.stat().st_size
     if size != (expected := sum(folder.chunks.values())):

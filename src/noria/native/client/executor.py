@@ -48,7 +48,7 @@ from noria.native.client.connections.option import Entries, owner_list, require_
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
-from noria.native.client.limits import NativeCallOptions
+from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
@@ -100,6 +100,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     checkpoint
         A file or folder in which a call saves its progress, and which its next attempt finds again. A final
         slash, as in ``"run/"``, declares a folder and creates it. A folder's files return with the result.
+    keep_on_failure
+        Files and folders that return from a failed call too, such as ``["logs/"]``. They arrive in a new
+        folder outside your project, which the error and ``future.kept`` name.
     signal
         A signal and the time before the limit at which a call gets it, such as ``"USR1@60"``.
     replicas
@@ -110,7 +113,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         Seconds without a running call after which the waiting ones raise `JobStalled`. By default that is
         300, but calls wait a week for their turn at busy miners, and for a group's sleeping machines.
     packages
-        Installed packages that the miners install beside those that a call imports.
+        Installed packages that the miners install beside those that a call imports. A command gets these
+        alone: their programs, and a ``python3`` that imports them.
     seed
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     files
@@ -170,6 +174,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         gpu_price: int | None = None,
         retries: int = 0,
         checkpoint: AnyPath | None = None,
+        keep_on_failure: Iterable[AnyPath] | None = None,
         signal: str | None = None,
         node: str | None = None,
         replicas: int | None = None,
@@ -215,6 +220,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             gpu_price=gpu_price,
             signal=signal,
             connect=user_entries(connect),
+            keep_on_failure=kept_paths(keep_on_failure),
         )
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
         origins = ModuleTransferPolicy(packages, fresh)
@@ -268,6 +274,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         gpu_memory: str | int | None = None,
         retries: int = 0,
         checkpoint: AnyPath | None = None,
+        keep_on_failure: Iterable[AnyPath] | None = None,
         signal: str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
@@ -320,6 +327,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             gpu_memory=gpu_memory,
             signal=signal,
             connect=tuple(map(str, allowed.entries)),
+            keep_on_failure=kept_paths(keep_on_failure),
         )
         workers = calls_at_once(per_call.header(), max_workers)
         setup = call_setup(env, initializer, initargs).with_variables(None, secrets)
@@ -374,7 +382,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         label: str = "",
         record: AttemptRecord | None = None,
     ) -> NativeFuture[bytes]:
-        """Schedule a program that the miners have installed. The future's value is its standard output.
+        """Schedule a program of the miners or of ``packages``. The future's value is its standard output.
 
         Parameters
         ----------
@@ -433,6 +441,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         gpu_price: int | None = None,
         retries: int | None = None,
         checkpoint: AnyPath | None = None,
+        keep_on_failure: Iterable[AnyPath] | None = None,
         signal: str | None = None,
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
@@ -459,6 +468,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             "gpu_price": gpu_price,
             "retries": retries,
             "checkpoint": checkpoint,
+            "keep_on_failure": None if keep_on_failure is None else kept_paths(keep_on_failure),
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
@@ -533,6 +543,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     def _use_details(self, details: bytes) -> None:
         """Give the files of `use_folder` their times and execute bits."""
         self._backend.calls.files.fixed_details = details
+
+    def _serve_command_line(self) -> None:
+        """Let advice name the options of ``noria job run``."""
+        self._backend.is_command_line = True
 
     def _use_zone(self, zone: tuple[str, ...]) -> None:
         """Give commands the time zone in which their run began."""

@@ -4,14 +4,24 @@ from __future__ import annotations
 
 import math
 import os
+import posixpath
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, fields
 from typing import Final
 
 import msgspec
 
 from noria.market.messages import GPU_CORES_MAX, GPUS_MAX
-from noria.native.calls import CHECKPOINT_PATH, CORES_MAX, MEMORY_BYTES_MIN, SIGNALS, Call, pack_header
+from noria.native.calls import (
+    CHECKPOINT_PATH,
+    CORES_MAX,
+    KEPT_PATHS_MAX,
+    MEMORY_BYTES_MIN,
+    SIGNALS,
+    Call,
+    pack_header,
+)
 from noria.primitives.errors import InvalidOption
 from noria.primitives.sizes import BYTE_UNITS, quantity
 from noria.primitives.times import duration_seconds
@@ -41,6 +51,7 @@ class NativeCallOptions:
     gpu_price: int | None = None
     signal: str | None = None
     connect: tuple[str, ...] = ()
+    keep_on_failure: tuple[str, ...] = ()
 
     def keywords(self) -> dict[str, object]:
         """Return the keywords that give an executor these options, without those of its job or machine."""
@@ -55,13 +66,21 @@ class NativeCallOptions:
             raise InvalidOption(
                 "connect", "needs one replica, because each would repeat the call's requests: remove replicas"
             )
+        if self.keep_on_failure and self.replicas not in (None, 1):
+            raise InvalidOption(
+                "keep_on_failure", "needs one replica, because two would leave different files: remove one"
+            )
         limits = limits_of(self.cores_per_call, self.memory, self.time_limit)
         size = limits.memory_bytes
         if self.memory is None and self.machine_bytes is not None:
             size = min(size, self.machine_bytes)
         limits = self._with_signal(self._with_gpus(limits))
         return msgspec.structs.replace(
-            limits, memory_bytes=size, checkpoint=self._checkpoint_name(), connect=self.connect
+            limits,
+            memory_bytes=size,
+            checkpoint=self._checkpoint_name(),
+            connect=self.connect,
+            keep_on_failure=self.keep_on_failure,
         )
 
     def _with_gpus(self, limits: Call) -> Call:
@@ -117,6 +136,25 @@ class NativeCallOptions:
         if self.replicas not in (None, 1):
             raise InvalidOption("checkpoint", "needs one replica, because two would stop at different points")
         return name
+
+
+def kept_paths(given: Iterable[str | os.PathLike[str]] | None) -> tuple[str, ...]:
+    """Return the normal form of the option ``keep_on_failure``, or raise `InvalidOption`."""
+    names = [given] if isinstance(given, str | os.PathLike) else () if given is None else given
+    paths = set()
+    for name in names if isinstance(names, Iterable) else [names]:
+        text = os.fspath(name) if isinstance(name, os.PathLike) else name
+        is_text = isinstance(text, str) and text != "" and text.isprintable() and "*" not in text
+        if not is_text or posixpath.normpath(text).partition("/")[0] in ("", ".."):
+            raise InvalidOption(
+                "keep_on_failure",
+                'must list files or folders below the working folder, such as ["logs/"] or ["."], without '
+                f"patterns, not {name!r:.60}",
+            )
+        paths.add(posixpath.normpath(text))
+    if len(paths) > KEPT_PATHS_MAX:
+        raise InvalidOption("keep_on_failure", f"has at most {KEPT_PATHS_MAX} paths: name their folder")
+    return tuple(sorted(paths))
 
 
 def limits_of(cores: int | None, memory: str | int | None, time_limit: str | float | None) -> Call:

@@ -29,6 +29,7 @@ from noria.native.calls import Call, split_input
 from noria.native.client.consent import consent_lack
 from noria.native.client.mirror import LACKS_MIRROR, predates_mirror
 from noria.native.connections.destinations import InvalidDestination, check_canonical
+from noria.native.programs import HOW_TO_ADD
 from noria.native.python_versions import how_to_add
 from noria.native.shapes import price_lack, shape_lack, shapes_of, too_little
 from noria.primitives.addresses import checksum_address
@@ -75,6 +76,16 @@ def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
     if files > machine.storage_bytes:
         found.append(too_little(machine.storage_bytes, files, "storage"))
     return ", ".join(found)
+
+
+def upgrade_advice(call: Call, refusal: str) -> list[str]:
+    """Explain a refusal by a miner of release 0.7.0, which knows neither option, and so cannot name it."""
+    remedy = "ask its owner to update Noria"
+    if "unknown field `keep_on_failure`" in refusal:
+        return [f"It is too old for keep_on_failure: {remedy}, or remove that option"]
+    if call.command_packages and "has no command" in refusal and "--packages" not in refusal:
+        return [f"It is too old to give packages to a command: {remedy}"]
+    return []
 
 
 def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
@@ -167,13 +178,11 @@ class NativeSearch:
             terms = await hiring_terms(self._access, miner, max_price, banned)
             if isinstance(terms, str):
                 return NoNativeOffer(f"is {terms}")
-            machine = await self.offer_of(miner, call.command[0] if call.command else "", bool(call.folder))
+            machine = await self.offer_of(miner, call.machine_program, bool(call.folder))
             if isinstance(machine, NoNativeOffer):
                 return machine
-            if call.command and not machine.has_command:
-                return NoNativeOffer(
-                    f"lacks the command {call.command[0]!r} (install it, or use --native-path)"
-                )
+            if call.machine_program and not machine.has_command:
+                return NoNativeOffer(f"lacks the command {call.command[0]!r} ({HOW_TO_ADD})")
             return MinerOffer(terms.price, machine)
 
         answers: dict[Address, MinerOffer | NoNativeOffer] = {}

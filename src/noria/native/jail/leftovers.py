@@ -15,11 +15,13 @@ from pathlib import Path
 from typing import Final
 
 from noria.native.calls import FOLDER_BYTES_MAX
+from noria.native.jail.exchange import Exchange
 from noria.native.jail.folder import DETAILS, DETAILS_BYTES_MAX
+from noria.native.jail.process import Jail
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
 from noria.primitives.errors import Error
-from noria.work.files.manifest import CHUNK_BYTES, FILES_MAX, Entry, Folder, InvalidFolder
-from noria.work.units.ids import BlobId, blob_id
+from noria.work.files.manifest import CHUNK_BYTES, EMPTY_FOLDER, FILES_MAX, Entry, Folder, InvalidFolder
+from noria.work.units.ids import blob_id
 
 LISTED_MAX: Final = 5
 """How many lost files a report names."""
@@ -27,6 +29,20 @@ LISTED_MAX: Final = 5
 
 class UnusableCheckpoint(Error):
     """A file or folder cannot serve as a checkpoint, for the given reason."""
+
+
+def reason_of(error: UnusableCheckpoint | OSError) -> str:
+    """Say why a file does not return. The text of an `OSError` would show the miner's paths."""
+    return f"it cannot be copied: {error.strerror}" if isinstance(error, OSError) else str(error)
+
+
+def left_tree(jail: Jail, exchange: Exchange) -> dict[str, os.stat_result]:
+    """Kill the jail of a failed call, and return all that it has left, by the names in a manifest."""
+    if not jail.kill():
+        raise UnusableCheckpoint("a process of the call does not end")
+    if not exchange.has_left_files:
+        raise UnusableCheckpoint("a limit was reached while the call's files were copied")
+    return {jail.layout.name_of(place): status for place, status in list_tree(jail.work).items()}
 
 
 def list_tree(work: Path) -> dict[str, os.stat_result]:
@@ -89,11 +105,16 @@ def spool_folder(
     return spool_files(contents, spool)
 
 
-def spool_files(contents: Mapping[str, Iterator[bytes]], spool: Path) -> Folder:
-    """Write the distinct chunks of files to `spool`, as `noria.native.outputs.spooled` expects them."""
-    entries = []
-    written = set[BlobId]()
-    with spool.open("wb") as target:
+def spool_files(
+    contents: Mapping[str, Iterator[bytes]], spool: Path, earlier: Folder = EMPTY_FOLDER
+) -> Folder:
+    """Write the distinct chunks of files to `spool`, as `noria.native.outputs.spooled` expects them.
+
+    The `earlier` files are in there already, and their paths must sort first.
+    """
+    entries = list(earlier.entries)
+    written = set(earlier.chunks)
+    with spool.open("ab" if written else "wb") as target:
         for path in sorted(contents, key=os.fsencode):
             chunks = []
             size = 0

@@ -13,6 +13,7 @@ from noria.market.messages import Shape
 from noria.native.calls import Call
 from noria.native.connections.destinations import AllowList, Destination
 from noria.native.machine import Run
+from noria.native.programs import HOW_TO_ADD
 from noria.native.shapes import shortfalls
 from noria.work.files.source import FolderSource
 from noria.work.units.logs import OnLog
@@ -88,7 +89,7 @@ class MachineProfile:
     allowed
         The destinations that it can reach. The host also checks the miner's own list.
     can_mirror
-        Whether it runs calls with a `Call.folder`.
+        Whether it runs calls with a `Call.folder` or `Call.keep_on_failure`, and gives commands packages.
     """
 
     cores: int
@@ -113,12 +114,15 @@ class MachineProfile:
         if call.python and call.python not in self.pythons:
             reasons.append(f"has no Python {call.python}")
         # A program with a path may be one of the call's files.
-        if call.command and "/" not in call.command[0] and not self.has_command(call.command[0]):
-            reasons.append(f"has no command {call.command[0][:100]!r}")
+        program = call.machine_program if self.can_mirror else "".join(call.command[:1])
+        if program and "/" not in program and not self.has_command(program):
+            remedy = HOW_TO_ADD if call.machine_program else "its agent is too old for --packages"
+            reasons.append(f"has no command {program[:100]!r} ({remedy})")
         if call.connect and (missing := self.allowed.missing(call.connect)):
             reasons.append(not_allowed(missing))
-        if call.folder and not self.can_mirror:
-            reasons.append("has an agent that is too old for mirror (its owner can update Noria there)")
+        if (call.folder or call.keep_on_failure) and not self.can_mirror:
+            option = "mirror" if call.folder else "keep_on_failure"
+            reasons.append(f"has an agent that is too old for {option} (its owner can update Noria there)")
         if call.seconds + spare_seconds(call) > self.seconds:
             longest = max(0, int(self.seconds) - spare_seconds(call))
             reasons.append(f"allows a time limit of {longest:,} s, not {call.seconds:,} s")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -13,11 +12,10 @@ from noria.hosting.services.settings import SENT_PACKAGES
 from noria.native.jail import copies, folder
 from noria.native.jail import worker as native_worker
 from noria.native.jail.process import ServiceJailOptions
+from noria.native.jail.venv import venv_layout
 from noria.native.jail.view import VENV, Python, site_folder
 from noria.native.jail.worker import HOME, OWN
 
-PREFIX_FOLDERS: Final = ("share", "etc", "include")
-"""pip puts these beside the packages, but programs such as Jupyter seek them below ``sys.prefix``."""
 VARIABLES: Final = {
     "VIRTUAL_ENV": VENV,
     "PYTHONUNBUFFERED": "1",
@@ -37,22 +35,13 @@ _START: Final = (
 def resident(data: Path, python: Python, packages: Sequence[Path]) -> ServiceJailOptions:
     """Return a jail's additions. Every ``python`` that the server starts sees the packages."""
     venv = VENV.removeprefix(f"{OWN}/")
-    sites = "".join(f"import site; site.addsitedir({site_folder(n)!r})\n" for n in range(len(packages)))
-    sites += f"/data/{SENT_PACKAGES}\n"
-    files = {
-        f"{venv}/pyvenv.cfg": b"home = %b\ninclude-system-site-packages = false\n"
-        % os.fsencode(python.program.parent),
-        f"{venv}/lib/python{python.version}/site-packages/noria.pth": sites.encode(),
-        "jupyter/jupyter_server_config.json": json.dumps(JUPYTER).encode(),
-    }
+    places = {site_folder(number): package for number, package in enumerate(packages)}
+    layout = venv_layout(python, places, [f"/data/{SENT_PACKAGES}"])
+    files = {f"{venv}/{name}": data for name, data in layout.files.items()}
+    files["jupyter/jupyter_server_config.json"] = json.dumps(JUPYTER).encode()
     for module in (copies, folder, native_worker, processes, worker):
         files[f"code/{module.__name__.replace('.', '/')}.py"] = Path(str(module.__file__)).read_bytes()
-    names = "python", "python3", f"python{python.version}", python.program.name
-    links = {f"{venv}/bin/{name}": str(python.program) for name in names}
-    for index, package in enumerate(packages):
-        for name in PREFIX_FOLDERS:
-            if (package / name).is_dir():
-                links.setdefault(f"{venv}/{name}", f"{site_folder(index)}/{name}")
+    links = {f"{venv}/{name}": target for name, target in layout.links.items()}
     return ServiceJailOptions(data, _START, files, links)
 
 

@@ -19,7 +19,7 @@ from noria.native.client.assignment.attempts import Attempt, OrderStage, OrderWi
 from noria.native.client.assignment.room import MinerReport
 from noria.native.client.result import NativeResult, masked_log, masked_output
 from noria.native.client.values.returned import appendix_of
-from noria.native.outputs import is_checkpoint, split_result, spooled
+from noria.native.outputs import is_salvage, split_result, spooled
 from noria.primitives.disk.temporary import process_folder
 from noria.work.results.decode import MalformedResult
 from noria.work.units.ids import blob_id
@@ -37,7 +37,7 @@ misses an answer would wait a whole one for the next poll."""
 class NativeInbox:
     """The polls of one miner, and its results until they are acknowledged. A `ResultPoller` drives it.
 
-    Without a `spool_folder`, the only files that arrive are checkpoints and the appendices of results.
+    Without a `spool_folder`, only the files of failed calls and the appendices of results arrive.
 
     Attributes
     ----------
@@ -250,7 +250,7 @@ class NativeInbox:
         self.channel.verify(signed.receipt)
         self._unsaved[result.number] = len(result.output or b"") + len(result.log)
         files = None
-        if self._spool_folder is None and not is_checkpoint(folder, unit.call):
+        if self._spool_folder is None and not is_salvage(folder, unit.call):
             folder = appendix_of(folder)
         if self._spool_folder is not None or folder.entries:
             attempt.spool = (self._spool_folder or process_folder()) / secrets.token_hex(16)

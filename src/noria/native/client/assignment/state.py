@@ -42,7 +42,7 @@ from noria.native.client.assignment.payment import NativePayment
 from noria.native.client.assignment.room import MinerReport, NativeRoom
 from noria.native.client.connections.repeats import LostCalls, count_interruption
 from noria.native.client.mirror import LACKS_MIRROR, refuses_mirror
-from noria.native.client.search import lacks
+from noria.native.client.search import lacks, upgrade_advice
 from noria.work.units.receipts import Receipt
 
 REPEATS_MAX: Final = 3
@@ -423,6 +423,7 @@ class NativeAssignment:
             self.give_up(attempt, LACKS_MIRROR)
         else:
             lines = [plain_text(line, REASON_CHARACTERS_MAX) for line in (message or reason).splitlines()]
+            lines += upgrade_advice(attempt.unit.call, message)
             self.give_up(attempt, "could not run it: " + "\n    ".join(lines))
         self._leave_if_closing()
 

@@ -7,6 +7,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from noria.client.resume.identity.fingerprint import (
@@ -24,6 +25,7 @@ from noria.client.resume.identity.fingerprint import (
 )
 from noria.client.resume.identity.plain import plain
 from noria.native.bootstrap import misses
+from noria.native.client.commands.packages import pinned_versions
 from noria.native.client.functions import PYTHON, name_of
 from noria.native.client.identity.images import bytes_digest, fingerprint_of, name_of_code, value_of
 from noria.native.client.identity.script_imports import opening_imports
@@ -76,7 +78,13 @@ class NativeIdentities:
 
     def command(self) -> CommandIdentity:
         """Return the identity of all commands. Their words are its arguments."""
-        return CommandIdentity(self._env | self.models())
+        return CommandIdentity(self._env | self.models() | self._command_packages)
+
+    @cached_property
+    def _command_packages(self) -> Fingerprint:
+        origins = self.builder.origins
+        pins = pinned_versions(origins.packages) if origins.has_packages and origins.hashes_commands else ()
+        return Fingerprint({"the packages": digest_of(pins)} if pins else {})
 
     def models(self) -> Fingerprint:
         """Hash the models of ``files=`` as they are now."""

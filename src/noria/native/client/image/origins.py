@@ -74,6 +74,8 @@ class ModuleTransferPolicy:
         self.packages = PackageResolver(names)
         self.has_packages = bool(names)
         self.hashes_autocasting = True
+        self.hashes_commands = True
+        """Whether the packages enter the fingerprints of commands."""
         self.purpose = PicklePurpose.CALL
         self.code_folders = CodeFolders(current_folders(), [moved("")])
         self.copies_large_variables = True

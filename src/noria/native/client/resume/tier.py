@@ -46,6 +46,9 @@ def open_tier(native: NativeCalls, folder: ResumeFolder) -> NativeTier:
     # Up to release 0.6.0, calls did not get PyTorch's modes.
     rule = folder.fact("autocasting", b"ignored" if has_calls else b"hashed")
     native._builder.origins.hashes_autocasting = rule == b"hashed"
+    # Up to release 0.7.0, commands got no packages.
+    rule = folder.fact("packages of commands", b"ignored" if has_calls else b"hashed")
+    native._builder.origins.hashes_commands = rule == b"hashed"
     return NativeTier(native, folder.private, folder.id)
 
 

@@ -1,0 +1,86 @@
+"""Give an executor's commands the packages of its option ``packages``."""
+
+from __future__ import annotations
+
+import re
+from functools import cached_property
+from importlib.metadata import PackageNotFoundError, distribution
+from typing import Final
+
+from noria.client.job.warnings import warn_without_raising
+from noria.native.bootstrap.builds import pack_builds
+from noria.native.calls import SENT, Call, CommandPackages
+from noria.native.client.functions import PYTHON
+from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.requirements import PackageOrigin, PackageResolver, Requirements
+
+WITHOUT_PACKAGES: Final = (
+    "{name} ran without the packages that you have named, because its miner or agent is of an older "
+    "release: if it needs them, ask that machine's owner to update Noria"
+)
+_PROGRAM: Final = re.compile(r"^(?:\.\./)*bin/([^/,]+),", re.MULTILINE)
+"""A program in a distribution's ``RECORD``."""
+
+
+def pinned_versions(resolver: PackageResolver) -> tuple[str, ...]:
+    """Return the packages on which a command's result depends, whatever this process has imported."""
+    return resolver.assuming((), lambda _module: False).packages
+
+
+class PackageOption:
+    """The option ``packages`` as commands get it. It is resolved once, for the first command."""
+
+    def __init__(self, origins: ModuleTransferPolicy, *, is_local: bool) -> None:
+        self._is_given = origins.has_packages
+        self._resolver = origins.packages
+        self._is_local = is_local
+
+    def added_to(self, call: Call) -> Call:
+        """Return a command's header with the packages; unchanged if miners would install none."""
+        if not self._is_given:
+            return call
+        packages = self._requirements.packages
+        if self._is_local:
+            # This machine's jail has all packages of this process, so any entry asks for them.
+            packages = packages or (f"noria{SENT}",)
+        if not packages:
+            return call
+        name = call.command[0]
+        has_program = "/" not in name and (self._programs is None or name in self._programs)
+        return call.with_packages(CommandPackages(PYTHON, has_program, packages))
+
+    @property
+    def builds(self) -> bytes:
+        """The section of a payload that names this machine's builds of the packages."""
+        return b"" if self._is_local else pack_builds(self._requirements.builds.values())
+
+    @cached_property
+    def _requirements(self) -> Requirements:
+        requirements = self._resolver.resolve(())
+        modules = self._resolver.modules
+        lacking = {top for top in modules if self._resolver.origin(top) is PackageOrigin.OWN}
+        if not self._is_local:
+            lacking |= {top for top in modules if self._resolver.origin(top) is PackageOrigin.SOURCE}
+            lacking |= requirements.source_modules
+        if lacking:
+            warn_without_raising(
+                f"commands get only the packages that miners can install, and so not "
+                f"{', '.join(sorted(lacking))}: if a command needs such a module, send it among its files",
+                RuntimeWarning,
+            )
+        return requirements
+
+    @cached_property
+    def _programs(self) -> set[str] | None:
+        """The programs that come with the packages; None if one is not installed here, and may have any."""
+        names = {"python", "python3"}
+        for line in self._requirements.packages:
+            if line.endswith(SENT):
+                continue
+            try:
+                installed = distribution(line.partition("==")[0])
+            except PackageNotFoundError:
+                return None
+            names.update(_PROGRAM.findall(installed.read_text("RECORD") or ""))
+            names.update(installed.entry_points.select(group="console_scripts").names)
+        return names

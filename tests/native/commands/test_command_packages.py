@@ -1,0 +1,109 @@
+"""Commands get the programs and modules of ``packages=``."""
+
+import json
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from noria import NativeExecutor, RunChanged
+from noria.native.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
+from noria.native.client.commands.packages import PackageOption
+from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.machine import MachineFailure
+from noria.native.outputs import split_output
+from noria.native.packages import Packages
+from tests.native.jails import Bench, require_jail
+from tests.native.package_index import install, publish  # noqa: F401
+
+PROGRAM = {
+    "tiny.py": "def main(): print('the program')",
+    "tiny-1.dist-info/entry_points.txt": "[console_scripts]\ntiny-tool = tiny:main\n",
+}
+
+
+def command(*words):
+    return Call(1, 512 << 20, 60, b"", words)
+
+
+def header(packages, *words):
+    return PackageOption(ModuleTransferPolicy(packages), is_local=False).added_to(command(*words))
+
+
+def test_packages_travel_in_a_form_that_the_previous_release_takes(install):  # noqa: F811
+    install("tiny", "1", files=dict(PROGRAM))
+    call = header(["tiny"], "tiny-tool")
+    packed = pack_header(call)
+    assert msgspec.msgpack.decode(packed[4:]).keys() - Call.__struct_fields__[:5] == {"env"}
+    assert split_input(packed)[0] == call
+    assert call.packages == ("tiny==1",)
+    assert header([], "tiny-tool") == command("tiny-tool")
+
+
+def test_a_machine_needs_only_the_programs_that_the_packages_lack(install):  # noqa: F811
+    install("tiny", "1", files=dict(PROGRAM))
+    needed = [header(["tiny"], name).machine_program for name in ("tiny-tool", "python", "ffmpeg")]
+    assert needed == ["", "", "ffmpeg"]
+    assert header(["absent==1"], "anything").machine_program == ""
+
+
+def test_a_package_that_miners_cannot_install_is_named(tmp_path, monkeypatch):
+    (tmp_path / "own_module.py").touch()
+    monkeypatch.syspath_prepend(tmp_path)
+    with pytest.warns(RuntimeWarning, match="and so not own_module"):
+        assert header(["own_module"], "true") == command("true")
+
+
+@pytest.mark.parametrize(
+    "text", ["mine", "[" * 9000, '["3.12", true, ["--index-url=x"]]', '["", true, ["a"]]']
+)
+def test_no_other_content_of_the_variable_reaches_pip(text):
+    call = msgspec.structs.replace(command("true"), env=((PACKAGES_VARIABLE, text),))
+    assert split_input(pack_header(call))[0].packages == ()
+
+
+@pytest.mark.long
+def test_a_miner_installs_them_and_keeps_the_packages_of_its_own_python(tmp_path, publish):  # noqa: F811
+    publish("tiny", "1", files=dict(PROGRAM))
+    lent = tmp_path / "lent"
+    site = lent / f"lib/python3.{sys.version_info.minor}/site-packages"
+    site.mkdir(parents=True)
+    (site / "owners.py").touch()
+    (site / "tiny.py").write_text("raise SystemExit('the owner has another version')")
+    (lent / "bin").mkdir()
+    (lent / "bin/python3").symlink_to(Path(sys.executable).resolve())
+    (lent / "pyvenv.cfg").write_text(f"home = {Path(sys.executable).resolve().parent}\n")
+    bench = Bench(tmp_path / "machine", installer=Packages(tmp_path / "wheels", 1 << 30), paths=(lent,))
+
+    def run(*words, is_served=True):
+        call = command(*words).with_packages(CommandPackages("3.99", True, ("tiny==1",)))
+        call = call if is_served else msgspec.structs.replace(call, packages=())
+        ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
+        return split_output(ended.output)[0] if ended.status == 0 else ended.log
+
+    with closing(bench.machine):
+        assert run("tiny-tool") == b"the program\n"
+        assert run("python", "-c", "import owners, tiny; tiny.main()") == b"the program\n"
+        with pytest.raises(MachineFailure, match=r"no command 'absent'.* packages="):
+            run("absent")
+        # An agent of an older miner gets the variable, but no wheels.
+        assert b"another version" in run("python3", "-c", "import tiny", is_served=False)
+
+
+@pytest.mark.long
+def test_a_resumed_command_notices_other_packages(tmp_path, monkeypatch, install):  # noqa: F811
+    require_jail()
+    script = "import json, os, tiny; print(json.dumps([tiny.VERSION, os.environ['MC_CORES']]))"
+
+    def run(packages):
+        with NativeExecutor.local(packages=packages, resume=tmp_path / "run") as executor:
+            return json.loads(executor.submit_command(["python3", "-c", script]).result())
+
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    install("tiny", "1")
+    assert run(["tiny"]) == ["1", "1"]
+    with pytest.raises(RunChanged, match="the packages"):
+        run(["tiny==2"])
