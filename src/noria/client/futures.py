@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from concurrent.futures import InvalidStateError
+from concurrent.futures import CancelledError, InvalidStateError
 from functools import partial
 from typing import Final, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
+from noria.client.files.turns import Turn
 from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.logs.call_log import CallLog
 from noria.client.notebook.futures import ShownFuture
@@ -17,7 +18,7 @@ from noria.work.preludes.file_setup import with_file_setup
 from noria.work.results.decode import printable
 from noria.work.units.logs import marked
 from noria.work.units.receipts import Receipt
-from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord
+from noria.work.workers import Outcome, ProgramSource, UnitFuture, UnitRecord, WorkerPool
 
 T = TypeVar("T")
 
@@ -73,6 +74,10 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         self._live_log: CallLog | None = None
         self._plain: bytes | None = None
         """The input without the set-up for files, if it has one."""
+        self._turn: Turn | None = None
+        self._is_announced = False
+        self._has_clashed = False
+        """Whether the call is running, but has no worker until its turn."""
         self._prepare(input)
 
     @property
@@ -116,13 +121,64 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     result = awaited_result
 
+    def cancel(self) -> bool:
+        """Cancel the call if it has not started, and return whether it is cancelled.
+
+        Use `stop` for a running call.
+        """
+        if cancelled := super().cancel():
+            self._leave_line()
+        return cancelled
+
+    def stop(self) -> bool:
+        """Cancel the call even if it is running. Return False if it has already ended."""
+        if not self._has_clashed:
+            return super().stop()
+        self.is_stopping = True
+        super().stop()
+        self._leave_line()
+        return True
+
+    def queue_in(self, pool: WorkerPool, *, is_bounded: bool = False) -> None:
+        """Put the unit in a pool like `WorkerPool.put`: now, or in its turn."""
+        turn = self._turn
+        if turn is None:
+            pool.put(self, is_bounded=is_bounded)
+            return
+
+        def start(has_waited: bool) -> None:
+            assert self.folder is not None
+            self.folder = turn.renewed(self.folder)
+            self.is_finished = False
+            pool.put(self, is_bounded=is_bounded or has_waited)
+
+        turn.queue(self, start)
+
     def watch(self, log: CallLog) -> None:
         """Pass what the unit prints to a live log. Call this before the pool gets the unit."""
         self._live_log = log
         self.on_log = partial(log.feed, b"", self.program)
 
+    def begin(self) -> bool:
+        """Mark the call as running, unless it is cancelled or must wait. Only the pool calls this."""
+        if self._turn is not None and not self._turn.may_begin():
+            return False
+        self._has_clashed = False
+        return self._announce()
+
+    def on_skipped(self) -> None:
+        """Wait for the call's turn, or pass that on if it was cancelled. Only the pool calls this."""
+        if self._turn is not None and not self._turn.put_back():
+            self._end_turn()
+
     def repeats(self, outcome: Outcome) -> bool:
         """Give the call scratch space or pickles if it failed for lack of them. Only the pool calls this."""
+        if self._turn is not None and self._turn.clashes(self.unit_files.split(outcome)[1]):
+            # The worker goes on with other calls, and `settle` puts this one in the line.
+            self._has_clashed = True
+            if self._live_log is not None:
+                self._live_log.drop_attempt()
+            return False
         if self._live_log is not None:
             self._live_log.complete(self.program)
             self._live_log.end_attempt(b"", outcome.log)
@@ -142,6 +198,8 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     def settle(self, outcome: Outcome) -> None:
         """Complete the future from an outcome. Only the pool calls this."""
+        if self._turn is not None and self._turn.put_back():
+            return
         decode = self.conclude
         assert decode is not None
         self.conclude = lambda last: self.unit_files.conclude(decode, last, self._known().unit_id)
@@ -149,6 +207,8 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
             from noria.client.resume.sandbox import saving
 
             self.conclude = saving(self.unit_files.record, self, self.conclude)
+        if self._turn is not None:
+            self.conclude = partial(self._conclude_in_turn, self.conclude)
         if self._live_log is not None:
             self._live_log.close()
         super().settle(outcome)
@@ -158,7 +218,33 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         """Complete the future with an error. Only the pool calls this."""
         if self._live_log is not None:
             self._live_log.close()
-        super().fail(in_users_terms(error))
+        self._has_clashed = False
+        self._end_turn()
+        if self._announce():
+            super().fail(in_users_terms(error))
+
+    def _conclude_in_turn(self, conclude: Callable[[Outcome], T], outcome: Outcome) -> T:
+        try:
+            return conclude(outcome)
+        finally:
+            self._end_turn(has_result=True)
+
+    def _announce(self) -> bool:
+        """Mark the call as running, once. If it was cancelled, notify its waiters and return False."""
+        if not self._is_announced:
+            self._is_announced = True
+            self.set_running_or_notify_cancel()
+        return not self.done()
+
+    def _leave_line(self) -> None:
+        if (turn := self._turn) is not None and turn.leave():
+            self.fail(CancelledError())
+
+    def _end_turn(self, *, has_result: bool = False) -> None:
+        turn = self._turn
+        self._turn = None
+        if turn is not None:
+            turn.end(has_result=has_result)
 
     def _known(self) -> UnitRecord:
         if self.record is not None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import CancelledError, InvalidStateError
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -17,6 +17,7 @@ from noria.work.units.logs import marked
 from noria.work.workers import Outcome, ProgramSource
 
 if TYPE_CHECKING:
+    from noria.client.files.turns import Turn
     from noria.client.logs.call_log import CallLog
     from noria.client.receipt_files import JobReceipt
     from noria.market.requester.units import WorkUnit
@@ -43,6 +44,7 @@ class NetworkFuture(ShownFuture[T]):
         self._log = b""
         self._is_stopping = False
         self._is_announced = False
+        self.turn: Turn | None = None
         # The executor sets these before it returns the future.
         self.canceller: Callable[[WorkUnit], None] | None = None
         self.unit: WorkUnit | None = None
@@ -143,7 +145,9 @@ class NetworkFuture(ShownFuture[T]):
         return error
 
     def _cancel_unit(self) -> None:
-        if self.canceller is not None and self.unit is not None:
+        if (turn := self.turn) is not None and turn.leave():
+            self.fail(CancelledError())
+        elif self.canceller is not None and self.unit is not None:
             self.canceller(self.unit)
 
     # ------------------------------------------------------------ used by the executor
@@ -172,8 +176,17 @@ class NetworkFuture(ShownFuture[T]):
         assert self._conclude is not None
         return self._name, self._conclude
 
+    def queue(self, start: Callable[[bool], None]) -> None:
+        """Start an attempt now, or in the call's turn. See `Turn.queue`."""
+        if self.turn is None:
+            start(False)
+        else:
+            self.turn.queue(self, start)
+
     def begin(self) -> bool:
-        """Mark the call as running; return False if it was cancelled."""
+        """Mark the call as running; return False if it was cancelled, or must wait for its turn."""
+        if (turn := self.turn) is not None and not turn.may_begin():
+            return False
         if self._is_announced:
             return not super().cancelled()
         self._is_announced = True
@@ -185,12 +198,27 @@ class NetworkFuture(ShownFuture[T]):
         if self.live_log is not None:
             self.live_log.end_attempt(settled.unit_id, settled.log)
 
+    def waits_after_clash(self, settled: VerifiedResult, written: Callable[[], Iterable[str]]) -> bool:
+        """Charge for an attempt, and return True, if it has `written` an outdated file and so runs again."""
+        if self.turn is None or not self.turn.clashes(written()):
+            return False
+        self._earlier_cost += settled.cost
+        if self.live_log is not None:
+            self.live_log.drop_attempt()
+        return self.turn.put_back()
+
+    def on_error(self, error: BaseException) -> None:
+        """Take the error of a unit. A job reports a unit that `begin` has turned away as cancelled."""
+        if not (isinstance(error, CancelledError) and self.turn is not None and self.turn.put_back()):
+            self.fail(error)
+
     def settle(self, settled: VerifiedResult, opened: Outcome | None = None) -> None:
         """Complete the future from a verified result; `opened` is its decrypted form if it is sealed."""
         conclude = self._conclude
         self._conclude = None
         self.unit = self.canceller = None
         if conclude is None or self.done():
+            self._end_turn()
             return
         outcome = opened or outcome_of(settled)
         self._log = outcome.log
@@ -204,15 +232,18 @@ class NetworkFuture(ShownFuture[T]):
                 self.unit_files.record.save(settled, result)
         except Exception as error:
             self.live_log = None
+            self._end_turn(has_result=True)
             # This package's frames would not help the user.
             self.set_exception(error.with_traceback(None))
         else:
             self.live_log = None
+            self._end_turn(has_result=True)
             self.set_result(result)
 
     def fail(self, error: BaseException) -> None:
         """Complete the future with an error."""
         self.unit = self.canceller = self._conclude = None
+        self._end_turn()
         if self.live_log is not None:
             self.live_log.close()
         if not self._is_announced:
@@ -229,6 +260,12 @@ class NetworkFuture(ShownFuture[T]):
         self._earlier_cost -= first.cost
         self.unit_files = UnitFiles()
         self.settle(first)
+
+    def _end_turn(self, *, has_result: bool = False) -> None:
+        turn = self.turn
+        self.turn = None
+        if turn is not None:
+            turn.end(has_result=has_result)
 
     def _known(self) -> VerifiedResult:
         if self._settled is not None:

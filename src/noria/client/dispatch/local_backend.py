@@ -170,7 +170,7 @@ class LocalBackend:
         """Queue a unit of any program."""
         future = CallFuture(program, data, self._fuel_limit, conclude, self.calls.counter.next_index(), files)
         future.watch(self._logs.open(label))
-        self.pool.put(future, is_bounded=is_bounded)
+        future.queue_in(self.pool, is_bounded=is_bounded)
         return future
 
     @property

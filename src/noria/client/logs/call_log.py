@@ -49,6 +49,7 @@ class CallLog:
         self._source: object = None
         self._is_complete = False
         self._is_closed = False
+        self._is_repeated = False
         self._head = b""
         self._position = 0
         """How much of the run's log has arrived."""
@@ -112,6 +113,18 @@ class CallLog:
             self._source = None
             self._is_complete = False
 
+    def drop_attempt(self) -> None:
+        """End an attempt that does not count. The next one shows only what this one has not shown."""
+        with self._publisher.lock:
+            self._source = None
+            self._is_complete = False
+            self._is_repeated = True
+            # The reports at its end differ from run to run, but the user has seen none of them.
+            shown = self._publisher.clean(self._head)
+            if self._position == len(self._head) and self._head.startswith(shown):
+                self._head = shown
+                self._position = len(shown)
+
     def close(self) -> None:
         """Publish the rest, and take nothing more."""
         with self._publisher.lock:
@@ -129,8 +142,9 @@ class CallLog:
         self.unit = unit
         self._source = None
         self._is_complete = False
-        if self._position and not self._publisher.attempts_repeat:
+        if self._position and not (self._publisher.attempts_repeat or self._is_repeated):
             self._start_again(0)
+        self._is_repeated = False
 
     def _take(self, offset: int, data: bytes) -> None:
         """Append the bytes beyond the current position, and mark a gap or a run that differs."""

@@ -262,12 +262,17 @@ class PoolState:
                     self.unqueue(unit)
                     self.running.add(unit)
             # This also notifies the waiters of units that were cancelled earlier.
-            if unit.set_running_or_notify_cancel():
+            if unit.begin():
                 return unit
             with self.lock:
                 self.running.discard(unit)
                 self.idle[worker] = None
-                self.count(cancelled=int(was_queued))
+                self.count(cancelled=int(was_queued and unit.cancelled()))
+            try:
+                unit.on_skipped()
+            except BaseException:
+                # It may complete other futures, and the thread must survive their callbacks.
+                LOGGER.critical("a callback of a unit failed", exc_info=True)
 
     # ---------------------------------------------------------------- with the lock held
 

@@ -161,6 +161,13 @@ class UnitFuture(Future[T], Generic[T]):
             raise error
         return error
 
+    def begin(self) -> bool:
+        """Mark the unit as running, or return False if it shall not run now. Only the pool calls this."""
+        return self.set_running_or_notify_cancel()
+
+    def on_skipped(self) -> None:
+        """Learn, in a pool thread, that the pool has dropped the unit because `begin` returned False."""
+
     def repeats(self, outcome: Outcome) -> bool:
         """Return whether the unit runs again instead of ending. A subclass may change `folder` for that."""
         return False

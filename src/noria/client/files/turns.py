@@ -1,0 +1,370 @@
+"""Let calls append to one sent file: repeat a call whose version is outdated, and run the rest in turn.
+
+Each call edits its own copy, so two that start from one version cannot both return it. An attempt *clashes*
+if it returns a sent file whose version on the disk is no longer the one that it got. Nothing of that attempt
+is delivered. Its call joins the *line*, in which one call at a time runs with the present versions. The other
+calls of its function join too, unless they have begun, so that most calls run only once.
+
+A call in the line has no unit. The call before it queues one while its own unit is still in the job, and in a
+thread of that job. A job that is closing therefore accepts the unit, and waits for the whole line.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import threading
+from collections.abc import Callable, Hashable, Iterable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Final, Protocol
+
+from noria.client.files.delivery.backups import digest_of
+from noria.client.files.delivery.writer import PlaceWriter
+from noria.client.files.output import Content, say
+from noria.client.files.places import WrittenPlaces, name_of, versions_in
+from noria.client.files.report import FileReport
+from noria.client.files.snapshot import hash_trees
+from noria.client.files.trees import Tree, scan
+from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
+from noria.work.files.source import FolderSource
+
+REPEATS_MAX: Final = 3
+"""One repeat suffices among the calls of a function. The others allow for edits from elsewhere."""
+IN_TURN: Final = (
+    "several calls write {!r}, so those with an outdated copy run again, and the rest run one at a time; to "
+    "keep them parallel, return the data and write it in the script"
+)
+EDITED: Final = "{!r} changed while a call edited its copy, so the call runs again with the present version"
+ONE_BY_ONE: Final = "wait for each call before you submit the next"
+CONNECTED: Final = (
+    f"A call with connections is not repeated, because servers would get its requests twice: {ONE_BY_ONE}"
+)
+CONFIDENTIAL: Final = f"A confidential call is not repeated, because its files are sealed: {ONE_BY_ONE}"
+DETACHED: Final = f"A detached job repeats no call, because it orders them all in advance: {ONE_BY_ONE}"
+EXHAUSTED: Final = (
+    f"The call has run {REPEATS_MAX + 1} times, and its file changed each time: stop whatever else writes it"
+)
+
+
+class WaitingCall(Protocol):
+    """The future of a call that takes turns. Cancelling or stopping it must `Turn.leave` the line."""
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether `stop` has been called."""
+
+    def cancelled(self) -> bool:
+        """Return whether the call was cancelled."""
+
+    def cancel(self) -> bool:
+        """Cancel the call unless it has begun."""
+
+    def stop(self) -> bool:
+        """Cancel the call even if it has begun."""
+
+    def fail(self, error: BaseException) -> None:
+        """Complete the call with an error, and `Turn.end` its turn."""
+
+
+class Turn:
+    """One call's claim to the sent files that lie in the places of ``writes=``.
+
+    The call's future queues each attempt through `queue`, and asks `may_begin` before it runs and `clashes`
+    before it decodes the result. It calls `end` once the files are delivered, or the call has failed.
+
+    Attributes
+    ----------
+    names
+        The files that the call was sent and may return.
+    sent
+        The call's files, in the versions of its last attempt.
+    pinned
+        The files that already hold this call's edit, from an earlier run. They are never outdated or renewed.
+    refusal
+        Why the call is not repeated; empty if it may be.
+    before_place
+        Gets the files that are about to be delivered, and returns those that shall be.
+    """
+
+    def __init__(self, line: TurnLine, number: int, kind: Hashable, sent: Folder, refusal: str) -> None:
+        self.line = line
+        self.number = number
+        self.kind = kind
+        self.names = _placed_names(sent, line.writer.places)
+        self.sent = sent
+        self.pinned: frozenset[str] = frozenset()
+        self.refusal = refusal
+        self.before_place: Callable[[Mapping[str, Content]], Mapping[str, Content]] = dict
+        self.repeats = 0
+        self.clashed: set[str] = set()
+        self.call: WaitingCall | None = None
+        self._start: Callable[[bool], None] | None = None
+        self._present: dict[str, Tree] = {}
+        self._is_turned_away = False
+        self._writer_id = object()
+
+    def queue(self, call: WaitingCall, start: Callable[[bool], None]) -> None:
+        """Start an attempt now, or in its turn. `start` learns if it has waited, and must not block then."""
+        self.call = call
+        self._start = start
+        if self.line.must_wait(self):
+            self.line.join(self)
+        else:
+            start(False)
+
+    def may_begin(self) -> bool:
+        """Return whether a queued attempt may run. If not, `put_back` follows. This never blocks."""
+        self._is_turned_away = self.line.must_wait(self)
+        return not self._is_turned_away
+
+    def put_back(self) -> bool:
+        """Join the line, and return True, if the last attempt was not allowed to begin or has clashed."""
+        if not self._is_turned_away:
+            return False
+        self._is_turned_away = False
+        self.line.join(self)
+        return True
+
+    def clashes(self, returned: Iterable[str]) -> bool:
+        """Return whether an attempt with these files must be `put_back`. Otherwise reserve them for it."""
+        names = self.names.intersection(returned)
+        self._is_turned_away = bool(names) and not self.line.admit(self, names)
+        return self._is_turned_away
+
+    def renewed(self, source: FolderSource) -> FolderSource:
+        """Return the folder of the call's unit with the versions that its turn has found."""
+        if not self._present:
+            return source
+        places = dict(source.places)
+        for tree in self._present.values():
+            path = Path(tree.files[""].real)
+            places |= {chunk: (path, index * CHUNK_BYTES) for index, chunk in enumerate(tree.chunks[""])}
+        return replace(source, folder=self._renewed(source.folder), places=places)
+
+    def place(self, files: Mapping[str, Content], report: FileReport) -> None:
+        """Deliver the call's files like `PlaceWriter.write`, and explain a clash that remains."""
+        try:
+            self.line.writer.write(self._writer_id, self.sent, self.before_place(files), report)
+        except FileExistsError as error:
+            if error.errno is None and self.refusal and not self.names.isdisjoint(files):
+                error.args = (f"{error}. {self.refusal}",)
+            raise
+
+    def leave(self) -> bool:
+        """Leave the line, and return whether the call was waiting there. The caller must then fail it."""
+        return self.line.leave(self)
+
+    def end(self, *, has_result: bool = False) -> None:
+        """Let the next call have the files, unless the line's owner has yet to `place` this call's result."""
+        self.call = None
+        self._start = None
+        self._is_turned_away = False
+        if not (has_result and self.line.is_placed_later):
+            self.line.release(self)
+
+    def begin(self, changed: Iterable[str]) -> None:
+        """Start the attempt whose turn has come, with the present versions of these files."""
+        call = self.call
+        start = self._start
+        assert call is not None
+        assert start is not None
+        try:
+            self._read(changed)
+            start(True)
+        except Exception as error:
+            call.fail(error.with_traceback(None))
+        else:
+            _repeat_stop(call)
+
+    def _read(self, names: Iterable[str]) -> None:
+        writer = self.line.writer
+        places = writer.places
+        with writer.steady:
+            for name in names:
+                # A file that is gone keeps its version, and the delivery names it.
+                if places.path(name).is_file() and not places.link_in(name):
+                    self._present[name] = scan(places.path(name), places.base, self.line.bytes_max)
+            hash_trees(self._present.values(), lambda _done, _total: None)
+        self.sent = self._renewed(self.sent)
+
+    def _renewed(self, folder: Folder) -> Folder:
+        def present(entry: Entry) -> Entry:
+            tree = None if entry.path.endswith("/") else self._present.get(name_of(entry))
+            return entry if tree is None else replace(entry, size=tree.size, chunks=tree.chunks[""])
+
+        return Folder(map(present, folder.entries), bytes_max=self.line.bytes_max)
+
+
+class TurnLine:
+    """The calls of one executor that wait for a file, in the order of their submission. Thread-safe.
+
+    Attributes
+    ----------
+    bytes_max
+        The largest size of a call's folder.
+    refusal
+        Why no call is repeated; empty if calls may be.
+    is_placed_later
+        Whether the owner of a finished future delivers its files, and then ends its turn.
+    on_turn
+        Gets each new turn, in the thread that submits its call.
+    """
+
+    def __init__(self, writer: PlaceWriter, bytes_max: int, refusal: str = "") -> None:
+        self.writer = writer
+        self.bytes_max = bytes_max
+        self.refusal = refusal
+        self.is_placed_later = False
+        self.on_turn: Callable[[Turn], None] = lambda _: None
+        # Reentrant, because a finaliser may cancel a call while its thread holds the lock.
+        self._lock = threading.RLock()
+        self._numbers = itertools.count()
+        self._waiting: dict[int, Turn] = {}
+        self._order: list[int] = []
+        """A heap of the numbers of the waiting calls, and of some that have left."""
+        self._holder: Turn | None = None
+        self._reserved: dict[str, Turn] = {}
+        """The call that is delivering each file, or that alone may do so because it has the turn."""
+        self._written: set[str] = set()
+        self._contested: frozenset[str] = frozenset()
+        """The files that several calls write. `must_wait` reads this set without the lock."""
+        self._kinds: set[Hashable] = set()
+        self._told: set[str] = set()
+        self._is_advancing = False
+        self._is_stopped = False
+
+    def turn_for(self, kind: Hashable, sent: Folder) -> Turn | None:
+        """Return the turn of a new call with these files; None if none of them lies in the places."""
+        if not _placed_names(sent, self.writer.places):
+            return None
+        turn = Turn(self, next(self._numbers), kind, sent, self.refusal)
+        self.on_turn(turn)
+        return turn
+
+    def cancel(self, *, stop_running: bool) -> None:
+        """Cancel the waiting calls that have never begun, or stop all of them."""
+        with self._lock:
+            self._is_stopped |= stop_running
+            # The holder goes last, so that no other call starts in its place.
+            calls = [turn.call for turn in (*self._waiting.values(), self._holder) if turn is not None]
+        for call in filter(None, calls):
+            (call.stop if stop_running else call.cancel)()
+
+    # ------------------------------------------------------------ used by the turns
+
+    def must_wait(self, turn: Turn) -> bool:
+        """Return whether a call may run only in its turn, which has not come."""
+        is_contested = turn.kind in self._kinds and not self._contested.isdisjoint(turn.names)
+        return turn is not self._holder and (turn.repeats > 0 or is_contested)
+
+    def admit(self, turn: Turn, names: frozenset[str]) -> bool:
+        """Reserve the sent files that an attempt returns, or return False if it must run again."""
+        with self._lock:
+            outdated = {name for name in names if self._is_outdated(turn, name)}
+            if outdated and turn.repeats < REPEATS_MAX:
+                self._note_clash(turn, outdated)
+                return False
+            if outdated:
+                turn.refusal = EXHAUSTED
+            self._reserved = dict.fromkeys(names, turn) | self._reserved
+            self._written |= names
+            return True
+
+    def join(self, turn: Turn) -> None:
+        """Put a call in the line. If it has the turn, it keeps its place at the front."""
+        call = turn.call
+        assert call is not None
+        with self._lock:
+            self._free(turn)
+            self._waiting[turn.number] = turn
+            heapq.heappush(self._order, turn.number)
+        if self._is_stopped:
+            call.stop()
+        _repeat_stop(call)
+        self._advance()
+
+    def leave(self, turn: Turn) -> bool:
+        """Take a call out of the line, and return whether it was there."""
+        with self._lock:
+            return self._waiting.pop(turn.number, None) is not None
+
+    def release(self, turn: Turn) -> None:
+        """Forget a call that has ended, and start the next one."""
+        with self._lock:
+            self._waiting.pop(turn.number, None)
+            self._free(turn)
+        self._advance()
+
+    def _is_outdated(self, turn: Turn, name: str) -> bool:
+        if self._reserved.get(name, turn) is not turn:
+            return True
+        if name in turn.pinned:
+            return False
+        # The delivery reports a file that cannot be read.
+        with suppress(OSError):
+            return digest_of(self.writer.places.path(name)) not in ("", versions_in(turn.sent)[name])
+        return False
+
+    def _note_clash(self, turn: Turn, outdated: set[str]) -> None:
+        turn.repeats += 1
+        turn.clashed |= outdated
+        # After an edit by the user, the other calls may still run in parallel.
+        if contested := outdated & self._written:
+            self._contested |= contested
+            self._kinds.add(turn.kind)
+        sentence = IN_TURN if contested else EDITED
+        if sentence not in self._told:
+            self._told.add(sentence)
+            say(sentence.format(min(contested or outdated)))
+
+    def _free(self, turn: Turn) -> None:
+        self._reserved = {name: owner for name, owner in self._reserved.items() if owner is not turn}
+        if self._holder is turn:
+            self._holder = None
+
+    def _advance(self) -> None:
+        """Give the turn to the first call. One that fails at once comes back here, and must not recurse."""
+        with self._lock:
+            if self._is_advancing:
+                return
+            self._is_advancing = True
+        try:
+            while (turn := self._next()) is not None:
+                turn.begin(self._changed_for(turn))
+        except BaseException:
+            self._is_advancing = False
+            raise
+
+    def _next(self) -> Turn | None:
+        """Make the first call the holder. Otherwise stop advancing, before another can join."""
+        with self._lock:
+            while self._order and self._order[0] not in self._waiting:
+                heapq.heappop(self._order)
+            if self._order and self._holder is None:
+                turn = self._waiting[self._order[0]]
+                needed = (turn.names & self._contested) | turn.clashed
+                if needed.isdisjoint(self._reserved):
+                    self._reserved |= dict.fromkeys(needed, turn)
+                    self._holder = self._waiting.pop(turn.number)
+                    return turn
+            self._is_advancing = False
+            return None
+
+    def _changed_for(self, turn: Turn) -> frozenset[str]:
+        """Return a call's files that it needs anew. It may read one table to add to another."""
+        with self._lock:
+            return ((turn.names & self._written) | turn.clashed) - turn.pinned
+
+
+def _repeat_stop(call: WaitingCall) -> None:
+    """Repeat a request that may have come while the call was neither in the line nor in a queue."""
+    if call.is_stopping or call.cancelled():
+        call.stop()
+
+
+@lru_cache(4)
+def _placed_names(folder: Folder, places: WrittenPlaces) -> frozenset[str]:
+    return frozenset(filter(places.covers, versions_in(folder)))
