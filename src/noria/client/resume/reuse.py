@@ -24,6 +24,7 @@ from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.files.source import ChunkUnavailable
 from noria.work.functions import MalformedResult
+from noria.work.results.prints import Prints
 
 OPEN_BYTES_MAX: Final = 64 << 20
 """The size of the decoded chunks whose other calls may still come."""
@@ -45,6 +46,8 @@ class ReusedResult(NamedTuple):
     files: dict[str, bytes] | None
     paths: dict[str, Path]
     report: FileReport
+    printed: bytes | None
+    """The call's standard output, if it ran with ``logs="stdout"``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +61,7 @@ class _DecodedUnit:
     log: bytes
     files: dict[str, bytes] | None
     report: FileReport
+    prints: Prints | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +131,8 @@ class StoredValues:
             return self._refuse(DELETED)
         self._repeats.add(reader.name, call, may_repeat=unit.symbols.may_draw, is_kept=is_kept)
         self._report.add_reused(is_kept=is_kept)
-        return ReusedResult(value, unit.result, unit.log, unit.files, paths, unit.report)
+        printed = unit.prints[row.position] if unit.prints and row.position < len(unit.prints) else None
+        return ReusedResult(value, unit.result, unit.log, unit.files, paths, unit.report, printed)
 
     def clear(self) -> None:
         """Free the values that no call has taken."""
@@ -206,6 +211,7 @@ class StoredValues:
             decoded.log,
             decoded.files,
             reader.tier.file_report(result),
+            decoded.prints,
         )
 
     def _pop(self, number: int) -> _DecodedUnit | None:

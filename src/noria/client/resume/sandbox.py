@@ -123,7 +123,8 @@ class SandboxTier:
         self, name: str, sent: Call, symbols: SymbolTable, code: Code, result: VerifiedResult
     ) -> DecodedResult:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
-        outcome, files, _ = UnitFiles(None if result.folder is None else SCRATCH).split(outcome_of(result))
+        unit = UnitFiles(None if result.folder is None else SCRATCH)
+        outcome, files, _ = unit.split(outcome_of(result))
         groups: defaultdict[str, dict[Any, Any]] = defaultdict(dict)
         for label in symbols.names:
             group, _, member = label.partition(" ")
@@ -145,7 +146,8 @@ class SandboxTier:
             passes_positions=symbols.passes_positions,
             widens_positions=symbols.widens_positions,
         )
-        return DecodedResult(Conclusion(self._sandbox.objects, name, name, call)(outcome), result.log, files)
+        value = Conclusion(self._sandbox.objects, name, name, call)(outcome)
+        return DecodedResult(value, result.log, files, unit.prints_in(result.output))
 
     def file_report(self, result: VerifiedResult) -> FileReport:
         """Read the report before the output."""

@@ -14,17 +14,19 @@ from noria.client.files.report import FileReport
 from noria.client.resume.identity.fingerprint import FunctionIdentity
 from noria.client.resume.symbols import Code, SymbolTable
 from noria.market.requester.verification.verified_result import VerifiedResult
+from noria.work.results.prints import Prints
 
 Encode: TypeAlias = Callable[[Sequence[object], str], Any]
 """Encodes a call with these values for a runtime, without effect on the executor's own units."""
 
 
 class DecodedResult(NamedTuple):
-    """A unit's value, its printed output, and its files if the result holds them."""
+    """A unit's value, its log, and its files and its calls' standard output if the result holds them."""
 
     value: Any
     log: bytes
     files: dict[str, bytes] | None
+    prints: Prints | None
 
 
 class ResumeTier(Protocol):

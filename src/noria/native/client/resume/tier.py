@@ -28,6 +28,7 @@ from noria.native.outputs import split_output
 from noria.primitives.hashes import blake3
 from noria.work.capture.archive import ArchiveTooLarge
 from noria.work.capture.origins import CannotTravel
+from noria.work.results.prints import split_prints
 
 if TYPE_CHECKING:
     from noria.native.client.backend import NativeCalls
@@ -127,14 +128,16 @@ class NativeTier:
         """Decode a stored result as the answer to `sent`, or raise `MalformedResult`."""
         value, listed = split_output(result.output)
         report = CallReport.parse(result.log)
+        prints = None
         if sent is not None:
+            prints, value = split_prints(value)
             # A prepaid result comes from its miner, so its appendix is not in the resume folder yet.
             files = (
                 result.files if isinstance(result, NativeResult) else saved_appendix(listed, self._private)
             )
             objects = [code.get(label) for label in symbols.names]
             value = sent.decode(value, report, code=objects, files=files)
-        return DecodedResult(value, report.text, None)
+        return DecodedResult(value, report.text, None, prints)
 
     def file_report(self, result: VerifiedResult) -> FileReport:
         """Read the report in the log, and the empty folders in the output."""
