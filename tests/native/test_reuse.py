@@ -14,22 +14,29 @@ def load():
     text = "".join(pathlib.Path(name).read_text() for name in sorted(glob.glob("weights/*")))
     return [SCALE * text, os.urandom(8)]
 """
+WITHOUT_COPIES = """
+from noria.native.jail import placing
+placing.COPIED_BYTES_MAX = 0
+"""
 
 
 @pytest.mark.parametrize(
     "start",
-    [LOADER + "lab = sys.modules[__name__]", "import lab; from lab import load"],
-    ids=["script", "module"],
+    [LOADER + "lab = sys.modules[__name__]", "import lab; from lab import load" + WITHOUT_COPIES],
+    ids=["script", "module with linked files"],
 )
 def test_a_cached_loader_runs_again_only_if_its_inputs_change(script, start):
     text = """
+import os
 def use(*paths): return load()
 run = runner()
 folder = pathlib.Path("weights")
 assert run(use, folder, pathlib.Path("x.txt")) == run(use, folder, pathlib.Path("y.txt"))
 lab.SCALE = 2
 assert run(use, folder)[0] == "aa"
+time_ns = (folder / "a.txt").stat().st_mtime_ns
 (folder / "a.txt").write_text("b")
+os.utime(folder / "a.txt", ns=(time_ns, time_ns))
 assert run(use, folder)[0] == "bb"
 (folder / "c.txt").write_text("c")
 assert run(use, folder)[0] == "bcbc"

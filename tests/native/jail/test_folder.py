@@ -1,9 +1,11 @@
 """Sent files are ordinary files, a call's changes are reported, and none reaches another call."""
 
 import base64
+import errno
 import json
 import os
 import sys
+import time
 import zlib
 from pathlib import Path
 
@@ -12,6 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from noria._core import MachineFailure
+from noria.client.files.advice import advise
+from noria.client.files.renaming import UNCHANGED
 from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import Call, InvalidCall, pack_header
 from noria.native.jail import launcher, links, placing, worker
@@ -31,8 +35,8 @@ BIG = b"B" * (CHUNK_BYTES + 1)
 LOOK = "stat -c '%F %a %Y' big middle; cksum big middle"
 
 
-def detailed(files, spool, programs=(), time=TIME):
-    rows = {name: (time * 10**9, name in programs) for name in files}
+def detailed(files, spool, programs=()):
+    rows = {name: (TIME * 10**9, name in programs) for name in files}
     return source_of(files | {SENT_DETAILS: json.dumps(rows).encode()}, spool)
 
 
@@ -65,27 +69,23 @@ def test_sent_files_are_ordinary_and_have_their_times(bench, tmp_path, monkeypat
     monkeypatch.setattr(placing, "COPIED_BYTES_MAX", 10)
     files = {"d/a": b"a", "d/big": BIG, "d/run": b"r", "d/": b""}
     script = "pwd -P; stat -c %Y d; find . -type f -printf '%P %m %Ts\\n' | sort"
-    for time in TIME, TIME + 1:
-        rows = {name: (time * 10**9, name == "d/run") for name in files}
+    for seconds in TIME, TIME + 1:
+        rows = {name: (seconds * 10**9, name == "d/run") for name in files}
         sent = {name: files[name] for name in files if name != "d/"} | {
             SENT_DETAILS: json.dumps(rows).encode()
         }
         lines = bench.stdout(script, files=source_of(sent, tmp_path / "in"), folder=folder).splitlines()
-        listed = [f"{name} {mode} {time}" for name, mode in zip(files, modes, strict=False)]
-        assert lines == [folder or "/job", str(time), *listed]
+        listed = [f"{name} {mode} {seconds}" for name, mode in zip(files, modes, strict=False)]
+        assert lines == [folder or "/job", str(seconds), *listed]
 
 
-@pytest.mark.parametrize(
-    ("folder", "expected"),
-    [("", "o nplain rd/ rd/a rempty/ xb xnew"), (PROJECT, "o nplain rd/ rd/a rempty/ xb xnew")],
-    ids=["job", "mirror"],
-)
-def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder, expected):
+@pytest.mark.parametrize("folder", ["", PROJECT], ids=["job", "mirror"])
+def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder):
     files = {"d/a": b"a", "b": b"b", "c": b"c", "plain": b"p", "run": b"r", "empty/": b""}
     script = "rm -r d empty; chmod +x b; chmod -x plain; cp c copy; touch new; chmod +x new"
     source = detailed(files, tmp_path / "in", programs=("plain", "run"))
     ended = bench.run(script, files=source, folder=folder)
-    assert notes_of(ended) == expected.split()
+    assert notes_of(ended) == ["o", "nplain", "rd/", "rd/a", "rempty/", "xb", "xnew"]
     assert [entry.path for entry in split_result(ended.status, ended.output)[1].entries] == ["copy", "new"]
     assert notes_of(bench.run("true", files=source, folder=folder)) == ["o"]
     if not folder:
@@ -132,7 +132,7 @@ def test_a_change_fails_the_calls_of_its_own_job_and_no_other(bench, linked):
     def wait_for(name, count):
         while len(found := list(bench.folder.glob(f"jails/*/work/{name}"))) < count:
             assert not any(run.done() for run in readers)
-            os.sched_yield()
+            time.sleep(0.02)
         return found
 
     read = "mkfifo go; cat go; rm go; head -c1 big"
@@ -147,6 +147,18 @@ def test_a_change_fails_the_calls_of_its_own_job_and_no_other(bench, linked):
     assert own.output.decode() == CHANGED.format("big")
     assert split_result(other.status, other.output)[0] == b"B"
     assert bench.stdout("head -c1 big", files=linked, owner="own") == "B"
+
+
+def test_a_refused_write_to_a_linked_file_names_the_option(linked, tmp_path):
+    error = PermissionError(errno.EACCES, "Permission denied", "big")
+    advise(error, tmp_path, linked, None, UNCHANGED)
+    assert error.__notes__ == ["If the call writes to 'big', set writes=[\"big\"]"]
+
+
+def test_a_client_without_details_gets_the_link_that_its_initializer_may_replace(bench, tmp_path, linked):
+    files = source_of({"big": BIG, "other": BIG, ".noria/initargs/big/": b""}, tmp_path / "old")
+    assert bench.stdout("stat -c %F big other", files=files) == "symbolic link\nregular file\n"
+    assert bench.new_files("true", files=files) == {}
 
 
 def test_the_jails_of_a_job_share_a_file_and_do_not_read_it_again(bench, linked, monkeypatch):
@@ -165,8 +177,10 @@ def test_a_linked_file_counts_as_written_only_as_far_as_it_grows(new_bench, link
 
 
 def test_a_failed_call_with_a_checkpoint_has_dropped_only_what_it_wrote(bench, linked):
+    options = {"files": linked, "checkpoint": "run", "folder": PROJECT, "env": OUTSIDE}
+    assert bench.new_files("touch run", **options) == {}
     script = "mkdir run; mv big run; echo 1 >> small; exit 1"
-    ended = bench.run(script, files=linked, checkpoint="run", folder=PROJECT, env=OUTSIDE)
+    ended = bench.run(script, **options)
     assert b'[["dropped", "", ""], ["dropped", "small", ""]]' in ended.log
     assert "run/big" in [entry.path for entry in split_result(ended.status, ended.output)[1].entries]
 
@@ -191,6 +205,9 @@ def test_a_mirror_has_outside_paths_as_ordinary_folders(bench, tmp_path, monkeyp
     ended = bench.run("cd ..; rm -r study; ln -s /tmp study", **options)
     assert {"ra", "r.noria-up-4/mnt/far"} < set(notes_of(ended))
     assert bench.stdout(look, **options) == "../store/b\n../store/big\nfba"
+    # No client sends this name, which would be the working folder's.
+    options["files"] = detailed({".noria-up-1/study": BIG}, tmp_path / "in")
+    assert bench.stdout("head -c1 .noria-up-1/study", **options) == "B"
 
 
 @pytest.mark.parametrize("folder", ["/tmp", "/usr/src/app", "/job/a", "/proc/1", str(Path(sys.base_prefix))])

@@ -46,7 +46,8 @@ def advise(
     if source and error.errno in IN_THE_WAY and _is_of_initargs(name, source):
         _correct(error, FROM_INITARGS.format(given))
         return
-    if error.errno in (errno.EEXIST, errno.EACCES):
+    # A native call cannot write to a large sent file outside its places.
+    if error.errno == errno.EEXIST or (error.errno == errno.EACCES and name not in sent):
         return
     is_outside = name.startswith("../")
     folder = posixpath.dirname(name)

@@ -85,15 +85,17 @@ class WorkingFolder:
         """The name and the placement of each sent file, by its absolute path."""
         self._folders: dict[str, int | None] = {}
         self._mode_notes: list[str] = []
+        self._kept_folder = self.path
+        """It lasts, since the runner may know its inode. For a checkpoint, the node makes all folders."""
 
     def fill(self, checkpoint: str | None, ask_for_links: Callable[[], None]) -> None:
         """Give the folder the next call's files, and enter it."""
+        self._kept_folder = self.top if checkpoint else self.path
         self._read_plan()
         os.makedirs(self.path, exist_ok=True)
         os.chdir(self.path)
         for name in self._folders:
-            # A checkpoint may have this name.
-            with suppress(FileExistsError, NotADirectoryError):
+            with suppress(FileExistsError):
                 os.makedirs(self._path_of(name))
         self._add_files(ask_for_links)
         if checkpoint and os.path.isdir(f"{FILES}/{checkpoint}"):
@@ -102,8 +104,7 @@ class WorkingFolder:
         # Each new entry changes the time of its folder, so these times come last.
         for name, time_ns in self._folders.items():
             if time_ns is not None:
-                with suppress(NotADirectoryError):
-                    os.utime(self._path_of(name), ns=(time_ns, time_ns))
+                os.utime(self._path_of(name), ns=(time_ns, time_ns))
         self.given.watch()
 
     def new_files(self, lost: list[str], checkpoint: str | None) -> dict[str, str]:
@@ -116,7 +117,10 @@ class WorkingFolder:
         return dict(islice(((name, path) for name, path in found if name != checkpoint), FILES_MAX + 1))
 
     def notes(self) -> list[str]:
-        """Return what the call has removed, and the execute bits that `new_files` has found, in order."""
+        """Return what the call has removed, and the execute bits that `new_files` has found.
+
+        They are sorted, so that replicas cut them alike.
+        """
         files = (name for path, (name, _) in self._files.items() if self._is_removed(path))
         notes = [copies.REMOVED + name for name in files]
         # A client that sends neither details nor a folder would take a removed folder for a file.
@@ -129,7 +133,7 @@ class WorkingFolder:
 
     def clear(self) -> None:
         """Leave only the intact files."""
-        for folder, names in self.given.kept_names().items():
+        for folder, names in self.given.kept_names(self._kept_folder).items():
             empty(folder, names)
 
     def _path_of(self, name: str) -> str:
@@ -137,27 +141,33 @@ class WorkingFolder:
 
     def _read_plan(self) -> None:
         """Take the node's plan if it is new, and remove the files that differ in it."""
-        with suppress(FileNotFoundError), open(PLAN, "rb") as file:
-            if (text := file.read()) == self._plan:
-                return
-            self._plan = text
-            plan = json.loads(text)
-            earlier = self._files
-            rows = plan["files"].items()
-            self._files = {self._path_of(name): (name, copies.Placement(*row)) for name, row in rows}
-            self._folders = plan["folders"]
-            self._has_details = plan["has_details"]
-            if outdated := {path for path in self.given.intact if self._files.get(path) != earlier[path]}:
-                self.given.intact -= outdated
-                self.clear()
+        try:
+            with open(PLAN, "rb") as file:
+                text = file.read()
+        except FileNotFoundError:
+            return
+        if text == self._plan:
+            return
+        self._plan = text
+        plan = json.loads(text)
+        earlier = self._files
+        rows = plan["files"].items()
+        self._files = {self._path_of(name): (name, copies.Placement(*row)) for name, row in rows}
+        self._folders = plan["folders"]
+        self._has_details = plan["has_details"]
+        if outdated := {path for path in self.given.intact if self._files.get(path) != earlier[path]}:
+            self.given.intact -= outdated
+            self.clear()
 
     def _add_files(self, ask_for_links: Callable[[], None]) -> None:
         linked = []
         for path in self._files.keys() - self.given.intact:
             name, placement = self._files[path]
-            # A checkpoint may have taken the name of this file or of its folder.
-            if os.path.lexists(path) or not os.path.isdir(os.path.dirname(path)):
+            # A folder above the checkpoint may have taken this name.
+            if os.path.lexists(path):
                 continue
+            if name.startswith(".noria-up-"):  # Such a name may lie in a folder that has no name of its own.
+                os.makedirs(os.path.dirname(path), exist_ok=True)
             if placement.way == copies.HARD_LINK:
                 linked.append(path)
             elif placement.way == copies.SYMBOLIC_LINK:

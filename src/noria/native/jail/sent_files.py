@@ -67,6 +67,8 @@ class SentFiles:
             source, self._jail.files, check, self._folder, circles, self._circles
         )
         self.linked.replace(plan.linked, folder.chunk_bytes)
+        # ext4 would at once write a file to the disk that replaces an earlier content.
+        self._jail.plan.unlink(missing_ok=True)
         self._jail.plan.write_bytes(plan.encode())
         self._jail.plan.chmod(0o644)
         self.plan = plan
