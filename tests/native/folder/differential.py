@@ -96,18 +96,18 @@ def outcomes(make, is_resumed):
     The cases share one, except those that get other files, or whose message it has used up.
     """
 
-    def executor(*more):
+    def executor(more):
         restore_project()
-        files = ["data", "large", *more] + ([] if is_resumed else ["work"])
+        files = ["data", *more] + ([] if is_resumed else ["work"])
         resume = tempfile.mkdtemp(dir="..") if is_resumed else None
         return make(files=files, writes=["work", "out"], resume=resume, progress=False)
 
     names = [name for name in CASES if all(map(shutil.which, PROGRAMS.get(name, ())))]
-    with executor() as shared:
+    with executor(["large"]) as shared:
         found = {name: through(shared, name, is_resumed) for name in names if "../" not in name}
     for name in names:
         if name not in found or found[name] == (False, ""):
-            with executor(*["../store"] * ("../" in name)) as own:
+            with executor([top for top in ("large", "../store") if top in str(CASES[name])]) as own:
                 found[name] = through(own, name, is_resumed)
     return found
 
@@ -121,4 +121,4 @@ def assert_like_home(make, *, is_resumed=False, **options):
         for name, (is_right, said) in found.items()
         if (said if is_right else name not in loud or loud[name] not in said)
     }
-    assert unexplained == {}
+    assert not unexplained, unexplained

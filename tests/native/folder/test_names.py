@@ -105,6 +105,17 @@ def test_a_written_file_is_named_only_for_the_calls_own_names(folder, content, i
 
 
 @pytest.mark.long
+def test_a_jails_name_in_a_result_is_named_unless_it_is_restored(project, capsys):
+    require_jail()
+    with NativeExecutor.local(1, files=["data"], writes=["new.txt"]) as executor:
+        names = executor.submit(lambda path: [path.touch(), str(path), "x"], project / "new.txt").result()
+        assert names == [None, f"{project}/new.txt", "x"]
+        assert "holds" not in capsys.readouterr().err
+        executor.submit(lambda: [str(Path("data/a.csv").absolute()), "x"]).result()
+    assert "a result holds '/job/data/a.csv', which is wrong" in capsys.readouterr().err
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("files", "name"),
     [(["data"], "/data/a.csv"), (["data", "../raw"], "/.noria-work/.noria-work/data/a.csv")],

@@ -24,7 +24,6 @@ SEARCHED_BYTES: Final = 1 << 20
 """The start of each written file is searched. A list of names shows one early."""
 CANDIDATES_MAX: Final = 100
 """The most names of one result or file that are compared with the call's files."""
-RESULT: Final = "a result"
 ONLY_IN_CALL: Final = (
     "{what} holds {name!r}, which is wrong on this machine, because calls work in {folder}: use relative "
     "names, or give {calls} mirror=True (--mirror), which shows miners the name of your current folder"
@@ -43,6 +42,7 @@ class WorkingNameSearch:
         self._renaming = renaming
         self._told = told
         self._in_result: list[str] = []
+        self._in_output: list[str] = []
 
     @contextmanager
     def decoding(self) -> Iterator[None]:
@@ -63,9 +63,7 @@ class WorkingNameSearch:
     def search_output(self, stdout: bytes) -> None:
         """Search a command's output, or the pickles and bytes in an encoded result."""
         if ONLY_IN_CALL not in self._told:
-            # The decoder restores the names of the call's arguments.
-            found = self._candidates(stdout)
-            self._in_result += (name for name in found if self._renaming.original(name) == name)
+            self._in_output = self._without_aliases(self._candidates(stdout))
 
     def conclude(self, files: Mapping[str, Content]) -> None:
         """Search the call's written files too, and name the first that has such a name."""
@@ -81,17 +79,22 @@ class WorkingNameSearch:
                 return
 
     def _findings(self, files: Mapping[str, Content]) -> Iterator[tuple[str, list[str]]]:
-        if self._in_result:
-            yield RESULT, self._in_result
+        # A decoded name comes first, because one in an encoding may end with bytes of the next value.
+        if names := self._in_result + self._in_output:
+            yield "a result", names
         for name, content in files.items():
             start = next(iter(streamed(content).pieces()), b"")[:SEARCHED_BYTES]
-            # An argument's alias in a file has a warning of its own.
-            if names := [one for one in self._candidates(start) if self._renaming.original(one) == one]:
+            if names := self._without_aliases(self._candidates(start)):
                 yield f"the written file {name!r}", names
 
     def _candidates(self, data: bytes) -> list[str]:
         matches = islice(_pattern(self._folder).finditer(data), CANDIDATES_MAX)
         return [os.fsdecode(found[0]) for found in matches]
+
+    def _without_aliases(self, names: list[str]) -> list[str]:
+        """Drop the names of arguments. The decoder restores them, and a file has its own warning."""
+        aliases = tuple(self._renaming.originals)
+        return [name for name in names if not name.startswith(aliases)]
 
     def _own_names(self, files: Mapping[str, Content]) -> set[str]:
         """Return the names that make a candidate the call's own.
