@@ -14,9 +14,11 @@ from noria._core import MachineFailure
 from noria.cluster.messages import BadReport
 from noria.cluster.native import downloads
 from noria.cluster.native.messages import QUERY, WheelQuery
+from noria.cluster.native.offers import MIRROR
+from noria.native.calls import CommandPackages
 from noria.native.packages import NoWheel, Packages
 from tests.cluster.harness import result_of, until
-from tests.cluster.native.world import GIB, PYTHON, returned
+from tests.cluster.native.world import FEATURES, GIB, PYTHON, a_call, returned
 from tests.native.package_index import publish  # noqa: F401
 
 ARM = WheelQuery("tiny==1", "3.13.1", "cp313", ("manylinux_2_28_aarch64", "linux_aarch64"))
@@ -31,12 +33,17 @@ async def test_an_agent_gets_a_package_and_its_dependency_from_the_miner(world, 
     monkeypatch.setattr(downloads, "WAIT_SECONDS", 0.1)
     publish("tiny_top", "1", ["tiny_base>=2", 'absent; sys_platform == "win32"'])
     publish("tiny_base", "2", files={"tiny_base.py": "VERSION = 2", "large": os.urandom(1_500_000)})
-    await world.add_agent()
+    await world.add_agent(features=FEATURES | {MIRROR})
     run = world.start("from tiny_base import VERSION as result", python=PYTHON, packages=("tiny-top==1",))
     await until(lambda: run.note.startswith("installing tiny-") or run.done())
     assert not run.done(), run.result()
     assert await returned(run) == (b"2", {})
     assert [path.suffix for path in world.folder.glob("wheels/wheels/*/*")] == [".whl", ".whl"]
+
+    call = a_call().with_packages(CommandPackages(PYTHON, False, ("tiny-top==1",)))
+    script = "python -c 'import tiny_base; print(tiny_base.VERSION)' > log; false"
+    run = world.start(script, env=call.env, packages=call.packages, keep_on_failure=("log",))
+    assert await returned(run) == (b"exit code 1", {"~kept/log": b"2\n"})
 
     (world.folder / "index" / "unbuilt-1.tar.gz").touch()
     with pytest.raises(MachineFailure, match=r"(?s)unbuilt@source.*No matching distribution"):

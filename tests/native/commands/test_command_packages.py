@@ -1,6 +1,7 @@
 """Commands get the programs and modules of ``packages=``."""
 
 import json
+import math
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -9,12 +10,16 @@ import msgspec
 import pytest
 
 from noria import NativeExecutor, RunChanged
+from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.native.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
 from noria.native.client.commands.packages import PackageOption
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.search import upgrade_advice
 from noria.native.machine import MachineFailure
 from noria.native.outputs import split_output
 from noria.native.packages import Packages
+from noria.native.programs import HOW_TO_ADD
+from tests.cluster.native.world import FEATURES, an_agent
 from tests.native.jails import Bench, require_jail
 from tests.native.package_index import install, publish  # noqa: F401
 
@@ -49,6 +54,14 @@ def test_a_machine_needs_only_the_programs_that_the_packages_lack(install):  # n
     assert header(["absent==1"], "anything").machine_program == ""
 
 
+def test_a_local_command_names_the_versions_that_it_cannot_get(install):  # noqa: F811
+    install("tiny", "1")
+    install("tiny_other", "1")
+    option = PackageOption(ModuleTransferPolicy(["tiny==2", "tiny-other==1.0", "absent==1"]), is_local=True)
+    with pytest.warns(RuntimeWarning, match="lacks tiny==2, absent==1:"):
+        option.added_to(command("true"))
+
+
 def test_a_package_that_miners_cannot_install_is_named(tmp_path, monkeypatch):
     (tmp_path / "own_module.py").touch()
     monkeypatch.syspath_prepend(tmp_path)
@@ -62,6 +75,31 @@ def test_a_package_that_miners_cannot_install_is_named(tmp_path, monkeypatch):
 def test_no_other_content_of_the_variable_reaches_pip(text):
     call = msgspec.structs.replace(command("true"), env=((PACKAGES_VARIABLE, text),))
     assert split_input(pack_header(call))[0].packages == ()
+
+
+def test_an_older_agent_gets_only_what_it_can_run_and_no_newer_one_can():
+    old = an_agent(cores=8).offer
+    new = an_agent(cores=4, features=FEATURES | {MIRROR}).offer
+    shell = command("sh").with_packages(CommandPackages("3.12", False, ("tiny==1",)))
+    tool = command("tiny-tool").with_packages(CommandPackages("3.12", True, ("tiny==1",)))
+    keeping = msgspec.structs.replace(command("sh"), keep_on_failure=("logs",))
+    assert need_of(shell, [old, new]).features == {"command:sh", MIRROR}
+    assert need_of(msgspec.structs.replace(shell, cores=8), [old, new]).features == {"command:sh"}
+    assert need_of(tool, [old, new]).features == {MIRROR}
+    assert MIRROR in need_of(keeping, [old]).features
+    lacking = [" ".join(place_of(old, math.inf, 1).lacks(call)) for call in (shell, tool, keeping)]
+    assert lacking[0] == ""
+    assert "too old for --packages" in lacking[1]
+    assert "too old for keep_on_failure" in lacking[2]
+
+
+def test_the_refusals_of_an_older_miner_are_explained():
+    tool = command("tiny-tool").with_packages(CommandPackages("3.12", True, ("tiny==1",)))
+    refusal = "this miner has no command 'tiny-tool'"
+    assert "too old to give packages" in upgrade_advice(tool, refusal)[0]
+    assert upgrade_advice(tool, f"{refusal}: {HOW_TO_ADD}") == upgrade_advice(command("a"), refusal) == []
+    refusal = "invalid native call: Object contains unknown field `keep_on_failure`"
+    assert "too old for keep_on_failure" in upgrade_advice(command("a"), refusal)[0]
 
 
 @pytest.mark.long

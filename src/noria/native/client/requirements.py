@@ -163,6 +163,11 @@ class PackageResolver:
         names = [option] if isinstance(option, str) else option
         self.modules = frozenset(module for name in names for module in self._add(name))
 
+    @property
+    def pins(self) -> list[str]:
+        """The exact versions that the option names, as in ``numpy==2.1.0``."""
+        return list(self._pins.values())
+
     def origin(self, top: str) -> PackageOrigin:
         """Say how a top-level module outside Python's library reaches a jail. A missing one is `OWN`."""
         module = sys.modules.get(top)

@@ -7,6 +7,8 @@ from functools import cached_property
 from importlib.metadata import PackageNotFoundError, distribution
 from typing import Final
 
+from packaging.specifiers import SpecifierSet
+
 from noria.client.job.warnings import warn_without_raising
 from noria.native.bootstrap.builds import pack_builds
 from noria.native.calls import SENT, Call, CommandPackages
@@ -68,6 +70,12 @@ class PackageOption:
                 f"{', '.join(sorted(lacking))}: if a command needs such a module, send it among its files",
                 RuntimeWarning,
             )
+        if self._is_local and (absent := [pin for pin in self._resolver.pins if not _is_installed(pin)]):
+            warn_without_raising(
+                f"a local command gets the packages of this process, which lacks {', '.join(absent)}: "
+                "install that here, or run the command on miners",
+                RuntimeWarning,
+            )
         return requirements
 
     @cached_property
@@ -84,3 +92,11 @@ class PackageOption:
             names.update(_PROGRAM.findall(installed.read_text("RECORD") or ""))
             names.update(installed.entry_points.select(group="console_scripts").names)
         return names
+
+
+def _is_installed(pin: str) -> bool:
+    name, _, version = pin.partition("==")
+    try:
+        return SpecifierSet(f"=={version}").contains(distribution(name).version, prereleases=True)
+    except (PackageNotFoundError, ValueError):
+        return False
