@@ -21,7 +21,10 @@ from noria.client.files.renaming import RENAMED
 from noria.client.files.spellings import DiskSpellings, contrast, real_path, stored_as
 from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.primitives.system.storage import sync_descriptor
+from noria.work.files.manifest import CHUNK_BYTES
+from noria.work.files.source import version_digest
 from noria.work.functions import MalformedResult
+from noria.work.units.ids import blob_id
 
 T = TypeVar("T")
 
@@ -256,6 +259,14 @@ def guarded_folders() -> dict[Path, str]:
 def streamed(content: Content) -> Streamed:
     """Return any content as a stream."""
     return Streamed(len(content), lambda: [content]) if isinstance(content, bytes) else content
+
+
+def version_of(content: Content) -> str:
+    """Return the `version_digest` of a returned file."""
+    # A streamed file comes in the chunks of its manifest.
+    pieces = streamed(content).pieces()
+    chunks = (piece[at : at + CHUNK_BYTES] for piece in pieces for at in range(0, len(piece), CHUNK_BYTES))
+    return version_digest(map(blob_id, chunks))
 
 
 @contextmanager

@@ -144,6 +144,11 @@ class Turn:
             places |= {chunk: (path, index * CHUNK_BYTES) for index, chunk in enumerate(tree.chunks[""])}
         return replace(source, folder=self._renewed(source.folder), places=places)
 
+    def present_in(self, folder: Folder) -> dict[str, Tree]:
+        """Return the files that the call gets anew, by their paths in a manifest. One may have an alias."""
+        names = {entry.path: name_of(entry) for entry in folder.entries if not entry.path.endswith("/")}
+        return {path: self._present[name] for path, name in names.items() if name in self._present}
+
     def place(self, files: Mapping[str, Content], report: FileReport) -> None:
         """Deliver the call's files like `PlaceWriter.write`, and explain a clash that remains."""
         try:
@@ -191,8 +196,10 @@ class Turn:
         self.sent = self._renewed(self.sent)
 
     def _renewed(self, folder: Folder) -> Folder:
+        trees = self.present_in(folder)
+
         def present(entry: Entry) -> Entry:
-            tree = None if entry.path.endswith("/") else self._present.get(name_of(entry))
+            tree = trees.get(entry.path)
             return entry if tree is None else replace(entry, size=tree.size, chunks=tree.chunks[""])
 
         return Folder(map(present, folder.entries), bytes_max=self.line.bytes_max)

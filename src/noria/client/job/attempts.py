@@ -68,9 +68,9 @@ class UnitOptions:
 class UnitAttempts:
     """The attempts of one unit: it queues them, and completes the future after the last.
 
-    An attempt is repeated if it lacked scratch space or the code for pickles. Only the queued unit holds this
-    object, so the input is freed when the call ends. Until then it keeps the job of a dropped executor open.
-    `closing` is the `WorkUnit.closing` of a sealed input.
+    An attempt is repeated if it lacked scratch space or the code for pickles, or has clashed on a file. Only
+    the queued unit or the call's turn holds this object, so the input is freed when the call ends. Until then
+    it keeps the job of a dropped executor open. `closing` is the `WorkUnit.closing` of a sealed input.
     """
 
     def __init__(
@@ -99,11 +99,16 @@ class UnitAttempts:
 
     def queue(self, before: VerifiedResult | None = None) -> None:
         """Queue the first attempt, or the one that follows the result `before`."""
+        self._future.queue(partial(self._start, before))
+
+    def _start(self, before: VerifiedResult | None, has_waited: bool) -> None:
         thread = self._job.thread
         future = self._future
         options = self._options
         # A sealed input holds its folder itself.
         folder = future.unit_files.source if thread.job_key is None else None
+        if folder is not None and future.turn is not None:
+            folder = future.turn.renewed(folder)
         parts = self._parts
         if folder is not None and future.unit_files.is_python:
             setup = future.unit_files.setup
@@ -113,7 +118,7 @@ class UnitAttempts:
             for code in file_helpers(setup), *guests, results_text():
                 parts = with_shared(parts, code)
         corrector = None if self._origin is None else Corrector(self._job.corrections, self._origin, future)
-        on_error: Callable[[Exception], None] = future.fail
+        on_error: Callable[[Exception], None] = future.on_error
         # If no miner accepts a folder, the call ends with its first attempt's result. Not so with audits,
         # because no audit would correct that superseded attempt.
         if corrector is None and before is not None and before.folder is None and folder is not None:
@@ -129,7 +134,7 @@ class UnitAttempts:
             on_retry=self._on_retry,
             kind=options.kind,
             calls=options.calls,
-            is_next=options.is_next or before is not None,
+            is_next=(options.is_next or before is not None) and not has_waited,
             closing=self._closing,
             label=options.label,
             folder=folder,
@@ -141,7 +146,7 @@ class UnitAttempts:
         self._job.warnings.check_input(unit.input_bytes)
         future.canceller = thread.stop_unit
         future.unit = unit
-        thread.add(unit, future, is_bounded=options.is_bounded)
+        thread.add(unit, future, is_bounded=options.is_bounded or has_waited)
 
     def _on_result(self, corrector: Corrector | None, result: VerifiedResult) -> None:
         future = self._future
@@ -152,6 +157,10 @@ class UnitAttempts:
             future.fail(error)
             return
         files = future.unit_files
+        if future.waits_after_clash(result, partial(files.written, outcome_of(result))):
+            if corrector is not None:
+                corrector.is_superseded = True
+            return
         had_folder = files.source is not None
         is_repeated = self._prepare_repeat(result)
         if corrector is not None:

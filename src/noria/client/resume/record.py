@@ -80,16 +80,19 @@ class ResultRecord:
         edits = self.run.edits
         inputs = self.calls[0].inputs
         digests = self._files
+        turn = files.turn
         if place is None or edits is None or inputs is None or files.source is None:
             return
 
         def note_and_place(placed: Mapping[str, Content], report: FileReport) -> None:
             digests.update({name: content_digest(content) for name, content in placed.items()})
-            if placed:
-                edits.note(inputs, placed)
-            changes = replace(report.changes, permit=partial(edits.note_removals, inputs))
+            had = inputs if turn is None else inputs.in_turn(turn.sent, turn.line.writer.places)
+            placed = edits.note(had, placed)
+            changes = replace(report.changes, permit=partial(edits.note_removals, had))
             place(placed, replace(report, changes=changes))
 
+        if turn is not None:
+            turn.pinned = frozenset(inputs.applied)
         files.source = inputs.rewound(files.source, edits.writer)
         files.place = note_and_place
 

@@ -14,6 +14,7 @@ from noria.client.files.output import saved_names
 from noria.client.files.places import saved_paths, versions_in
 from noria.client.files.report import FileReport
 from noria.client.resume.checks import ReuseChecks
+from noria.client.resume.edits import EditHistory
 from noria.client.resume.outputs import OutputTracker, path_digest
 from noria.client.resume.reader import StoredResultDecoder
 from noria.client.resume.report import AGAIN, ReuseReport
@@ -84,6 +85,7 @@ class StoredValues:
         checks: ReuseChecks,
         outputs: OutputTracker | None,
         writer: PlaceWriter | None,
+        edits: EditHistory | None,
         report: ReuseReport,
         repeats: RepeatDetector,
     ) -> None:
@@ -91,6 +93,7 @@ class StoredValues:
         self._checks = checks
         self._outputs = outputs
         self._writer = writer
+        self._edits = edits
         self._report = report
         self._repeats = repeats
         self._lock = threading.RLock()
@@ -149,11 +152,14 @@ class StoredValues:
         digests = unit.finished.files
         placed_digests, other_digests = places.split(digests) if places else ({}, digests)
         paths = saved_paths(placed_digests, None, places)
-        superseded = call.inputs.superseded if call.inputs else ()
+        edits = self._edits
+        superseded = edits.superseded(call.inputs) if edits and call.inputs else set()
         lost = [
             name for name in paths if name not in superseded and path_digest(paths[name]) != digests[name]
         ]
         if lost and not placed:
+            return None
+        if edits and call.inputs and not edits.may_restore(call.inputs, dict.fromkeys(paths) | placed):
             return None
         if self._outputs is not None:
             if others:
@@ -170,7 +176,7 @@ class StoredValues:
         due = {name: placed[name] for name in lost}
         removed_later = {name for name in superseded if name not in versions_in(sent)}
         if not self._writer.reserve(placed_digests.keys() - due - removed_later, versions_in(sent)):
-            due = placed
+            due = {name: file for name, file in placed.items() if name not in superseded}
             if not due:
                 return None
         if due:

@@ -123,7 +123,7 @@ class ResumeSession:
         )
         self.lookups = files.lookups
         self.values = StoredValues(
-            self.tables, self.checks, self.outputs, files.writer, self.report, self.repeats
+            self.tables, self.checks, self.outputs, files.writer, self.edits, self.report, self.repeats
         )
         self.withdraw: Callable[[bytes], object] | None = None
         self.view: Callable[[], JobView | None] = lambda: None

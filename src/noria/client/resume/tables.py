@@ -44,6 +44,7 @@ create index if not exists outputs_of_call on outputs (key);
 create table if not exists edits (call blob primary key, folder blob, placed blob, others blob);
 create table if not exists changes (name text, old text, new text, call blob, unique (name, old, new, call));
 create table if not exists editors (call blob, run blob, primary key (call, run)) without rowid;
+create table if not exists overtaken (call blob primary key) without rowid;
 create index if not exists changes_of_call on changes (call);
 create table if not exists prepaid (key blob primary key, call blob, folder blob);
 create index if not exists prepaid_of_call on prepaid (call);
@@ -68,7 +69,7 @@ end;
 - ``shared`` holds fingerprints and symbol tables by their digests.
 - ``outputs`` says which call wrote each output file.
 - ``edits`` has the inputs of the calls with ``writes=``, ``changes`` their files, and ``editors`` the runs
-  of a script that have made them. See `edits.py`.
+  of a script that have made them. See `edits.py`, and `lineage.py` for ``overtaken``.
 - ``prepaid`` and ``mixed`` concern unfinished native units; see `with_other_files` and `is_mixed`.
 - ``sent`` lists those whose pickles hold sets. ``pieces`` has these pickles while ``sent_pieces`` uses them.
 """
