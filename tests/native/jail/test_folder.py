@@ -4,9 +4,11 @@ import base64
 import errno
 import json
 import os
+import sqlite3
 import sys
 import time
 import zlib
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -91,6 +93,25 @@ def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder):
     if not folder:
         # A client of 0.7.0 sends no details.
         assert notes_of(bench.run(script, files=source_of(files, tmp_path / "in"))) == ["rd/a"]
+
+
+@pytest.mark.long
+def test_a_runner_keeps_its_connection_to_a_sent_database_until_a_call_writes(bench, tmp_path):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.execute("create table rows (a)")
+    options = {"files": detailed({"db": (tmp_path / "db").read_bytes()}, tmp_path / "in"), "owner": "db"}
+    use = """
+        import sqlite3, sys
+        is_warm = hasattr(sys, "db")
+        sys.db = sys.db if is_warm else sqlite3.connect("db", isolation_level=None)
+        result = is_warm, sys.db.execute({!r}).fetchall()
+    """
+    read = use.format("select * from rows")
+    assert [bench.value(read, **options) for _ in range(2)] == [(False, []), (True, [])]
+    assert list(bench.new_files(use.format("insert into rows values (1)"), is_python=True, **options)) == [
+        "db"
+    ]
+    assert bench.value(read, **options) == (False, [])
 
 
 def test_a_long_list_of_notes_says_that_it_is_cut():

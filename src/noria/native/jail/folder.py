@@ -6,6 +6,7 @@ This module runs in the jail's worker, with only the standard library. A *name* 
 from __future__ import annotations
 
 import importlib
+import io
 import json
 import os
 import re
@@ -136,6 +137,10 @@ class WorkingFolder:
         for folder, names in self.given.kept_names(self._kept_folder).items():
             empty(folder, names)
 
+    def name_of(self, path: str) -> str:
+        """Return the name of an absolute path below `top`."""
+        return self._layout.name_of(path.removeprefix(f"{self.top}/"))
+
     def _path_of(self, name: str) -> str:
         return f"{self.top}/{self._layout.place_of(name)}"
 
@@ -247,6 +252,22 @@ class WorkingFolder:
         except OSError as error:
             # A failed call may have left a folder that nobody can enter.
             return not isinstance(error, PermissionError)
+
+
+def is_unedited_database(descriptor: int) -> bool:
+    """In the runner, return whether an open file is a sent database that calls have only read.
+
+    An initializer's connection to it must not end the runner after each call. An unfinished write would show,
+    because its journal is open too.
+    """
+    with suppress(OSError, KeyError), io.FileIO(PLAN) as plan:
+        if not copies.is_database(descriptor):
+            return False
+        name = WorkingFolder().name_of(os.readlink(f"/proc/self/fd/{descriptor}"))
+        placement = copies.Placement(*json.load(plan)["files"][name])
+        time_ns = os.stat(f"{FILES}/{name}").st_mtime_ns if placement.time_ns is None else placement.time_ns
+        return placement.way == copies.COPY and os.fstat(descriptor).st_mtime_ns == time_ns
+    return False
 
 
 def restore_folder(name: str) -> None:
