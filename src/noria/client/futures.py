@@ -209,6 +209,9 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
             self.conclude = saving(self.unit_files.record, self, self.conclude)
         if self._turn is not None:
             self.conclude = partial(self._conclude_in_turn, self.conclude)
+        if self.unit_files.prints is not None:
+            # A context manager is also a decorator.
+            self.conclude = self.unit_files.prints.ending()(self.conclude)
         if self._live_log is not None:
             self._live_log.close()
         super().settle(outcome)

@@ -39,6 +39,7 @@ from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
+from noria.client.logs.standard_output import STDOUT, Logs
 from noria.client.maps.call_counter import CallCounter
 from noria.client.progress import ProgressBar, ProgressState, console_for
 from noria.client.random_streams import RandomStreams
@@ -73,6 +74,7 @@ class LocalExecutor(Executor):
         Whether to show a progress bar; by default only in terminals and notebooks.
     logs
         The calls' prints and warnings appear on standard error while they run, unless this is False.
+        With ``"stdout"``, each call's standard output goes to the script's instead, when the call ends.
     runtime
         ``"python"``, ``"python-science"`` or an installed runtime. By default each call gets what it needs.
     packages
@@ -123,7 +125,7 @@ class LocalExecutor(Executor):
         *,
         fuel_limit: int = FUEL_LIMIT,
         progress: bool | None = None,
-        logs: bool | None = None,
+        logs: Logs = None,
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         cache: Path | None = None,
@@ -158,6 +160,7 @@ class LocalExecutor(Executor):
             output=output,
             writes=writes,
             trust_results=trust_results,
+            returns_prints=logs == STDOUT,
         )
         run = run_of(resume, changed, sandbox.files, sandbox.streams)
         self._backend = LocalBackend(

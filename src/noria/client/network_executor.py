@@ -33,6 +33,7 @@ from noria.client.dispatch.workers import BudgetFirst, worker_count
 from noria.client.files.executor_files import AnyPath
 from noria.client.files.outside import OutsideNames
 from noria.client.job.warnings import UnitsWithoutWeight
+from noria.client.logs.standard_output import STDOUT, Logs
 from noria.client.maps.call_kinds import kind_of
 from noria.client.network_futures import AnyNetworkFuture, NetworkFuture
 from noria.client.progress import console_for
@@ -131,7 +132,8 @@ class Executor(BudgetFirst, futures.Executor):
         Whether to show a progress bar and a final summary; by default only in terminals and notebooks.
     logs
         The calls' prints and warnings appear on standard error, unless this is False or the job is
-        confidential. Nothing verifies the lines. See `docs/guide/long-jobs.md`.
+        confidential. Nothing verifies the lines. With ``"stdout"``, each call's standard output returns with
+        its result instead, and goes to the script's. See `docs/guide/long-jobs.md`.
     wallet
         The paying account; defaults to the user's wallet.
     public
@@ -204,7 +206,7 @@ class Executor(BudgetFirst, futures.Executor):
         runtime: Runtime | str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool | None = None,
+        logs: Logs = None,
         wallet: Wallet | None = None,
         public: bool | None = None,
         title: str = "",
@@ -228,6 +230,7 @@ class Executor(BudgetFirst, futures.Executor):
             import noria.client.job.thread  # noqa: F401
             from noria.client.dispatch.dispatcher import CallDispatcher, dispatcher_for
             from noria.client.dispatch.network_backend import NetworkBackend
+            from noria.client.job.corrections import refuse_audit
             from noria.client.job.settings import JobOptions, settings_of
             from noria.client.job.verified import VerifiedJob
             from noria.client.linger.option import linger_of
@@ -240,6 +243,8 @@ class Executor(BudgetFirst, futures.Executor):
             )
         if trust_results and audit:
             raise ValueError("trust_results would load an object before its audit: remove one of the two")
+        if logs == STDOUT:
+            refuse_audit('logs="stdout"', audit)
         setup = call_setup(env, initializer, initargs)
         sandbox = SandboxCalls.from_options(
             setup,
@@ -251,6 +256,7 @@ class Executor(BudgetFirst, futures.Executor):
             writes=writes,
             trust_results=trust_results,
             is_confidential=confidential is not None,
+            returns_prints=logs == STDOUT,
         )
         console = console_for(progress)
         options = JobOptions(

@@ -227,9 +227,10 @@ class NetworkFuture(ShownFuture[T]):
             self.live_log.end_attempt(settled.unit_id, settled.log)
             self.live_log.close()
         try:
-            result = self.unit_files.conclude(conclude, outcome, settled.unit_id)
-            if self.unit_files.record is not None:
-                self.unit_files.record.save(settled, result)
+            with self.unit_files.writing_prints():
+                result = self.unit_files.conclude(conclude, outcome, settled.unit_id)
+                if self.unit_files.record is not None:
+                    self.unit_files.record.save(settled, result)
         except Exception as error:
             self.live_log = None
             self._end_turn(has_result=True)
@@ -258,7 +259,7 @@ class NetworkFuture(ShownFuture[T]):
             self.fail(error)
             return
         self._earlier_cost -= first.cost
-        self.unit_files = UnitFiles()
+        self.unit_files = UnitFiles(prints=self.unit_files.prints)
         self.settle(first)
 
     def _end_turn(self, *, has_result: bool = False) -> None:

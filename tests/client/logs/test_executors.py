@@ -2,6 +2,7 @@
 
 import logging
 import os
+import sys
 import tempfile
 import time
 import warnings
@@ -12,7 +13,8 @@ import pytest
 
 import noria.joblib  # noqa: F401
 from noria import EnclaveRule, Executor, LocalExecutor, NativeExecutor
-from noria.client.logs.publisher import REDIRECTED, REPEATED
+from noria.client.logs.publisher import REPEATED
+from noria.client.logs.redirection import REDIRECTED
 from noria.client.wallet import Wallet
 from tests.client.network_world import world
 from tests.client.runtime import python_runtime
@@ -141,7 +143,14 @@ def fit(_):
     print("skipped a record")
 
 
+def shows_progress():
+    print("50 %", file=sys.stderr)
+    sys.stderr.write("100 %\n")
+
+
 def check_default_output(executor, capsys):
+    executor.submit(shows_progress).result()
+    assert "[noria]" not in capsys.readouterr().err
     list(executor.map(fit, range(2), chunksize=1))
     output, errors = capsys.readouterr()
     once = ["RuntimeWarning: no convergence", "] See https:", REPEATED, REDIRECTED]
@@ -173,5 +182,5 @@ def test_joblib_prints_a_line_once_unless_it_is_silenced(capsys, logs, times):
 def test_an_unusable_option_is_refused():
     with pytest.raises(ValueError, match="logs cannot show a confidential job"):
         Executor(node="http://127.0.0.1:1", logs=True, confidential=EnclaveRule(simulated=True))
-    with pytest.raises(ValueError, match="logs must be True or False"):
+    with pytest.raises(ValueError, match="logs must be True, False or"):
         LocalExecutor(logs="log.txt")

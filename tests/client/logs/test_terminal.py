@@ -3,11 +3,13 @@
 import os
 import time
 from contextlib import redirect_stderr, redirect_stdout
+from types import SimpleNamespace
 
 import pytest
 
 from noria.client.logs.lines import MISSING
-from noria.client.logs.publisher import REDIRECTED, LogPublisher
+from noria.client.logs.publisher import LogPublisher
+from noria.client.logs.redirection import REDIRECTED
 from noria.client.logs.repeats import NATIVE_WARNING, SANDBOX_WARNING, WARNINGS_MAX, ShownWarnings
 from noria.client.remote import print_as_own
 from noria.native.bootstrap.lookups import SOUGHT
@@ -20,7 +22,7 @@ ROWS = b"".join(b"row %d\n" % number for number in range(20_000))
 
 
 def run(publisher, *attempts):
-    log = publisher.open("item 0")
+    log = publisher.open("item 0", SimpleNamespace(code=[lambda: print("row")]))
     for number, printed in enumerate(attempts):
         log.end_attempt(bytes([number]), printed)
     log.close()
@@ -79,6 +81,7 @@ def test_a_cut_log_says_so(is_native, capsys):
         ("terminal", None, "row\n", 0),
         ("rows", None, WARNED, 0),
         ("rows", True, "row\n", 0),
+        ("rows", "stdout", "row\n", 0),
         ("rows", False, "row\n", 0),
     ],
 )

@@ -118,6 +118,10 @@ class ExecutorBackend(Protocol[F_co]):
     def future_type(self) -> type[F_co]:
         """The class of the futures."""
 
+    @property
+    def returns_prints(self) -> bool:
+        """Whether the calls' standard output returns with their results."""
+
     def check_open(self) -> None:
         """Raise `RuntimeError` if the backend accepts no more calls."""
 

@@ -14,10 +14,12 @@ from noria.client.dispatch.submissions import Submissions
 from noria.client.dispatch.views import ViewCalls
 from noria.client.files.map_files import MapFiles
 from noria.client.files.unit_files import UnitFiles
+from noria.client.logs.standard_output import ScriptOutput, UnitPrints
 from noria.client.maps.call_kinds import kind_of
 from noria.client.maps.chunks import ChunkFuture, each_result, equal_ranges
 from noria.client.maps.mapping import Group, MapRun, check_arguments
 from noria.client.maps.reading import read_all
+from noria.client.notebook.futures import ShownFuture
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.system.limits import raise_open_files
 from noria.work.functions import Arguments
@@ -98,8 +100,12 @@ class CallDispatcher(Generic[F]):
         self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None = None
     ) -> F:
         """Schedule a call whose files the caller has chosen. For `lot`, see `ExecutorBackend.plan_call`."""
-        future = self.track(self._schedule(fn, arguments, files, lot))
+        prints = _expect_prints(files, self._script_output(), lot)
+        future = self.track(_with_prints(self._schedule(fn, arguments, files, lot), prints))
         return self.calls.name(future, call_label(function_name(fn), *arguments))
+
+    def _script_output(self) -> ScriptOutput | None:
+        return ScriptOutput() if self._backend.returns_prints else None
 
     def _schedule(
         self, fn: Callable[..., Any], arguments: Arguments, files: UnitFiles, lot: SeatLot | None
@@ -150,7 +156,8 @@ class CallDispatcher(Generic[F]):
 
         submission = self.calls.next_submission()
         is_lazy = isinstance(items, Iterator)
-        units = MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy)
+        output = self._script_output()
+        units = MapUnits(self.calls, function_name(fn), plan, files, submission, chunksize, is_lazy, output)
         groups = files.groups(plan.size if chunksize is None else lambda: chunksize)
         start, groups = self._route(fn, units, known, groups)
         self.calls.counter.expect(len(known))
@@ -199,6 +206,7 @@ class MapUnits:
     submission: int
     chunksize: int | None
     is_lazy: bool
+    output: ScriptOutput | None = None
     _running: set[Future[Any]] = field(default_factory=set)
 
     def start(self, group: Group) -> Any:
@@ -257,10 +265,25 @@ class MapUnits:
         may_grow: bool = True,
     ) -> Future[Any]:
         files = self.files.unit(first, items)
+        prints = _expect_prints(files, self.output, lot)
         future = self.plan.start(
             MapUnit(self.submission, first, items, files, is_next, may_grow, self._chunk, lot)
         )
         self._running.add(future)
         future.add_done_callback(self._running.discard)
         self.calls.start_bar()
-        return self.calls.name(future, chunk_label(self.function, items, first))
+        return self.calls.name(_with_prints(future, prints), chunk_label(self.function, items, first))
+
+
+def _expect_prints(files: UnitFiles, output: ScriptOutput | None, lot: SeatLot | None) -> UnitPrints | None:
+    """Lead a unit's prints to `output`, if there is one. Only the units of a chunk have a `lot`."""
+    if output is None:
+        return None
+    files.prints = UnitPrints(output, files.renaming, is_chunk=lot is not None)
+    return files.prints
+
+
+def _with_prints(future: F, prints: UnitPrints | None) -> F:
+    if prints is not None and isinstance(future, ShownFuture):
+        future._prints = prints
+    return future

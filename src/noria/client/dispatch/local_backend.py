@@ -22,6 +22,7 @@ from noria.client.dispatch.views import check_sandbox_options
 from noria.client.files.unit_files import UnitFiles
 from noria.client.futures import CallFuture
 from noria.client.logs.publisher import LogPublisher
+from noria.client.logs.standard_output import Logs
 from noria.client.survey import CodeWatch
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.work.functions import STANDARD, Arguments, Call
@@ -56,7 +57,7 @@ class LocalBackend:
         cache: Path,
         engine: str,
         wall_seconds: float,
-        logs: bool | None,
+        logs: Logs,
     ) -> None:
         self._logs = LogPublisher(logs)
         self.sandbox = sandbox
@@ -86,6 +87,11 @@ class LocalBackend:
         other = copy.copy(self)
         other._fuel_limit = fuel_limit or self._fuel_limit
         return other
+
+    @property
+    def returns_prints(self) -> bool:
+        """Whether the calls' standard output returns with their results."""
+        return self.sandbox.returns_prints
 
     def check_open(self) -> None:
         """Raise `RuntimeError` after shutdown. The pool itself refuses a forked process."""
@@ -169,7 +175,7 @@ class LocalBackend:
     ) -> CallFuture[Any]:
         """Queue a unit of any program."""
         future = CallFuture(program, data, self._fuel_limit, conclude, self.calls.counter.next_index(), files)
-        future.watch(self._logs.open(label))
+        future.watch(self._logs.open(label, conclude))
         future.queue_in(self.pool, is_bounded=is_bounded)
         return future
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypedDict
 from noria.bindings.market.calls import MINERS_MAX
 from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.logs.publisher import check_logs
+from noria.client.logs.standard_output import Logs
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
@@ -57,7 +58,7 @@ class JobOptions(TypedDict, total=False):
     title: str
     confidential: EnclaveRule | None
     seed: int | None
-    logs: bool | None
+    logs: Logs
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +85,7 @@ class JobThreadSettings:
     rule: EnclaveRule | None = None
     dispute: bool | None = None
     developer: Address | None = None
-    logs: bool | None = False
+    logs: Logs = False
     may_grow: bool = False
     """Whether the user has left the number of miners open."""
     choose: Choice | None = None
@@ -175,7 +176,9 @@ def settings_of(
         choose=_choose_of(options, has_named=bool(named)),
         has_confidence=options.get("confidence") is not None,
         rule=rule,
-        logs=check_logs(options.get("logs"), is_confidential=rule is not None),
+        logs=check_logs(
+            options.get("logs"), is_confidential=rule is not None, is_program=program is not None
+        ),
         title=options.get("title") or program_name(),
         fuel_limit=fuel_limit,
         program=program,

@@ -49,6 +49,7 @@ class CallLog:
         self._source: object = None
         self._is_complete = False
         self._is_closed = False
+        self._has_stdout = False
         self._is_repeated = False
         self._head = b""
         self._position = 0
@@ -99,6 +100,7 @@ class CallLog:
         """Take from a result's log what no source has sent."""
         with self._publisher.lock:
             self._enter(unit)
+            self._has_stdout |= self._publisher.reports_stdout(log)
             # Most short calls print nothing, and need not wake the publisher.
             if self._publisher.clean(log) and not self._is_complete:
                 # A log of this length may have lost its middle. Beyond its head, its offsets then say nothing
@@ -133,6 +135,8 @@ class CallLog:
             self._head = b""
         if self._joined.end:
             self._publisher.publish(self)
+        if self._has_stdout:
+            self.context.copy().run(self._publisher.explain_redirection)
         self.code = ()
 
     def _enter(self, unit: bytes) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import re
 import sys
 import threading
@@ -15,7 +14,9 @@ from typing import TYPE_CHECKING, Final
 from noria.client.logs.call_log import CallLog
 from noria.client.logs.lines import Clean
 from noria.client.logs.masking import masking
+from noria.client.logs.redirection import REDIRECTED, has_print, is_output_redirected
 from noria.client.logs.repeats import SANDBOX_WARNING, ShownWarnings
+from noria.client.logs.standard_output import STDOUT, Logs
 from noria.primitives.errors import InvalidOption
 from noria.primitives.text import mask_unprintable
 
@@ -33,21 +34,18 @@ FLUSH_SECONDS: Final = 2.0
 LABEL_LENGTH_MAX: Final = 80
 _NUMBERED: Final = re.compile(r"(items?|line) [0-9]")
 REPEATED: Final = "a warning came again; equal warnings are shown only once"
-REDIRECTED: Final = (
-    "all that calls print goes to standard error: if you want any of it in your redirected standard output, "
-    "return the text and print it in the script; logs=True hides this note"
-)
-"""A log merges a call's two streams, so the note cannot claim that anything is missing."""
 _explained_outputs: Final[list[object]] = []
 """The last standard output of which the user was told. A script may open many executors."""
 
 
-def check_logs(logs: object, *, is_confidential: bool = False) -> bool | None:
+def check_logs(logs: Logs, *, is_confidential: bool = False, is_program: bool = False) -> Logs:
     """Return the option ``logs``, which is off in a confidential job, or raise `InvalidOption`."""
     if logs is None:
         return False if is_confidential else None
-    if not isinstance(logs, bool):
-        raise InvalidOption("logs", f"must be True or False, not {logs!r:.40}")
+    if not isinstance(logs, bool | str) or logs not in (True, False, STDOUT):
+        raise InvalidOption("logs", f'must be True, False or "stdout", not {logs!r:.40}')
+    if logs == STDOUT and is_program:
+        raise InvalidOption("logs", "cannot pass on a program's output, which is its result: print that")
     if logs and is_confidential:
         raise InvalidOption(
             "logs",
@@ -71,6 +69,7 @@ class LogPublisher:
     ----------
     logs
         Whether the lines go to standard error. With None they do, although the user has not asked for them.
+        With ``"stdout"`` they do too, but the logs then lack the calls' standard output.
     writer
         Stores them in the journal, if the calls belong to a job.
     attempts_repeat
@@ -79,6 +78,8 @@ class LogPublisher:
         Gives the files in a text the names that they have on this machine.
     warning_form
         Matches a whole warning.
+    reports_stdout
+        Says whether a result's log reports that the call has written to standard output.
 
     Attributes
     ----------
@@ -88,19 +89,22 @@ class LogPublisher:
 
     def __init__(
         self,
-        logs: bool | None,
+        logs: Logs,
         writer: LogWriter | None = None,
         clean: Clean = bytes,
         *,
         attempts_repeat: bool = True,
         restore: Callable[[str], str] = str,
         warning_form: re.Pattern[str] = SANDBOX_WARNING,
+        reports_stdout: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
         self.prints = check_logs(logs) is not False
         self._is_requested = logs is True
+        self._explains = logs is None
         self._restore = restore
         self._warnings = ShownWarnings(warning_form)
         self.clean = clean
+        self.reports_stdout = reports_stdout
         self.attempts_repeat = attempts_repeat
         # Reentrant, because a finaliser may stop a call while its thread holds a lock.
         self.lock = threading.RLock()
@@ -113,15 +117,18 @@ class LogPublisher:
         self._thread_idle = threading.Event()
         self._thread_idle.set()
 
-    def open(self, label: str) -> CallLog:
-        """Return a new call's log. A label without a number gets one, so that equal calls differ."""
+    def open(self, label: str, conclude: object = None) -> CallLog:
+        """Return a new call's log. A label without a number gets one, so that equal calls differ.
+
+        `conclude` decodes the call's outcome. For a function in the sandbox, it knows the sent code.
+        """
         if not _NUMBERED.match(label):
             label = f"call {next(self._numbers)}: {label}"
-        return CallLog(self, label)
+        return CallLog(self, label, getattr(conclude, "code", ()))
 
     def attach(self, unit: WorkUnit, owner: AnyNetworkFuture) -> None:
         """Give a unit the log of its future."""
-        owner.live_log = owner.live_log or self.open(unit.label)
+        owner.live_log = owner.live_log or self.open(unit.label, owner.conclude)
         unit.log = masking(owner.live_log, unit.secrets)
 
     def tell(self, message: str) -> None:
@@ -160,9 +167,9 @@ class LogPublisher:
                 # The writer only buffers. Keep the thread running, so that it flushes these lines.
                 self.schedule(log)
             if log.is_printed:
-                log.context.run(self._show, label, f"{text}\n")
+                log.context.run(self._show, label, f"{text}\n", log.code)
 
-    def _show(self, label: str, text: str) -> None:
+    def _show(self, label: str, text: str, code: Iterable[object]) -> None:
         new = self._warnings.without_repeats(text)
         if new:
             _print(labelled(label, new.split("\n")[:-1]))
@@ -170,8 +177,14 @@ class LogPublisher:
             self._told.add(REPEATED)
             _print(labelled("noria", [REPEATED]))
         # Nobody expects a warning in standard output.
-        if not self._is_requested and self._warnings.form.sub("", new).strip():
-            _explain_redirection()
+        if self._explains and self._warnings.form.sub("", new).strip() and has_print(code):
+            self.explain_redirection()
+
+    def explain_redirection(self) -> None:
+        """Say once that standard output lacks the calls' lines, unless the user has chosen ``logs``."""
+        if self._explains and sys.stdout not in _explained_outputs and is_output_redirected():
+            _explained_outputs[:] = [sys.stdout]
+            _print(labelled("noria", [REDIRECTED]))
 
     def flush(self) -> None:
         """Publish and store all that is due, and wait for the lines that the thread has taken."""
@@ -199,25 +212,6 @@ class LogPublisher:
                 if not self._due:
                     self._has_thread = False
                     return
-
-
-def _explain_redirection() -> None:
-    """Say once that standard output lacks the calls' lines."""
-    if sys.stdout not in _explained_outputs and _is_output_redirected():
-        _explained_outputs[:] = [sys.stdout]
-        _print(labelled("noria", [REDIRECTED]))
-
-
-def _is_output_redirected() -> bool:
-    """Return whether standard output leads neither to a screen nor to the same place as standard error."""
-    # A notebook shows both streams below the cell, whatever their descriptors are.
-    notebook_stream = getattr(sys.modules.get("ipykernel.iostream"), "OutStream", ())
-    if sys.stdout is sys.stderr or isinstance(sys.stdout, notebook_stream):
-        return False
-    try:
-        return not (sys.stdout.isatty() or os.path.sameopenfile(sys.stdout.fileno(), sys.stderr.fileno()))
-    except (AttributeError, OSError, ValueError):
-        return True
 
 
 def _print(text: str) -> None:

@@ -92,6 +92,8 @@ class ResumedFunction:
         if reused is None:
             return None
         self.review(reused, lambda: (files.inputs, files.renaming))
+        if files.prints is not None:
+            files.prints.output.write(reused.printed, files.renaming)
         return ReusedFuture(reused, self.reader.tier, self.name)
 
     def review(self, reused: ReusedResult, files: Callable[[], tuple[FolderSource | None, Renaming]]) -> None:

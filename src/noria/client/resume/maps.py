@@ -108,8 +108,13 @@ class ResumedMap:
         taken = [take(call, item, neighbours) for call, item in zip(calls, items, strict=True)]
         if taken[0] is not None:
             self._function.review(taken[0], partial(self._units.files.source, first))
-        values = [reused.value for reused in taken if reused is not None]
-        return values if len(values) == len(calls) else None
+        found = [reused for reused in taken if reused is not None]
+        if len(found) < len(calls):
+            return None
+        if (output := self._units.output) is not None:
+            for call, reused in zip(calls, found, strict=True):
+                output.write(reused.printed, call.renaming)
+        return [reused.value for reused in found]
 
     def _start_unit(self, first: int, group: list[KeyedCall], unit: MapUnit) -> Any:
         offset = unit.first - first

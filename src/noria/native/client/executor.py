@@ -37,6 +37,7 @@ from noria.client.job.exit import finish_at_exit
 from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, settings_of
+from noria.client.logs.standard_output import STDOUT, Logs
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
@@ -185,7 +186,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         patience: float | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool | None = None,
+        logs: Logs = None,
         wallet: Wallet | None = None,
         title: str = "",
         seed: int | None = None,
@@ -226,6 +227,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins = ModuleTransferPolicy(packages, fresh)
         native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
+        if logs == STDOUT:
+            native.return_prints()
         options = JobOptions(
             node=node,
             replicas=1 if replicas is None else replicas,
@@ -278,7 +281,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         signal: str | None = None,
         packages: Iterable[str] = (),
         progress: bool | None = None,
-        logs: bool | None = None,
+        logs: Logs = None,
         seed: int | None = None,
         files: Iterable[AnyPath] | None = None,
         output: AnyPath | None = None,
@@ -336,6 +339,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         origins.uses_own_builds = resume is None
         native = NativeCalls(per_call, origins, setup, seed, files, output, trust_results, writes, mirror)
         native.units_per_process = units_per_process(max_tasks_per_child)
+        if logs == STDOUT:
+            native.return_prints()
         run = run_of(resume, changed, native.files, native.streams)
         native.send_initargs(run.folder if run else None)
         refuse_prepaid(run)

@@ -16,6 +16,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from noria.client.logs.standard_output import Logs
 from noria.client.network_futures import AnyNetworkFuture
 from noria.market.requester.errors import JobError
 from noria.market.requester.status import JobView
@@ -100,7 +101,7 @@ class LocalJob:
     """
 
     def __init__(
-        self, max_workers: int | None, *, logs: bool | None = False, allowed: AllowList | None = None
+        self, max_workers: int | None, *, logs: Logs = False, allowed: AllowList | None = None
     ) -> None:
         self.allowed = allowed or AllowList()
         self._logs = native_publisher(logs)

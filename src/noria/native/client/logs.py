@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Final
 from noria.client.files.code_folders import CodeFolders, current_folders
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.repeats import NATIVE_WARNING
+from noria.client.logs.standard_output import Logs
+from noria.native.bootstrap.misses import PRINTED
 from noria.native.bootstrap.references import moved
-from noria.native.client.reports import shown_lines
+from noria.native.client.reports import CallReport, shown_lines
 
 if TYPE_CHECKING:
     from noria.client.logs.store import LogWriter
@@ -21,7 +23,7 @@ _FONT_CACHE: Final = re.compile(
 """Each jail has an empty home, so Matplotlib would repeat in every run what it otherwise says only once."""
 
 
-def native_publisher(logs: bool | None, writer: LogWriter | None = None) -> LogPublisher:
+def native_publisher(logs: Logs, writer: LogWriter | None = None) -> LogPublisher:
     """Return a publisher that hides the jail's reports, and gives the user's code its real file names."""
     folders = CodeFolders(current_folders(), [moved("")])
     return LogPublisher(
@@ -31,7 +33,13 @@ def native_publisher(logs: bool | None, writer: LogWriter | None = None) -> LogP
         attempts_repeat=False,
         restore=folders.original,
         warning_form=NATIVE_WARNING,
+        reports_stdout=_reports_stdout,
     )
+
+
+def _reports_stdout(log: bytes) -> bool:
+    # Most logs need not be parsed.
+    return PRINTED.encode() in log and bool(CallReport.parse(log).missed(PRINTED))
 
 
 def _without_jails_lines(log: bytes) -> bytes:
