@@ -21,6 +21,7 @@ from noria.client.errors import LINE_LENGTH, LOG_LINES, UnitFailed
 from noria.market.requester.errors import NoAgreement
 from noria.native.client.connections.refusals import NOTE_START
 from noria.native.client.executor import NativeExecutor
+from noria.native.client.failed_files import KEPT_START, TAIL_START
 from noria.native.client.future import NativeFuture
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
@@ -143,7 +144,8 @@ class CommandMap:
                 failure = error
             cost, log = (str(future.cost), future.log) if future.settled else (None, "")
             reason = None if failure is None else one_line(str(failure))
-            self._record.write(line, Ending(attempt, cost, log, stdout, files, reason))
+            kept = None if future.kept is None else str(future.kept)
+            self._record.write(line, Ending(attempt, cost, log, stdout, files, reason, kept))
         except Exception as error:
             future.keep_at_miner()
             self._ended.put((line, error, False))
@@ -166,3 +168,8 @@ class CommandMap:
         for note in getattr(error, "__notes__", ()):
             if note.startswith(NOTE_START):
                 self._reporter.note(one_line(note.replace("connect=", "--connect")))
+            elif note.startswith(TAIL_START):
+                for row in note.splitlines():
+                    self._reporter.note(row)
+            elif note.startswith(KEPT_START):
+                self._reporter.note(one_line(note.replace("keep_on_failure", "--keep-on-failure", 1)))
