@@ -27,6 +27,10 @@ EARLIER_MAX: Final = 8
 """The number of earlier runs whose details a unit tries."""
 KEPT_SECONDS: Final = 30 * 86_400
 """How long a run's notes outlast its call's time limit: well over a week in a queue and a day at a miner."""
+GIVES_LINKS: Final = (
+    "a miner with Noria 0.7 has given a call its files as links, which find, grep -r and tar skip, and "
+    "without their times: ask its owner to update"
+)
 NO_ROOM: Final = (
     "a call's files travel without their times and execute bits, because these need one more file, and {}: "
     "send fewer files, or pack them in an archive"

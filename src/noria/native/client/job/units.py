@@ -17,10 +17,12 @@ from noria.native.calls import split_input
 from noria.native.client.assignment.ahead import CallTimes
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.reports import agreed_log
+from noria.native.client.details import GIVES_LINKS
+from noria.native.client.reports import CallReport, agreed_log
 from noria.native.client.result import NativeResult
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Wei
+from noria.work.units.receipts import Status
 
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
@@ -169,6 +171,9 @@ class NativeUnitTable:
             f"{miners} returned different results, and both are paid. Honest machines differ too, "
             "as in rounding or in a file's dates: compare the error's `results`, or use replicas=1"
         )
+        reports = [CallReport.parse(each.log) for each in results if each.status == Status.OK]
+        if len({each.has_ordinary_files for each in reports}) > 1:
+            message += f". Also, {GIVES_LINKS}"
         kept = (
             replace(result, release=each.delete_spool) for each, result in zip(attempts, results, strict=True)
         )
