@@ -10,11 +10,20 @@ from pathlib import Path
 import pytest
 
 import noria
+from noria.client.wallet import open_wallet
+from noria.node.config_sources import load_config
+from noria.node.devnet.processes import start_nodes, stop_nodes
+from noria.node.devnet.settings import change_settings
+from noria.node.services.market import unlock_account
+from noria.primitives.addresses import checksum_address
 from tests.cli.command import NORIA
+from tests.cli.market_network import User
 from tests.client.files.differential import compare
 from tests.client.runtime import python_runtime
 from tests.compatibility.released_code import COMMIT_7, unpack_release
+from tests.market.processes import has_blocks
 from tests.native.jails import require_jail
+from tests.node.networks import make_quick_network, started, wait_for
 
 pytestmark = [pytest.mark.conformance, pytest.mark.timeout(1200)]
 
@@ -65,3 +74,39 @@ def test_generated_programs_keep_the_promises_of_writes(client_source, tmp_path,
     native = partial(noria.NativeExecutor, "60 NOR", time_limit="2m", memory="512 MiB")
     assert compare(partial(noria.Executor, "20 NOR", linger=0), 1, 46, "../store/out")["differ"]
     assert compare(native, 2, 46, "out")["differ"]
+
+
+@pytest.mark.filterwarnings("ignore:the job leaves out")
+def test_an_old_and_a_new_miner_agree_on_contents_and_only_the_new_one_mirrors(tmp_path, monkeypatch, capsys):
+    def make():
+        network = make_quick_network(tmp_path / "network", 2)
+        for name, value in User(network, tmp_path).environment.items():
+            monkeypatch.setenv(name, value)
+        change_settings(network, {"native": True, "native_for": [checksum_address(open_wallet().address)]})
+        return network
+
+    require_jail()
+    python_runtime()
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    Path("a").write_text("a")
+    native = partial(noria.NativeExecutor, "20 NOR", time_limit="2m", memory="512 MiB", files=["a"])
+    with started(make) as network:
+        stop_nodes(network, network.nodes[:1])
+        with monkeypatch.context() as patch:
+            patch.setenv("PYTHONPATH", str(unpack_release(COMMIT_7, tmp_path)))
+            start_nodes(network, network.nodes[:1])
+        wait_for("blocks", lambda: all(has_blocks(node, 1) for node in network.nodes), WAIT_SECONDS)
+        miners = [
+            unlock_account(load_config(network.config(node), {}, {})[0]).address for node in network.nodes
+        ]
+        with native(miners=miners, replicas=2) as executor:
+            assert [executor.submit_command(["cat", "a"]).result() for _ in range(2)] == [b"a", b"a"]
+            with pytest.raises(noria.NoAgreement, match="its files as links"):
+                executor.submit_command(["find", "a", "-type", "f"]).result()
+        assert capsys.readouterr().err.count("its files as links") == 1
+        with native(miners=miners, mirror=True) as executor:
+            futures = [executor.submit_command(["pwd"]) for _ in range(6)]
+        assert {future.result() for future in futures} == {f"{Path.cwd()}\n".encode()}
+        with native(miners=miners[:1], mirror=True) as executor:
+            assert "which lacks mirror" in str(executor.submit_command(["pwd"]).exception())

@@ -1,7 +1,9 @@
-"""Views, maps, retries and checkpoints on real miners: one with one core, and one with two."""
+"""Views, maps, retries, checkpoints and folders on real miners: one with one core, and one with two."""
 
 import importlib
+import itertools
 import math
+import os
 import random
 import time
 from contextlib import closing
@@ -16,6 +18,8 @@ from noria.client.wallet import open_wallet
 from noria.market.requester.journal import JobJournal
 from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.client.assignment import attempts
+from noria.native.client.backend import NativeBackend
+from noria.native.client.future import NativeFuture
 from noria.node.config_sources import load_config
 from noria.node.devnet.processes import kill_node, running, start_nodes
 from noria.node.devnet.settings import change_settings
@@ -25,11 +29,13 @@ from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.conftest import REPOSITORY
 from tests.market.processes import has_blocks
+from tests.native.folder.differential import assert_like_home
 from tests.native.jails import require_jail
 from tests.node.networks import make_quick_network, started, wait_for
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SECONDS = 300
+SMALL = {"budget": "20 NOR", "memory": "256 MiB", "time_limit": 100}
 
 
 @pytest.fixture(scope="module")
@@ -103,6 +109,56 @@ def test_the_journal_counts_only_the_last_attempt_as_a_failure(miners):
     assert values["done_but_failed"] == 1
     assert values["first_failure"].startswith("ValueError: hopeless 1 (")
     assert "lucky" not in values["first_failure"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"replicas": 2, "mirror": True},
+        pytest.param({"replicas": 2}, marks=pytest.mark.soak),
+        pytest.param({"is_resumed": True}, marks=pytest.mark.soak),
+        pytest.param({"is_resumed": True, "mirror": True}, marks=pytest.mark.soak),
+    ],
+    ids=" ".join,
+)
+def test_everyday_commands_behave_as_at_home_or_noria_says_why(miners, monkeypatch, options):
+    Path("project").mkdir()
+    monkeypatch.chdir("project")
+    assert_like_home(NativeExecutor, miners=miners, **SMALL, **options)
+
+
+@pytest.mark.parametrize("by", ["resume", "nonce"])
+def test_a_kept_result_is_found_although_its_file_has_another_time(miners, monkeypatch, by):
+    def times_seen(seconds, *words):
+        os.utime("data", (seconds, seconds))
+        resume = "run" if by == "resume" else None
+        with NativeExecutor(miners=miners[1:], files=["data"], resume=resume, **SMALL) as executor:
+            futures = [
+                executor.submit_command(
+                    ["sh", "-c", "stat -Lc %Y data; date +%N", word], nonce=None if resume else word.encode()
+                )
+                for word in words
+            ]
+        return [future.result().split() for future in futures]
+
+    def unsaved(future, result):
+        receive(future, replace(result, release=lambda: None))
+
+    def first_as_released(*arguments):
+        return details(*arguments) if next(numbers) else None
+
+    Path("data").write_text(by)
+    receive, details, numbers = NativeFuture.receive, NativeBackend._details, itertools.count()
+    with monkeypatch.context() as patch:
+        # A script that dies leaves its results at the miner, and none in its folder.
+        patch.setattr(NativeFuture, "receive", unsaved)
+        patch.setattr("noria.native.client.resume.unit.ResumedUnit.save", lambda *_: None)
+        patch.setattr("noria.native.client.resume.unit.forget_sent", lambda _: None)
+        patch.setattr(NativeBackend, "_details", first_as_released)
+        earlier = times_seen(1_000, "without details", "touched")
+    *kept, new = times_seen(2_000, "without details", "touched", "new")
+    assert kept == earlier
+    assert (kept[1][0], new[0]) == (b"1000", b"2000")
 
 
 def test_a_view_of_a_verified_job_has_its_own_fuel_limit(miners):
