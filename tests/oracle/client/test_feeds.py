@@ -3,13 +3,14 @@
 import json
 import re
 import time
+from dataclasses import replace
 
 import pytest
 
 from noria.cli.oracle import listing
 from noria.oracle.client import names, survey
 from noria.oracle.client.trust import Seats, draw_chances
-from noria.oracle.hub.calls import report_call
+from noria.oracle.hub.calls import open_call, report_call
 from noria.oracle.hub.views import read_feed
 from noria.oracle.sources.staleness import with_age_limits
 from noria.oracle.terms import FeedDefinition, FeedTerms
@@ -131,9 +132,17 @@ async def test_only_consent_or_an_earlier_opening_lets_a_feed_report_a_frozen_pa
     again, said = await opened("--every", "20s")
     assert again == earlier
     assert "can report a frozen page" in said
+    # Anybody can open the other form of a feed, which must not divert the next payment.
+    for feed, other in ((earlier, limited), (limited, earlier)):
+        twin = replace(feed, source=other.source)
+        await world.chain.transact(world.chain.signers[0], open_call(twin), value=NOR)
+    assert (await opened("--every", "20s"))[0] == earlier
 
     world.site.pages["/price"] = {"last": 5, "updated": "2020-01-01T00:00:00Z"}
     assert (await opened("--force"))[0] == limited
+    again, said = await opened("--accept", "stale")
+    assert again == limited
+    assert "goes to the existing feed" in said
     assert (await opened("--force", "--every", "30s"))[0].source == written.name
     await world.chain.advance(40)
     report = await world.report(written, earlier.question, world.chain.now() // 20 * 20)

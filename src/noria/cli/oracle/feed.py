@@ -45,6 +45,10 @@ PANEL_DROPS_STALE: Final = (
     "warning: the panel drops a stale page of this source, even with --accept stale, so the feed may get no "
     'report: to allow the page an age in seconds, give it "headers": {"Cache-Control": "max-stale=172800"}'
 )
+HAS_AGE_LIMIT: Final = (
+    "warning: the money goes to the existing feed, which counts no stale page: for a new feed that does, "
+    'give each page an age in seconds with "headers": {"Cache-Control": "max-stale=172800"}'
+)
 
 app = typer.Typer()
 
@@ -102,20 +106,22 @@ async def feed(
     key = await keys.key(create=True)
     definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
     limits_age = panel and Concern.STALE not in (checks.accept or ())
-    has_forced_stale = False
+    keeps_old_pages = not limits_age
     if source is not None:
         purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
         # The trial shows whether the websites take the header with the limit.
         tried = with_age_limits(source) if limits_age else source
         reading = await check_source(tried, args, checks, purpose, expect=expect, spread=terms.spread)
         now = int(time.time())
-        has_forced_stale = checks.force and bool(stale_pages(source, reading, now))
+        keeps_old_pages |= checks.force and bool(stale_pages(source, reading, now))
         # The panel does not know --accept, and the feed's money is never returned.
         if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, now):
             await announce_step(PANEL_DROPS_STALE, yes=checks.force)
     async with paying_account(key, node) as account:
-        if source is not None and limits_age:
-            source = await source_for_panel(account, definition, source, keeps_old_pages=has_forced_stale)
+        if source is not None and panel:
+            source = await source_for_panel(account, definition, source, keeps_old_pages=keeps_old_pages)
+            if keeps_old_pages and source.name != definition.source:
+                await announce_step(HAS_AGE_LIMIT, yes=checks.force)
             definition = replace(definition, source=source.name)
         await open_feed(account, definition, source, money)
     return CliOutput(checksum_address(definition.address), {"feed": definition.address})

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
+from noria.bindings.access import ChainAccess
 from noria.oracle.client.account import OracleAccount
 from noria.oracle.client.clock import signing_time
 from noria.oracle.client.trust import require_panel
 from noria.oracle.descriptions import REVERTS, describe_money, describe_terms, describe_trust, money_warning
 from noria.oracle.hub.events import Reported
 from noria.oracle.hub.state import FeedState
-from noria.oracle.hub.views import read_feed, read_parameters, read_round_price
-from noria.oracle.sources.document import SourceDocument
+from noria.oracle.hub.views import read_feed, read_feeds, read_parameters, read_round_price
+from noria.oracle.sources.document import InvalidSource, SourceDocument
 from noria.oracle.sources.staleness import FRESH_DIRECTIVE, with_age_limits
 from noria.oracle.terms import LATE_SECONDS, FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.formatting import short_amount
+from noria.primitives.types import Address
 
 
 async def open_feed(
@@ -57,19 +60,37 @@ async def source_for_panel(
     The two give feeds with different addresses. One that exists comes first, because a repeated command must
     fund the feed that contracts read, and no money returns.
     """
-    limited = with_age_limits(written)
-    if await read_feed(account.access, replace(definition, source=limited.name).address) is not None:
-        return limited
-    if await read_feed(account.access, replace(definition, source=written.name).address) is not None:
+    try:
+        limited = with_age_limits(written)
+    except InvalidSource:
+        if keeps_old_pages:
+            return written
+        raise
+    wanted = written if keeps_old_pages else limited
+    sources = {replace(definition, source=each.name).address: each for each in (wanted, written, limited)}
+    address = await _first_opened(account.access, sources)
+    source = wanted if address is None else sources[address]
+    if source.name != wanted.name and not keeps_old_pages:
         account.report(
             "warning: this feed was opened without an age limit, so it can report a frozen page: for a new "
             f'feed, give each page "headers": {{"Cache-Control": "{FRESH_DIRECTIVE}"}}'
         )
-        return written
-    if keeps_old_pages:
-        return written
-    account.report("note: the panel counts no stale page, so reads may revert while a market is closed")
-    return limited
+    if address is None and not keeps_old_pages:
+        account.report("note: the panel counts no stale page, so reads may revert while a market is closed")
+    return source
+
+
+async def _first_opened(access: ChainAccess, addresses: Iterable[Address]) -> Address | None:
+    """Return the oldest of these feeds, if any exists. A stranger may have opened a later one.
+
+    Only the chain's first feeds are compared, to bound the search. Beyond them, the given order decides.
+    """
+    existing = [each for each in addresses if await read_feed(access, each) is not None]
+    if len(existing) > 1:
+        for feed in await read_feeds(access):
+            if feed.address in existing:
+                return feed.address
+    return next(iter(existing), None)
 
 
 async def post_value(account: OracleAccount, state: FeedState, number: int) -> Reported:
