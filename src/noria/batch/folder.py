@@ -6,9 +6,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from noria.batch.edits import LineEdits
 from noria.batch.lookups import ScriptLookups
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.absolute_names import CurrentFolder
@@ -18,9 +20,10 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.lookups import ELSEWHERE, Lookups
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
-from noria.client.files.places import WrittenPlaces, places_for, with_folders, writes_option
+from noria.client.files.places import WrittenPlaces, places_for, versions_in, with_folders, writes_option
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
+from noria.client.files.turns import TurnLine
 from noria.client.files.unit_files import SCRATCH, UnitFiles
 from noria.client.random_streams import RandomStreams
 from noria.primitives.disk.storage_faults import writing
@@ -28,7 +31,7 @@ from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
 from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.capture.versions import NATIVE_SCRIPTS, VersionReport
-from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, folder_program
+from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.functions import CannotTravel
 from noria.work.preludes.file_setup import with_observers
@@ -38,6 +41,7 @@ from noria.work.units.ids import ProgramId
 
 RENAMED: Final = ".returned"
 """The suffix of a returned file that has the name of the ``--output`` file."""
+NO_REPEAT: Final = "The inputs of a WebAssembly program are not repeated: run the command once for each"
 _IN_FLAGS: Final = {
     r"^files=": "--files",
     r"^writes ": "--writes ",
@@ -76,8 +80,8 @@ class UnitFolder:
         The times and execute bits of a native command's files.
     models_digest
         What a resumed run compares of the ``hf://`` models; empty without any.
-    places, writer
-        The places of ``--writes`` and what delivers their files, or None.
+    places, writer, line
+        The places of ``--writes``, what delivers their files, and what repeats a call after a clash, or None.
     outside
         The paths outside the current folder, or None.
     lookups
@@ -113,6 +117,8 @@ class UnitFolder:
         self.lookups: ScriptLookups | None = None
         self.places: WrittenPlaces | None = None
         self.writer: PlaceWriter | None = None
+        self.line: TurnLine | None = None
+        self._edits: LineEdits | None = None
         self.outside: OutsideNames | None = None
         self._lookups: Lookups | None = None
         self._script = script
@@ -152,6 +158,9 @@ class UnitFolder:
             self.inputs = self.source
             self.places = files.places
             self.writer = files.writer
+            self.line = files.line
+            if self.line is not None:
+                self.line.is_placed_later = not self._is_native
             self._current = files.current
             self._lookups = files.lookups
             if files.places is not None:
@@ -161,6 +170,23 @@ class UnitFolder:
         if output_dir is not None:
             with writing(output_dir):
                 output_dir.mkdir(parents=True, exist_ok=True)
+
+    @property
+    def inputs_id(self) -> bytes:
+        """The id that `inputs` had before the edits of the run that this one resumes; empty without files."""
+        if self._edits is not None:
+            return self._edits.inputs_id
+        return b"" if self.inputs is None else self.inputs.folder.id
+
+    def log_edits(self, path: Path) -> None:
+        """Resume a run that has logged its edits of ``--files`` at this path, and log the further ones."""
+        if self.inputs is not None and self.line is not None:
+            self._edits = LineEdits(path, self.inputs.folder)
+
+    def begin_line(self, key: str) -> None:
+        """Say that the next unit is that of the line which has this key in every run."""
+        if self._edits is not None and self.line is not None:
+            self.line.on_turn = partial(self._edits.watch, key)
 
     def function(self, script: Script, name: str) -> ScriptFunction:
         """Return the function that the units call, in the script's place among the files."""
@@ -183,9 +209,9 @@ class UnitFolder:
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""
-        return program if self.inputs is None else folder_program(program, self.inputs.folder.id)
+        return program if self.inputs is None else folder_program(program, FolderId(self.inputs_id))
 
-    def unit(self, archive: bytes = b"") -> UnitFiles:
+    def unit(self, archive: bytes = b"", *, is_line: bool = False) -> UnitFiles:
         """Return a local unit's files. No unit learns from another, so every run burns the same fuel."""
         if self._script is None:
             return UnitFiles(self.source, is_python=False)
@@ -197,6 +223,8 @@ class UnitFolder:
             outside=self.outside,
         )
         files.note_input([archive])
+        if is_line and self.line is not None and self.inputs is not None:
+            files.turn = self.line.turn_for(None, self.inputs.folder)
         return files
 
     def save(self, ended: UnitFiles, unit: bytes, below: str = "") -> None:
@@ -216,7 +244,7 @@ class UnitFolder:
         if self.writer is not None:
             placed, files = self.writer.places.split(files)
             with _disk_errors(self.writer.places.base):
-                self.writer.write(object(), (self.inputs or SCRATCH).folder, placed, ended.report)
+                self._deliver(ended, placed)
         if self._output_dir is not None:
             with _disk_errors(self._output_dir.path):
                 self._output_dir.write({self._name(name, below): data for name, data in files.items()}, unit)
@@ -227,15 +255,35 @@ class UnitFolder:
                 line += f", or under their own paths with {writes_option(needed, self.places)}"
             self._reporter.warn(one_line(with_writes_flags(line)))
 
-    def lacks(self, names: Iterable[str]) -> bool:
-        """Return whether a file of an earlier run's call is lost. Otherwise no other call may write them."""
+    def _deliver(self, ended: UnitFiles, placed: Mapping[str, bytes]) -> None:
+        assert self.line is not None
+        sent = (self.inputs or SCRATCH).folder
+        turn = ended.turn
+        if self._script is None and (turn := self.line.turn_for(None, sent)):
+            turn.refusal = NO_REPEAT
+        if turn is None:
+            self.line.writer.write(object(), sent, placed, ended.report)
+            return
+        try:
+            turn.place(placed, ended.report)
+        finally:
+            turn.end()
+
+    def lacks(self, names: Iterable[str], line: str = "") -> bool:
+        """Return whether a file or an edit of an earlier run's line is lost.
+
+        Otherwise no other call may write its files, unless that call is sent them.
+        """
+        if self._edits is not None and self._edits.is_lost(line):
+            return True
         files = dict.fromkeys(names)
         placed, others = self.places.split(files) if self.places else ({}, files)
         folder = self._output_dir
         saved = saved_names(map(self._name, others)).values()
         if folder is not None and not all(map(folder.has, saved)):
             return True
-        return self.writer is not None and not self.writer.reserve(placed)
+        sent = versions_in((self.inputs or SCRATCH).folder)
+        return self.writer is not None and not self.writer.reserve(placed, sent)
 
     def give_folders(self, folders: frozenset[str]) -> None:
         """Give the units their inputs, and these folders of ``--writes``."""

@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from noria.batch.edits import log_beside
 from noria.batch.folder import UnitFolder
 from noria.batch.inputs.errors import InputError, MalformedLine
 from noria.batch.inputs.json_values import Arguments
@@ -137,12 +139,16 @@ class MapRunner(ABC):
     in_flight_max: int
     """Most calls queued or running at once."""
     folder: UnitFolder
-    program: ProgramId
-    """The program's id, combined with that of the folder."""
+    _program: ProgramId
     fuel: int
     """Highest fuel limit of a call."""
     streams: RandomStreams
     """The random streams of the lines."""
+
+    @cached_property
+    def program(self) -> ProgramId:
+        """The program's id, combined with that of the folder with which the run began."""
+        return self.folder.program(self._program)
 
     def unit_id(self, archive: bytes, fuel: int | None = None) -> UnitId:
         """Return the id that identifies the call in the results file, or its id with this `fuel`.
@@ -205,7 +211,7 @@ class LocalRunner(MapRunner):
         self._pool = pool
         self._runtime = runtime
         self.folder = folder
-        self.program = folder.program(runtime.id)
+        self._program = runtime.id
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
         self.in_flight_max = in_flight_max
         self.failures = (MachineFailure,)
@@ -215,11 +221,12 @@ class LocalRunner(MapRunner):
     def start(self, archive: bytes, label: str = "") -> Future[CallResult]:
         """Queue the unit."""
         sent = self.folder.observed(archive, self.streams)
-        future = unit_of(self._runtime, sent, self.fuel, self.folder, self._versions)
+        future = unit_of(self._runtime, sent, self.fuel, self.folder, self._versions, is_line=True)
         self._unit_ids[future] = self.unit_id(archive)
         if self._logs is not None:
             future.watch(self._logs.open(label))
-        return self._pool.put(future)
+        future.queue_in(self._pool)
+        return future
 
     def report(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:
         """Return the call's result record, which is identical on every machine."""
@@ -260,6 +267,7 @@ def map_lines(
     counts = MapCounts()
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
         raise BadArgument(f"--map and --output are both {output}: choose another file for the results")
+    log = None if output is None else log_beside(output)
     with (
         open_inputs(lines, parameters, request.input_format, reporter) as inputs,
         _open_results(request.results, is_held=supervise is not None) as results,
@@ -271,6 +279,8 @@ def map_lines(
                 opened as runner,
                 reporter.progress(request.script.name, inputs.total, is_streaming=is_streaming) as progress,
             ):
+                if log is not None:
+                    runner.folder.log_edits(log)
                 line_map = LineMap(called, runner, results, counts, progress, reporter)
                 after_runner.callback(runner.folder.close)
                 # A result can become void until the job has closed.
@@ -359,9 +369,11 @@ class LineMap:
                 f"{self.called.seeding} seeds a generator anew for every line, so all lines draw the same "
                 "numbers from it: remove the seed and pass --seed, or seed it from the function's arguments"
             )
-        earlier = self.results.lookup(line, self.runner.unit_id(archive).hex(), self._former(line, call))
-        if earlier is not None and self._lacks_files(line):
-            self._warn("lines run again if their files are missing in --output-dir")
+        unit = self.runner.unit_id(archive).hex()
+        earlier = self.results.lookup(line, unit, self._former(line, call))
+        key = f"{line} {unit}"
+        if earlier is not None and self._lacks_files(line, key):
+            self._warn("lines run again if their files are missing in --output-dir or --writes")
             self._recorded.add(line)
         elif earlier is not None:
             self.counts.finished += 1
@@ -369,13 +381,14 @@ class LineMap:
             if earlier == "error":
                 self.counts.failed += 1
             return
+        self.runner.folder.begin_line(key)
         future = self.runner.start(archive, f"line {line}: {call_label(self.called.name, *arguments)}")
         self.in_flight[future] = line, len(archive)
         self.bytes_in_flight += len(archive)
 
-    def _lacks_files(self, line: int) -> bool:
+    def _lacks_files(self, line: int, key: str) -> bool:
         assert isinstance(self.results, FileResults)
-        return self.runner.folder.lacks(self.results.files_of(line))
+        return self.runner.folder.lacks(self.results.files_of(line), key)
 
     def _former(self, line: int, call: bytes) -> str | None:
         """Return the id of a line's record if an earlier release wrote it for this call.

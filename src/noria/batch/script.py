@@ -87,11 +87,12 @@ def unit_of(
     fuel: int,
     folder: UnitFolder,
     versions: Collection[VersionPair] = (),
+    *,
+    is_line: bool = False,
 ) -> CallFuture[CallResult]:
     """Create the unit for one call. A failed call resolves to a `CallResult` instead of raising."""
-    return CallFuture(
-        runtime, archive, fuel, partial(decode_outcome, versions=versions), 0, folder.unit(archive)
-    )
+    files = folder.unit(archive, is_line=is_line)
+    return CallFuture(runtime, archive, fuel, partial(decode_outcome, versions=versions), 0, files)
 
 
 def decode_outcome(outcome: Outcome, versions: Collection[VersionPair] = ()) -> CallResult:

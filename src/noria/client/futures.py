@@ -8,7 +8,6 @@ from functools import partial
 from typing import Final, TypeVar
 
 from noria.client.dispatch.interrupts import awaited_result
-from noria.client.files.turns import Turn
 from noria.client.files.unit_files import UnitFiles, in_users_terms
 from noria.client.logs.call_log import CallLog
 from noria.client.notebook.futures import ShownFuture
@@ -74,7 +73,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
         self._live_log: CallLog | None = None
         self._plain: bytes | None = None
         """The input without the set-up for files, if it has one."""
-        self._turn: Turn | None = None
+        self._turn = self.unit_files.take_turn()
         self._is_announced = False
         self._has_clashed = False
         """Whether the call is running, but has no worker until its turn."""
@@ -173,7 +172,7 @@ class CallFuture(UnitFuture[T], ShownFuture[T]):
 
     def repeats(self, outcome: Outcome) -> bool:
         """Give the call scratch space or pickles if it failed for lack of them. Only the pool calls this."""
-        if self._turn is not None and self._turn.clashes(self.unit_files.split(outcome)[1]):
+        if self._turn is not None and self._turn.clashes(self.unit_files.written(outcome)):
             # The worker goes on with other calls, and `settle` puts this one in the line.
             self._has_clashed = True
             if self._live_log is not None:

@@ -44,7 +44,7 @@ class NetworkFuture(ShownFuture[T]):
         self._log = b""
         self._is_stopping = False
         self._is_announced = False
-        self.turn: Turn | None = None
+        self.turn: Turn | None = self.unit_files.take_turn()
         # The executor sets these before it returns the future.
         self.canceller: Callable[[WorkUnit], None] | None = None
         self.unit: WorkUnit | None = None

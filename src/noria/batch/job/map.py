@@ -57,9 +57,11 @@ class ExecutorRunner(MapRunner):
         self._called = called
         self._receipts = receipts
         self.fuel = fuel
-        self.program = folder.program(executor.program)
+        self._program = executor.program
         self.streams = executor.streams
         self.folder = folder
+        # The lines take turns, but `LineMap` delivers their files.
+        executor._dispatcher.calls.files.line = folder.line
         self._input_units: dict[BlobId, UnitId] = {}
         self._unit_ids: dict[Future[CallResult], UnitId] = {}
         self._record_units: dict[bytes, UnitId] = {}

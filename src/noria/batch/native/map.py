@@ -61,7 +61,7 @@ class CommandMap:
         self.due: deque[tuple[Line, int]] = deque()
         for line in lines:
             ending = record.read(line)
-            if ending is None or ending.error is not None or folder.lacks(ending.files):
+            if ending is None or ending.error is not None or folder.lacks(ending.files, line.key):
                 self.due.append((line, 0 if ending is None else ending.attempt + 1))
         self._undelivered = deque(lines)
         self._open = {line for line, _ in self.due}
@@ -86,6 +86,7 @@ class CommandMap:
                     nonce = self._record.nonce(line, attempt) if is_resumable else None
                     label = f"line {line.number}: {shlex.join(command)}"[:200]
                     attempts = self._record.attempts(line) if keeps_attempts else None
+                    self._folder.begin_line(line.key)
                     future = executor.submit_command(command, nonce=nonce, label=label, record=attempts)
                     future.add_done_callback(partial(self._store, line, attempt))
                     in_flight += 1

@@ -2,7 +2,8 @@
 
 ``.noria-run/run`` holds a `_SavedRun`, and ``.noria-run/lines/KEY`` the latest `Ending` of each line, both in
 MessagePack. ``.noria-run/attempts/KEY`` holds a line's `AttemptRecord`, if it has retries, a checkpoint
-or destinations. ``.noria-run/folders`` lists the folders of ``--writes`` that the calls got.
+or destinations. ``.noria-run/folders`` lists the folders of ``--writes`` that the calls got, and
+``.noria-run/edits`` is the log of `LineEdits`.
 A call cannot overwrite them, because its hidden files are never saved.
 """
 

@@ -14,7 +14,7 @@ from noria.batch.folder import UnitFolder, file_errors
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.native.lines import Line
 from noria.batch.native.map import CommandMap
-from noria.batch.native.record import Ending, opened_record
+from noria.batch.native.record import NAME, Ending, opened_record
 from noria.client.dispatch.options import (
     ExecutorKind,
     options_of,
@@ -115,8 +115,9 @@ def run_lines(
             reporter=job.reporter,
         )
         place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
-        files_id = b"" if folder.inputs is None else folder.inputs.folder.id
-        files_id += folder.models_digest
+        if is_resumable:
+            folder.log_edits(place / NAME / "edits")
+        files_id = folder.inputs_id + folder.models_digest
         mirrored = str(Path.cwd()) if command.mirror else ""
         pins = pinned_versions(PackageResolver(command.packages)) if command.packages else ()
         record = stack.enter_context(
@@ -132,8 +133,8 @@ def run_lines(
                     executor._serve_command_line()
                     executor._use_zone(record.zone)
                     executor._use_details(folder.details)
-                    if folder.writer is not None:
-                        executor._use_writer(folder.writer)
+                    if folder.line is not None:
+                        executor._use_line(folder.line)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
             calls.check()
         except KeyboardInterrupt:

@@ -191,7 +191,7 @@ class Submissions:
         close = partial(self._close, cancel_queued=cancel_futures, stop_running=stop_running)
         may_wait = wait and self.may_wait
         if cancel_futures:
-            self._cancel_unstarted()
+            self._cancel_unstarted(stop_running=stop_running)
         if stop_running:
             self._abandon()
         try:
@@ -205,7 +205,7 @@ class Submissions:
                 self.graph.then(partial(close, wait=False))
         except BaseException:
             # The wait was interrupted: leave nothing running in the background.
-            self._cancel_unstarted()
+            self._cancel_unstarted(stop_running=True)
             self._abandon()
             close(wait=False, cancel_queued=True, stop_running=True)
             raise
@@ -222,10 +222,13 @@ class Submissions:
         if self.run is not None:
             self.run.interrupt()
 
-    def _cancel_unstarted(self) -> None:
+    def _cancel_unstarted(self, *, stop_running: bool) -> None:
         self.graph.cancel()
         for run in list(self._runs):
             run.cancel()
+        # The job knows nothing of the calls that wait for their turn.
+        if self.files.line is not None:
+            self.files.line.cancel(stop_running=stop_running)
 
 
 _ALL: Final[weakref.WeakSet[Submissions]] = weakref.WeakSet()

@@ -28,9 +28,9 @@ from noria.client.dispatch.options import (
     refuse_in_view,
 )
 from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, units_per_process, worker_count
-from noria.client.files.delivery.writer import PlaceWriter
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.outside import OutsideNames
+from noria.client.files.turns import DETACHED, TurnLine
 from noria.client.integrations.dask_graphs import shuffle_in_tasks
 from noria.client.job.corrections import Corrections
 from noria.client.job.exit import finish_at_exit
@@ -262,6 +262,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         if self._detached is not None:
             self._detached.graph = self._backend.calls.graph
             self._backend.detached = self._detached
+            if self._detached is not None and native.files.line is not None:
+                native.files.line.refusal = DETACHED
         self._hired_for = per_call.connect
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
 
@@ -541,9 +543,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """Give every call a folder that is already hashed, in place of ``files=``. Call this first."""
         self._backend.calls.files.fix(source, outside)
 
-    def _use_writer(self, writer: PlaceWriter) -> None:
+    def _use_line(self, line: TurnLine) -> None:
         """Write the calls' files to the places of a command's ``--writes``."""
-        self._backend.calls.files.use_writer(writer)
+        self._backend.calls.files.use_line(line)
 
     def _use_details(self, details: bytes) -> None:
         """Give the files of `use_folder` their times and execute bits."""
