@@ -119,7 +119,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     seed
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     files
-        Files and folders that every call gets. ``"hf://owner/name"`` sends a model from Hugging Face's cache.
+        Files and folders that every call gets. ``"hf://owner/name"`` sends a model from Hugging Face's cache,
+        and ``"torch://name"`` one from PyTorch's. ``"hidden://.z*"`` lets such hidden files travel too.
     output
         The folder for the files that calls write. Without it they are discarded.
     writes
