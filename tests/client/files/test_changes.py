@@ -79,7 +79,7 @@ def is_program(name):
 
 
 def test_a_removed_file_moves_to_the_backups_and_is_never_pruned(monkeypatch, capsys):
-    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", 0)
+    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", -1)
     # A version that Noria has written itself could otherwise be dropped.
     deliver(line(), "data/made")
     deliver(line("rdata/made", "rdata/empty/"))
