@@ -32,6 +32,9 @@ def use(*paths): return load()
 run = runner()
 folder = pathlib.Path("weights")
 assert run(use, folder, pathlib.Path("x.txt")) == run(use, folder, pathlib.Path("y.txt"))
+loaded = run(use, folder)
+os.utime(folder / "a.txt", (1, 1))
+assert run(use, folder) == loaded
 lab.SCALE = 2
 assert run(use, folder)[0] == "aa"
 time_ns = (folder / "a.txt").stat().st_mtime_ns

@@ -117,10 +117,10 @@ def test_a_runner_keeps_its_connection_to_a_sent_database_until_a_call_writes(be
 def test_a_long_list_of_notes_says_that_it_is_cut():
     removed = [f"r{os.urandom(20).hex()}" for _ in range(1000)]
     for start, expected in (["o"], ["o", "c"]), ([], removed[:2]):
-        line = worker.gone_line([*start, *removed])
+        line = worker.gone_line((*start, *removed))
         assert len(line) < worker.GONE_BYTES_MAX + 100
         assert zlib.decompress(base64.b64decode(line.split()[-1])).decode().split("\0")[:2] == expected
-    line = worker.gone_line(["o", f"r{os.urandom(9000).hex()}"])
+    line = worker.gone_line(("o", f"r{os.urandom(9000).hex()}"))
     assert zlib.decompress(base64.b64decode(line.split()[-1])) == b"o\0c"
 
 

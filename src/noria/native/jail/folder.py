@@ -93,7 +93,8 @@ class WorkingFolder:
         """Give the folder the next call's files, and enter it."""
         self._kept_folder = self.top if checkpoint else self.path
         self._read_plan()
-        os.makedirs(self.path, exist_ok=True)
+        if self.path != self.top:
+            os.makedirs(self.path, exist_ok=True)
         os.chdir(self.path)
         for name in self._folders:
             with suppress(FileExistsError):
