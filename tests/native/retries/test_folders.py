@@ -51,7 +51,7 @@ def train(place, fails=True):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("checkpoint", ["run/", Path("run")])
+@pytest.mark.parametrize("checkpoint", ["run/", pytest.param(Path("run"), marks=pytest.mark.soak)])
 def test_a_folder_gives_the_files_of_an_uninterrupted_run(checkpoint):
     with local(checkpoint=checkpoint, retries=3, output="out") as executor:
         future = executor.submit(train, "run")
@@ -112,7 +112,9 @@ def test_a_folder_outlasts_a_time_limit_but_new_times_are_no_progress():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("place", "checkpoint"), [(".", "epoch"), ("run", "run/epoch")])
+@pytest.mark.parametrize(
+    ("place", "checkpoint"), [pytest.param(".", "epoch", marks=pytest.mark.soak), ("run", "run/epoch")]
+)
 def test_a_warning_names_the_files_that_were_dropped_beside_one_file(place, checkpoint):
     def attempt():
         try:

@@ -25,6 +25,7 @@ from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.node.logs import configure_logging
+from noria.primitives.errors import BadArgument, InvalidOption
 
 NO_INPUT: Final = (
     "the command does not get this standard input: save it in a file, and name that with --files or --map"
@@ -45,6 +46,10 @@ def run_command(
     configure_logging("warning")
     warnings.showwarning = _show_warning
     template = (files.script, *(files.arguments or ()))
+    try:
+        kept = kept_paths(native.keep_on_failure)
+    except InvalidOption as error:
+        raise BadArgument(error.for_flag()) from None
     command = NativeCommand(
         template,
         plan_lines(template, files.map_file, encoding, TERMINAL),
@@ -64,7 +69,7 @@ def run_command(
             checkpoint=native.checkpoint,
             signal=native.signal,
             connect=tuple(native.connect or ()),
-            keep_on_failure=kept_paths(native.keep_on_failure),
+            keep_on_failure=kept,
         ),
         is_local=is_local,
     )
