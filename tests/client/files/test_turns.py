@@ -163,6 +163,16 @@ def test_rows_whose_results_were_not_saved_are_neither_doubled_nor_undone(monkey
     assert rows() == ["a", "b", "c!"]
 
 
+def test_a_call_that_waits_for_a_future_and_is_overtaken_appends_once():
+    for _ in range(2):
+        current_script_run().id = os.urandom(8)
+        with SANDBOX(files=[TABLE], writes=["data"], resume="run") as made:
+            # The only worker takes the third call before the future of the first has its value.
+            first = made.submit(lambda: sum(range(10**6)) and "a")
+            futures = [made.submit(append, first), made.submit(append_other, "b")]
+        assert ([future.result() for future in futures], rows()) == (["a", "b"], ["a", "b"])
+
+
 def test_a_resumed_map_follows_each_edit_only_once(monkeypatch):
     def run():
         current_script_run().id = os.urandom(8)

@@ -17,6 +17,7 @@ from noria.client.resume.function import ResumedFunction
 from noria.client.resume.maps import ResumedMap
 from noria.client.resume.record import ResultRecord
 from noria.client.resume.run import ResumeSession
+from noria.client.resume.tables import KeyedCall
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.primitives.hashes import blake3
 from noria.work.functions import Arguments
@@ -47,15 +48,27 @@ class ResumingDispatcher(CallDispatcher[F]):
         call = function.keyed(known, files.inputs, files.renaming)
         key = call.key
         record = ResultRecord(self._run, function.reader, [call], "one", _values(known))
+        origin = self._origin(function, call, found)
         if found.futures:
-            future = self._schedule_dependant(function, record, fn, arguments, files)
+            future = self._schedule_dependant(function, record, fn, arguments, files, origin)
         elif reused := function.reused(call, record.values, self._backend.future_type, files):
             future = self.calls.start(lambda: cast("F", reused))
         else:
             record.attach(files)
             future = super()._schedule(fn, arguments, files, lot)
         self._run.keys[future] = key
+        if origin:
+            self._run.origins[future] = origin
         return future
+
+    def _origin(self, function: ResumedFunction, call: KeyedCall, found: OpenArguments) -> bytes:
+        """Identify a call without the files of ``writes=``; empty if the executor has no such option."""
+        if call.inputs is None:
+            return b""
+        digest = call.arguments
+        if found.futures:
+            digest = function.identity.call(*found.filled(list(map(self._run.origins.get, found.futures))))[0]
+        return blake3(call.function + digest + call.inputs.others)
 
     def _schedule_dependant(
         self,
@@ -64,9 +77,10 @@ class ResumingDispatcher(CallDispatcher[F]):
         fn: Callable[..., Any],
         arguments: Arguments,
         files: UnitFiles,
+        origin: bytes,
     ) -> F:
         """Look a call up when its futures have their values, which may differ from an earlier run's."""
-        record.attach(files)
+        record.attach(files, waits=True)
         function.reader.freeze()
         plan = self._backend.plan_call(fn, files)
         (call,) = record.calls
@@ -83,6 +97,9 @@ class ResumingDispatcher(CallDispatcher[F]):
                 call.numbered_key = blake3(call.numbered_key + former)
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]
+            if self._run.edits is not None and call.inputs is not None:
+                call.inputs = self._run.edits.of_dependant(call.function, blake3(origin + digest), call.inputs)
+            record.track_places(files)
             reused = function.reused(call, record.values, self._backend.future_type, files)
             return reused or plan.start(prepared, arrived)
 

@@ -56,8 +56,11 @@ class ResultRecord:
     _name: str = ""
     _files: dict[str, bytes] = field(default_factory=dict)
 
-    def attach(self, files: UnitFiles) -> None:
-        """Attach this record to a unit, give its calls their random streams, and track its returned files."""
+    def attach(self, files: UnitFiles, *, waits: bool = False) -> None:
+        """Attach this record to a unit, give its calls their random streams, and track its returned files.
+
+        A call that `waits` for futures must `track_places` once their values have arrived.
+        """
         deliver = files.deliver
         outputs = self.run.outputs
         calls = self.calls
@@ -73,9 +76,11 @@ class ResultRecord:
         files.streams = list(map(self.run.stream, calls))
         files.deliver = deliver_and_note
         files.record = self
-        self._track_places(files)
+        if not waits:
+            self.track_places(files)
 
-    def _track_places(self, files: UnitFiles) -> None:
+    def track_places(self, files: UnitFiles) -> None:
+        """Rewind the unit's files in the places of ``writes=``, and record its edits of them."""
         place = files.place
         edits = self.run.edits
         inputs = self.calls[0].inputs

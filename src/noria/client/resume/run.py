@@ -83,6 +83,8 @@ class ResumeSession:
         With `withdraw`: the keys of the calls that this executor has made.
     keys
         The key of each future of ``submit``.
+    origins
+        With ``writes=``: what identifies the call of each such future, whatever the places hold.
 
     Raises
     ------
@@ -130,6 +132,7 @@ class ResumeSession:
         self.open_units: set[object] = set()
         self.asked: set[bytes] = set()
         self.keys: weakref.WeakKeyDictionary[Future[Any], bytes] = weakref.WeakKeyDictionary()
+        self.origins: weakref.WeakKeyDictionary[Future[Any], bytes] = weakref.WeakKeyDictionary()
         # Without a seed, the folder keeps its first salt. A later run thus repeats its streams, while
         # executors with other folders draw other numbers.
         salt = streams.next_key(b"resume")
