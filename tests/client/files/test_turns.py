@@ -136,7 +136,7 @@ def test_replicas_on_a_network_lose_no_row_and_the_cost_has_all_attempts(monkeyp
 def resumed(tier, calls, **options):
     """Submit all calls at once in a new run of a script, and return which were reused."""
     current_script_run().id = os.urandom(8)
-    with tier(files=[TABLE], writes=["data"], resume="run", **options) as made:
+    with tier(files=[TABLE], writes=[TABLE], resume="run", **options) as made:
         futures = [made.submit(*call) for call in calls]
     assert [future.result() for future in futures] == [call[1] for call in calls]
     return [future.is_reused for future in futures]

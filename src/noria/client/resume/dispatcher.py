@@ -98,7 +98,9 @@ class ResumingDispatcher(CallDispatcher[F]):
             call.fingerprint |= fingerprint
             record.values = [*record.values, *_values(arrived)]
             if self._run.edits is not None and call.inputs is not None:
-                call.inputs = self._run.edits.of_dependant(call.function, blake3(origin + digest), call.inputs)
+                call.inputs = self._run.edits.of_dependant(
+                    call.function, blake3(origin + digest), call.inputs
+                )
             record.track_places(files)
             reused = function.reused(call, record.values, self._backend.future_type, files)
             return reused or plan.start(prepared, arrived)

@@ -37,7 +37,7 @@ def run_of(
     if files.sends_output:
         raise InvalidOption(
             "resume",
-            "would reuse nothing, because files= holds the output folder or a place of writes=, which "
+            "would reuse nothing, because files= holds the output folder or a folder of writes=, which "
             "changes with each result: name only the inputs in files=, and give each call the files that it "
             "edits as Path arguments",
         )

@@ -66,7 +66,7 @@ end;
 - ``calls`` has a row for each key and fingerprint, which points to a position in a unit of ``results``.
 - ``versions`` lists the fingerprints of each function, and ``variants`` the functions that had several in one
   run for equal calls.
-- ``shared`` holds fingerprints and symbol tables by their digests.
+- ``shared`` holds fingerprints and symbol tables by their digests, and the ids of `EditHistory.of_dependant`.
 - ``outputs`` says which call wrote each output file.
 - ``edits`` has the inputs of the calls with ``writes=``, ``changes`` their files, and ``editors`` the runs
   of a script that have made them. See `edits.py`, and `lineage.py` for ``overtaken``.
