@@ -66,7 +66,9 @@ def make(request):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("logs", [True, False])
+@pytest.mark.parametrize(
+    ("make", "logs"), [("sandbox", False), ("sandbox", True), ("jail", True)], indirect=["make"]
+)
 def test_a_running_call_shows_its_line_and_keeps_it_when_stopped(make, logs, capsys):
     with make(1, logs=logs) as executor:
         future = executor.submit(endless)

@@ -131,7 +131,8 @@ def note(kind: str, name: str, reason: str = "") -> None:
     if (kind, name) not in _noted and sum(noted == kind for noted, _ in _noted) < COUNT_MAX:
         _noted.add((kind, name))
         with FILE.open("a") as file:
-            print(json.dumps([kind, name[:TEXT_MAX], reason[:TEXT_MAX]]), file=file)
+            # The call may have replaced `print`.
+            file.write(json.dumps([kind, name[:TEXT_MAX], reason[:TEXT_MAX]]) + "\n")
         if CHECKPOINT:
             # The attempt may be killed, and its checkpoint would still hold the effect.
             with suppress(OSError):

@@ -22,7 +22,7 @@ from noria.work.carried.print_guest import BYTES_MAX, with_prints
 FILE: Final = f"{FOLDER}/stdout"
 
 
-class _Collector:
+class _StdoutFile:
     """Leads descriptor 1 to a file, which also gets the output of compiled code and of child processes.
 
     A pipe would need a thread to read it, and code that holds the interpreter's lock would wait for ever.
@@ -64,7 +64,7 @@ class _Collector:
         os.ftruncate(_file(), 0)
 
 
-_collector: Final = _Collector()
+_collector: Final = _StdoutFile()
 
 
 class _Turns(list[Any]):
