@@ -21,11 +21,12 @@ from tests.native.folder.cases import CASES, FILES, PROGRAMS
 LARGE = Path("large/big.bin")
 LARGE_BYTES = 65 << 20
 """A jail gets no copy of so large a file."""
+NAMING = "realpath", "resolve", "write_abspath"
 ALWAYS_LOUD = {"gzip -k large": "exit code", "hidden file": "hidden file"}
 LOUD_BY_DEFAULT = {
     **ALWAYS_LOUD,
     **dict.fromkeys(["gzip", "mv", "rm", "remove_tree", "sed -i", "chmod +x"], "mirror=True"),
-    **dict.fromkeys(["realpath", "resolve", "write_abspath"], "calls work in /job"),
+    **dict.fromkeys(NAMING, "calls work in /job"),
     "find ../store": "'../store/*'",
 }
 """The cases that may differ, and words of what Noria then says."""
@@ -61,6 +62,7 @@ def tree():
 
 @cache
 def at_home(name, _project):
+    """Return a case's output and files without Noria. Only a few cases depend on the project's name."""
     restore_project()
     case = CASES[name]
     if callable(case):
@@ -72,7 +74,7 @@ def at_home(name, _project):
 def through(executor, name, is_resumed):
     """Return whether a case is right, and what Noria has said of it."""
     case = CASES[name]
-    wanted = at_home(name, Path.cwd())
+    wanted = at_home(name, Path.cwd() if name in NAMING else None)
     restore_project()
     # With resume, the files that a call edits must be its arguments.
     paths = sorted(Path("work").iterdir()) if is_resumed else []

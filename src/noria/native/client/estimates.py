@@ -14,10 +14,11 @@ from noria.client.job.lifetime import JobLifetime
 from noria.client.job.warnings import CallRetried, warn_of_job
 from noria.client.maps.call_kinds import kind_of
 from noria.client.random_streams import RandomStreams
-from noria.native.client.backend import NativeBackend, NativeCalls
+from noria.native.client.backend import NativeBackend
 from noria.native.client.functions import name_of
 from noria.native.client.future import NativeFuture
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
+from noria.native.client.native_calls import NativeCalls
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.system import require_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes

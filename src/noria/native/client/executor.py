@@ -44,13 +44,14 @@ from noria.client.wallet import Wallet
 from noria.market.requester.closing_report import closing_lines
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
 from noria.market.requester.status import JobView
-from noria.native.client.backend import NativeBackend, NativeCalls
+from noria.native.client.backend import NativeBackend
 from noria.native.client.connections.option import Entries, owner_list, require_narrower, user_entries
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
+from noria.native.client.native_calls import NativeCalls
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread

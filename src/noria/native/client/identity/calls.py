@@ -37,7 +37,7 @@ from noria.native.client.reports import CallReport
 from noria.primitives.hashes import blake3
 
 if TYPE_CHECKING:
-    from noria.native.client.backend import NativeCalls
+    from noria.native.client.native_calls import NativeCalls
 
 REMEMBERED_MAX: Final = 256
 CORE_READERS: Final = frozenset({"cpu_count", "process_cpu_count", "sched_getaffinity"})

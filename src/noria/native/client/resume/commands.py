@@ -12,7 +12,7 @@ from noria.native.client.future import NativeFuture
 from noria.native.client.resume.tier import NativeTier
 
 if TYPE_CHECKING:
-    from noria.native.client.backend import NativeCalls
+    from noria.native.client.native_calls import NativeCalls
 
 
 def reused_command(

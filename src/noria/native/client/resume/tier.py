@@ -31,7 +31,7 @@ from noria.work.capture.origins import CannotTravel
 from noria.work.results.prints import split_prints
 
 if TYPE_CHECKING:
-    from noria.native.client.backend import NativeCalls
+    from noria.native.client.native_calls import NativeCalls
 
 SECRET_BYTES: Final = 2
 """So short a hash overlooks one change in 65,536, but fits too many guesses to reveal a token."""
