@@ -3,27 +3,32 @@
 A run's results belong to the files with which it began. Each edit is therefore logged before it is delivered.
 A later run follows the log back from the present files. If that leads to the files of an earlier run, it
 continues that run, and knows which lines' edits the files hold. The log has one JSON object on each line.
+A removal counts as an edit whose new version is the empty string.
 """
 
 from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from noria.client.files.delivery.backups import Backups, chunks_of
 from noria.client.files.output import Content, version_of
-from noria.client.files.places import versions_in
+from noria.client.files.places import versions_in, with_folders
 from noria.client.files.turns import Turn
 from noria.primitives.disk.files import sync_folder
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.hashes import blake3
 from noria.primitives.system.storage import sync_descriptor
-from noria.work.files.manifest import Folder
+from noria.work.carried.lookup_guest import sent_name
+from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
+from noria.work.files.source import FolderSource
 
 
 class _FirstFiles(msgspec.Struct, frozen=True, array_like=True):
@@ -46,6 +51,11 @@ class _LoggedEdit(msgspec.Struct, frozen=True):
 class LineEdits:
     """The log at `path`, for a run whose units get the folder `inputs`.
 
+    Attributes
+    ----------
+    removed
+        The last version of each file that a line has removed in an earlier run.
+
     Raises
     ------
     OperationError
@@ -60,6 +70,7 @@ class LineEdits:
         """By line: the sent files that it has edited in an earlier run."""
         self._held: defaultdict[str, set[str]] = defaultdict(set)
         """By line: the files that still hold its edit."""
+        self.removed: dict[str, str] = {}
         for first, edits in reversed(_read(path).items()):
             versions, held = _rewound(present, edits)
             if _digest(versions) == first.versions:
@@ -68,12 +79,29 @@ class LineEdits:
                     self._edited[edit.line].add(edit.name)
                 for edit in held:
                     self._held[edit.line].add(edit.name)
+                    if edit.name not in present:
+                        self.removed.setdefault(edit.name, edit.old)
                 break
 
     @property
     def inputs_id(self) -> bytes:
         """The id of the folder with which the run began."""
         return self._first.id
+
+    def with_removed(self, inputs: FolderSource, backups: Backups) -> FolderSource:
+        """Add the `removed` files from the backups, so that a line gets them even if it runs again."""
+        entries = [entry for entry in inputs.folder.entries if not entry.path.endswith("/")]
+        folders = frozenset(entry.path[:-1] for entry in inputs.folder.entries if entry.path.endswith("/"))
+        places = dict(inputs.places)
+        for name, version in self.removed.items():
+            path = backups.version(version)
+            # If the user has deleted the backup, a line that needs the file fails as it would at home.
+            with suppress(FileNotFoundError):
+                chunks = chunks_of(path)
+                entries.append(Entry(sent_name(name), path.stat().st_size, chunks))
+                places |= {chunk: (path, index * CHUNK_BYTES) for index, chunk in enumerate(chunks)}
+        folder = Folder(entries, bytes_max=sum(entry.size for entry in entries))
+        return with_folders(replace(inputs, folder=folder, places=places, kept=backups.kept), folders)
 
     def is_lost(self, line: str) -> bool:
         """Return whether a file lacks an edit that this line has made, as it does once the user resets it."""
@@ -83,16 +111,23 @@ class LineEdits:
         """Log the edits of a line's call, and leave out those that the files already hold."""
         turn.pinned = turn.names & self._held[line]
         turn.before_place = partial(self._log, line, turn)
+        turn.before_removal = partial(self._log_removals, line, turn)
 
     def _log(self, line: str, turn: Turn, files: Mapping[str, Content]) -> Mapping[str, Content]:
         files = {name: file for name, file in files.items() if name not in turn.pinned}
+        self._append(line, turn, {name: version_of(file) for name, file in files.items()})
+        return files
+
+    def _log_removals(self, line: str, turn: Turn, names: Collection[str]) -> None:
+        self._append(line, turn, {name: "" for name in names if name not in self.removed})
+
+    def _append(self, line: str, turn: Turn, after: Mapping[str, str]) -> None:
         before = versions_in(turn.sent)
         edits = [
-            _LoggedEdit(self._first, line, name, before.get(name, ""), version_of(file))
-            for name, file in files.items()
+            _LoggedEdit(self._first, line, name, before.get(name, ""), new) for name, new in after.items()
         ]
         if not edits:
-            return files
+            return
         with writing(self._path), self._path.open("ab") as log:
             is_new = not log.tell()
             # A full disk may have cut the last line.
@@ -101,7 +136,6 @@ class LineEdits:
             sync_descriptor(log.fileno())
             if is_new:
                 sync_folder(self._path.parent)
-        return files
 
 
 def log_beside(results: Path) -> Path:
@@ -134,7 +168,7 @@ def _rewound(
     versions = dict(present)
     held = []
     for edit in reversed(edits):
-        if versions.get(edit.name) == edit.new:
+        if versions.get(edit.name, "") == edit.new:
             versions[edit.name] = edit.old
             held.append(edit)
     return versions, held

@@ -15,6 +15,7 @@ from noria.batch.lookups import ScriptLookups
 from noria.batch.reporting import QUIET, BatchReporter
 from noria.client.files.absolute_names import CurrentFolder
 from noria.client.files.delivery.writer import PlaceWriter
+from noria.client.files.details import with_backups
 from noria.client.files.errors import FileChanged
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.lookups import ELSEWHERE, Lookups
@@ -29,6 +30,7 @@ from noria.client.random_streams import RandomStreams
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
 from noria.primitives.text import one_line
+from noria.primitives.types import Hash32
 from noria.work.capture.scripts import Script, ScriptFunction
 from noria.work.capture.versions import NATIVE_SCRIPTS, VersionReport
 from noria.work.files.manifest import FOLDER_BYTES_MAX, Entry, Folder, FolderId, folder_program
@@ -180,8 +182,13 @@ class UnitFolder:
 
     def log_edits(self, path: Path) -> None:
         """Resume a run that has logged its edits of ``--files`` at this path, and log the further ones."""
-        if self.inputs is not None and self.line is not None:
-            self._edits = LineEdits(path, self.inputs.folder)
+        if self.inputs is None or self.line is None:
+            return
+        self._edits = LineEdits(path, self.inputs.folder)
+        if self._edits.removed:
+            present = self.inputs.folder
+            self.inputs = self._edits.with_removed(self.inputs, self.line.writer.backups)
+            self.details = self.details and with_backups(self.details, self.inputs, present)
 
     def begin_line(self, key: str) -> None:
         """Say that the next unit is that of the line which has this key in every run."""
@@ -209,7 +216,7 @@ class UnitFolder:
 
     def program(self, program: ProgramId) -> ProgramId:
         """Return what stands for the program in the id of a line's record."""
-        return program if self.inputs is None else folder_program(program, FolderId(self.inputs_id))
+        return program if self.inputs is None else folder_program(program, FolderId(Hash32(self.inputs_id)))
 
     def unit(self, archive: bytes = b"", *, is_line: bool = False) -> UnitFiles:
         """Return a local unit's files. No unit learns from another, so every run burns the same fuel."""
@@ -276,7 +283,8 @@ class UnitFolder:
         """
         if self._edits is not None and self._edits.is_lost(line):
             return True
-        files = dict.fromkeys(names)
+        removed = self._edits.removed if self._edits else {}
+        files = dict.fromkeys(name for name in names if name not in removed)
         placed, others = self.places.split(files) if self.places else ({}, files)
         folder = self._output_dir
         saved = saved_names(map(self._name, others)).values()

@@ -30,6 +30,7 @@ from noria.native.jail.worker import GONE
 from noria.native.outputs import pack_output
 from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
 from noria.work.units.receipts import Status
+from tests.cli.command import noria
 from tests.client.files.differential import contents, named, replaced
 from tests.native.fake_miners import Miner, call_of, native_job
 from tests.native.jails import require_jail
@@ -293,6 +294,25 @@ def test_a_removal_whose_result_was_not_saved_runs_on_the_backup_and_spares_a_la
         run(mirrored, (book, A), (write, A, "next"))
     assert run(mirrored, (book, A)) == [("one", False)]
     assert (A.read_text(), is_program("data/a.txt.done")) == ("next", False)
+
+
+@pytest.mark.long
+def test_a_command_resumes_although_its_lines_have_removed_its_files(mirrored):
+    def book_lines(*names):
+        Path("lines.txt").write_text("\n".join(names))
+        options = ["--native", "--local", "--mirror", "--map", "lines.txt", "--output-dir", "out"]
+        places = ["--files", "data", "--writes", "data", "--writes", "booked/"]
+        ended = noria("job", "run", *options, *places, "--", "mv", "data/{}", "booked")
+        assert ended.returncode == 0, ended.stderr
+        return ended.stderr
+
+    book_lines("a.txt")
+    # A kill has come between the line's removal and its record.
+    next(Path("out/.noria-run/lines").iterdir()).unlink()
+    book_lines("a.txt")
+    assert "1 done before" in book_lines("a.txt", "b é.txt")
+    assert (contents("data"), contents("booked")) == (set(), {b"one", b"two"})
+    assert not is_program("booked/a.txt")
 
 
 KILLED = """

@@ -14,7 +14,7 @@ from __future__ import annotations
 import heapq
 import itertools
 import threading
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -87,6 +87,8 @@ class Turn:
         Why the call is not repeated; empty if it may be.
     before_place
         Gets the files that are about to be delivered, and returns those that shall be.
+    before_removal
+        Gets the files that are about to be removed.
     """
 
     def __init__(self, line: TurnLine, number: int, kind: Hashable, sent: Folder, refusal: str) -> None:
@@ -98,6 +100,7 @@ class Turn:
         self.pinned: frozenset[str] = frozenset()
         self.refusal = refusal
         self.before_place: Callable[[Mapping[str, Content]], Mapping[str, Content]] = dict
+        self.before_removal: Callable[[Collection[str]], None] = lambda _: None
         self.repeats = 0
         self.clashed: set[str] = set()
         self.call: WaitingCall | None = None
@@ -151,6 +154,14 @@ class Turn:
 
     def place(self, files: Mapping[str, Content], report: FileReport) -> None:
         """Deliver the call's files like `PlaceWriter.write`, and explain a clash that remains."""
+        changes = report.changes
+
+        def permit(names: Collection[str]) -> Collection[str]:
+            permitted = changes.permit(names)
+            self.before_removal(permitted)
+            return permitted
+
+        report = replace(report, changes=replace(changes, permit=permit))
         try:
             self.line.writer.write(self._writer_id, self.sent, self.before_place(files), report)
         except FileExistsError as error:
