@@ -22,7 +22,7 @@ from noria.native.bootstrap.references import OUTSIDE_VARIABLE
 from noria.native.calls import Call, InvalidCall, pack_header
 from noria.native.jail import launcher, links, placing, worker
 from noria.native.jail.copies import SENT_DETAILS
-from noria.native.jail.folder import Layout
+from noria.native.jail.folder import MountLayout
 from noria.native.jail.sent_files import CHANGED
 from noria.native.outputs import split_result
 from noria.work.files.manifest import CHUNK_BYTES
@@ -252,7 +252,7 @@ PARTS = st.sampled_from(["lab", "study", "a", ".noria-up-1", ".noria-up-2", ".no
 @settings(max_examples=50, deadline=None)
 @given(st.sets(st.lists(PARTS, min_size=1, max_size=3).map("/".join), min_size=2))
 def test_no_two_names_have_one_place(names):
-    layout = Layout(["lab", "study"])
+    layout = MountLayout(["lab", "study"])
     assert {layout.name_of(layout.place_of(name)) for name in names} == names
 
 

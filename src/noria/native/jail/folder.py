@@ -37,7 +37,7 @@ LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
 _PLACE_LENGTH_MAX = 2048
 
 
-class Layout:
+class MountLayout:
     """Translates between names and *places*, which are paths relative to the mount.
 
     The `steps` lead from the mount down to the working folder. With the one step ``study``, the name ``a``
@@ -79,7 +79,7 @@ class WorkingFolder:
         self._is_mirror = os.path.islink(WORK)
         self.path = os.readlink(WORK) if self._is_mirror else WORK
         self.given = copies.GivenFiles(self.top)
-        self._layout = Layout(self.path.removeprefix(self.top).split("/")[1:])
+        self._layout = MountLayout(self.path.removeprefix(self.top).split("/")[1:])
         self._plan = b""
         self._has_details = False
         self._files: dict[str, tuple[str, copies.Placement]] = {}
