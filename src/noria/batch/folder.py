@@ -22,10 +22,12 @@ from noria.client.files.lookups import ELSEWHERE, Lookups
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
 from noria.client.files.places import WrittenPlaces, places_for, versions_in, with_folders, writes_option
+from noria.client.files.renaming import UNCHANGED
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
 from noria.client.files.turns import TurnLine
 from noria.client.files.unit_files import SCRATCH, UnitFiles
+from noria.client.files.working_names import WorkingNameSearch
 from noria.client.random_streams import RandomStreams
 from noria.primitives.disk.storage_faults import writing
 from noria.primitives.errors import BadArgument, OperationError
@@ -126,6 +128,7 @@ class UnitFolder:
         self._script = script
         self._home = ""
         self._has_discarded = False
+        self._told: set[object] = set()
         self._output_dir: OutputFolder | None = None
         self._output = ""
         if not names and not writes and (output_dir is None or not (script or native_bytes)):
@@ -229,6 +232,9 @@ class UnitFolder:
             current=self._current,
             outside=self.outside,
         )
+        if self.source is not None and self.outside is not None:
+            working_folder = self.outside.working_folder
+            files.working_names = WorkingNameSearch(working_folder, self.source.folder, UNCHANGED, self._told)
         files.note_input([archive])
         if is_line and self.line is not None and self.inputs is not None:
             files.turn = self.line.turn_for(None, self.inputs.folder)

@@ -14,6 +14,7 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.working_names import WorkingNameSearch
 from noria.work.files.manifest import Entry, Folder
+from tests.cli import command
 from tests.native.jails import require_jail
 
 SENT = Folder([Entry("data/a.csv", 0, ()), Entry("my notes/b", 0, ())])
@@ -129,7 +130,7 @@ def test_the_sandbox_names_an_absolute_path_in_a_result(files, name, project, ca
 
 
 @pytest.mark.parametrize(
-    ("name", "mirror", "command", "words"),
+    ("name", "mirror", "text", "words"),
     [
         ("../raw", False, "sh script.sh", "'../raw/*', or pass mirror=True"),
         ("../raw", False, "tar cf - ../raw/", "may be a link"),
@@ -138,10 +139,10 @@ def test_the_sandbox_names_an_absolute_path_in_a_result(files, name, project, ca
         ("../raw", True, "find ../raw", ""),
     ],
 )
-def test_a_command_that_may_meet_a_link_is_told(name, mirror, command, words, capsys):
+def test_a_command_that_may_meet_a_link_is_told(name, mirror, text, words, capsys):
     outside = ExecutorFiles([name], keeps_tmp=True, mirror=mirror).outside
     for _ in range(2):
-        outside.tell_of_links(command)
+        outside.tell_of_links(text)
     assert [words in line for line in capsys.readouterr().err.splitlines()] == [True] * bool(words)
 
 
@@ -156,3 +157,9 @@ def test_a_function_is_told_of_a_link_only_if_it_runs_programs(capsys):
     for function in read, find:
         files.submitted(function, (), {})[1].note_code([function])
         assert ("may be a link" in capsys.readouterr().err) == (function is find)
+
+
+@pytest.mark.long
+def test_a_script_of_the_command_line_is_told_of_an_absolute_name():
+    Path("list.py").write_text("import os\ndef main(): return os.path.abspath('data/a.csv')")
+    assert "a result holds '/data/a.csv'" in command.noria("run", "list.py", "--files", "data").stderr

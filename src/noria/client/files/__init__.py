@@ -12,6 +12,7 @@ for lack of one.
   hashes them. A `Snapshot` (`snapshot.py`) joins them into a folder. `absolute_names.py` lets a call reach
   that through the current folder's name, and `outside.py` covers paths outside that folder.
   `hub` covers the caches of Hugging Face and PyTorch, and `hidden.py` the hidden files that may travel.
+  `details.py` adds the times and execute bits for a jail.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` repeats a call whose copy of a file there is outdated.
@@ -20,6 +21,7 @@ for lack of one.
   computes something else. Each call reports what it looks for (`report.py`), `missing.py` looks for that on
   this machine, and `lookups.py` warns.
   `alias_checks.py` and `references.py` cover aliases, and files that refer to other files.
+  `working_names.py` finds absolute names that are valid only in a call.
 
 Invariants:
 
