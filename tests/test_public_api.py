@@ -110,7 +110,8 @@ def test_one_class_catches_every_public_error() -> None:
 
 def test_every_warning_is_public() -> None:
     sources = [path for path in Path(noria.__file__).parent.rglob("*.py") if "guest" not in str(path)]
-    warnings = {name for path in sources for name in re.findall(r"\nclass (\w+)\(\w*Warning\)", read(path))}
+    warning = re.compile(r"\nclass (\w+)\((?:\w+, )?\w*Warning\)")
+    warnings = {name for path in sources for name in warning.findall(read(path))}
     assert len(warnings) > 10
     assert warnings <= set(noria.__all__)
 

@@ -29,6 +29,7 @@ from noria.client.errors import OutOfFuel as OutOfFuel
 from noria.client.errors import OutputLimitReached as OutputLimitReached
 from noria.client.errors import ProgramFailed as ProgramFailed
 from noria.client.errors import StackLimitReached as StackLimitReached
+from noria.client.errors import TooMuchPrinted as TooMuchPrinted
 from noria.client.errors import UnitFailed as UnitFailed
 from noria.client.estimates.comparison import Comparison as Comparison
 from noria.client.estimates.local import Estimate as Estimate
@@ -110,6 +111,7 @@ from noria.market.requester.status import JobView as JobView
 from noria.market.requester.status import TransferView as TransferView
 from noria.market.requester.verification.verified_result import SignedReceipt as SignedReceipt
 from noria.market.requester.verification.verified_result import VerifiedResult as VerifiedResult
+from noria.native.client.commands.slurm_advice import SlurmLinesIgnored as SlurmLinesIgnored
 from noria.native.client.detached.book import OrderBookError as OrderBookError
 from noria.native.client.executor import NativeExecutor as NativeExecutor
 from noria.native.client.future import NativeFuture as NativeFuture

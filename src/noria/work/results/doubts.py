@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 
-class CastsDoubt(Warning):
-    """A warning that is counted when it is made, wherever that is and even if a filter then hides it."""
+class CastsDoubt:
+    """A mixin that counts a warning when it is made, wherever that is and even if a filter then hides it."""
 
     count: ClassVar[int] = 0
 
