@@ -42,7 +42,10 @@ def left_tree(jail: Jail, exchange: Exchange) -> dict[str, os.stat_result]:
         raise UnusableCheckpoint("a process of the call does not end")
     if not exchange.has_left_files:
         raise UnusableCheckpoint("a limit was reached while the call's files were copied")
-    return {jail.layout.name_of(place): status for place, status in list_tree(jail.work).items()}
+    layout = jail.layout
+    named = ((layout.name_of(place), place, status) for place, status in list_tree(jail.work).items())
+    # A folder such as ``.noria-up-1`` gives its files the names of other places, which may lie behind a link.
+    return {name: status for name, place, status in named if layout.place_of(name) == place}
 
 
 def list_tree(work: Path) -> dict[str, os.stat_result]:
