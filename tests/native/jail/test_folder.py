@@ -23,6 +23,7 @@ from noria.native.calls import Call, InvalidCall, pack_header
 from noria.native.jail import launcher, links, placing, worker
 from noria.native.jail.copies import SENT_DETAILS
 from noria.native.jail.folder import MountLayout
+from noria.native.jail.inputs import Inputs
 from noria.native.jail.sent_files import CHANGED
 from noria.native.outputs import split_result
 from noria.work.files.manifest import CHUNK_BYTES
@@ -266,3 +267,49 @@ def test_any_details_give_a_time_that_a_disk_takes(tmp_path_factory, data):
     plan = placing.plan_folder(source_of({"a": b"", SENT_DETAILS: data}, spool), Call(1, 64 << 20, 1, b""))
     assert list(plan.files) == ["a"]
     os.utime(spool, ns=(plan.files["a"].time_ns or 0,) * 2)
+
+
+def test_no_kept_file_is_read_through_a_link(bench, tmp_path):
+    (tmp_path / "key").write_text("the miner's")
+    # The new folder gives its file the name of the one behind the link.
+    decoy = f"rm .noria-up-1; mkdir -p .noria-up-1/out; touch .noria-up-1/out/key; ln -s {tmp_path} ../out"
+    script = f"{decoy}; echo 1 > log; echo 2 > ../log; exit 1"
+    ended = bench.run(script, folder=PROJECT, env=OUTSIDE, keep_on_failure=(".",))
+    assert bench.spool.read_bytes() == b"2\n1\n"
+    kept = [entry.path for entry in split_result(ended.status, ended.output)[1].entries]
+    assert kept == ["~kept/.noria-up-1/log", "~kept/log"]
+
+
+def test_a_changed_file_counts_against_the_storage_until_its_last_jail_ends(tmp_path):
+    source = source_of({"big": BIG}, tmp_path / "in")
+    (entry,) = source.folder.entries
+    for name in "kept", "first", "second":
+        (tmp_path / name).mkdir()
+    inputs = Inputs(tmp_path / "kept", 1 << 30)
+    inputs.lay_out(source, tmp_path / "first", bool, circles={entry: "job"})
+    inputs.discard(entry, "job")
+    inputs.lay_out(source, tmp_path / "second", bool, circles={entry: "job"})
+    assert not (tmp_path / "first/big").samefile(tmp_path / "second/big")
+    assert inputs.trim(0) >= 2 * len(BIG)
+    (tmp_path / "first/big").unlink()
+    assert inputs.trim(0) == len(BIG)
+
+
+@pytest.mark.long
+def test_a_call_pays_for_folders_whose_names_are_too_long_in_bytes(bench):
+    script = f"for _ in `seq 20`; do mkdir {'水' * 80}; cd -P 水*; done"
+    assert bench.run(script).status == Status.OUTPUT_LIMIT
+
+
+def test_details_with_more_rows_than_any_folder_has_are_not_decoded(tmp_path, monkeypatch):
+    data = b"{%b}" % b",".join([b'"a":[0,true]'] * (placing.SENT_DETAILS_ROWS_MAX + 1))
+    monkeypatch.setattr(placing, "_DETAILS", None)
+    source = source_of({"a": b"", SENT_DETAILS: data}, tmp_path / "in")
+    assert not placing.plan_folder(source, Call(1, 64 << 20, 1, b"")).has_details
+
+
+def test_a_sent_path_that_is_too_long_is_no_fault_of_the_machine(bench, tmp_path):
+    long = f"/{'n' * 249}"
+    files = source_of({f"a{long * 13}": b""}, tmp_path / "in")
+    with pytest.raises(MachineFailure, match="is too long: shorten it"):
+        bench.run("true", files=files, folder=long * 4)

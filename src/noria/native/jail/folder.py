@@ -34,7 +34,7 @@ DETAILS_BYTES_MAX = 16 << 20
 FILES_MAX = 16_384
 LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
 """Begins the name of a path that lies so many folders above the working folder."""
-_PLACE_LENGTH_MAX = 2048
+_PLACE_BYTES_MAX = 2048
 
 
 class MountLayout:
@@ -200,8 +200,8 @@ class WorkingFolder:
         pending = [""]
         while pending:
             folder = pending.pop()
-            if len(folder) > _PLACE_LENGTH_MAX:
-                yield folder * 2  # Deeper names could not be opened. The node refuses this one as too long.
+            if len(os.fsencode(folder)) > _PLACE_BYTES_MAX:
+                yield folder * 3  # Deeper names could not be opened. The node refuses this one as too long.
                 return
             os.chmod(f"{self.top}/{folder}", 0o755)
             entries = list(os.scandir(f"{self.top}/{folder}"))

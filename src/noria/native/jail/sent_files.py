@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Hashable
 from typing import Final
 
@@ -13,7 +14,8 @@ from noria.native.jail.placing import FolderPlan, plan_folder
 from noria.native.jail.process import Jail
 from noria.native.jail.watch import Storage
 from noria.work.faults import NodeFault
-from noria.work.files.manifest import EMPTY_FOLDER
+from noria.work.files.manifest import EMPTY_FOLDER, Folder
+from noria.work.files.paths import PATH_BYTES_MAX
 from noria.work.files.source import FolderSource
 
 CHANGED: Final = (
@@ -43,7 +45,7 @@ class SentFiles:
         Raises
         ------
         MachineFailure
-            If the files exceed the machine's storage, or its disk is full.
+            If the files exceed the machine's storage, a path is too long, or the disk is full.
         """
         storage = self._storage
 
@@ -59,6 +61,7 @@ class SentFiles:
             raise MachineFailure("the call's files exceed the miner's space: raise --native-storage")
         if folder == self._folder:
             return
+        self._check_paths(folder, call)
         source = source or FolderSource(folder, {})
         plan = plan_folder(source, call)
         # All links of an inode have one time and one mode, and programs treat two of them as one file.
@@ -84,3 +87,12 @@ class SentFiles:
         for entry in changed:
             self._storage.inputs.discard(entry, self._circles[entry])
         return CHANGED.format(changed[0].path[:100]) if changed else ""
+
+    def _check_paths(self, folder: Folder, call: Call) -> None:
+        """Refuse a path that the node or the worker could not open, since that would pass for their fault."""
+        start_bytes = max(len(os.fsencode(f"{start}/")) for start in (self._jail.files, call.folder))
+        for entry in folder.entries:
+            if start_bytes + len(entry.path.encode()) >= PATH_BYTES_MAX:
+                raise MachineFailure(
+                    f"the path that begins with {entry.path[:100]!r} is too long: shorten it"
+                )
