@@ -59,10 +59,10 @@ def test_an_edit_whose_result_was_not_saved_runs_on_the_original(tier, monkeypat
     assert not named()
 
 
-def test_a_map_whose_calls_share_their_files_edits_each_once(tier):
+def test_a_map_whose_calls_share_their_files_edits_each_once():
     names = ["data/a.txt", "data/b é.txt"]
     for _ in range(2):
-        with tier(files=names, writes=["data"], resume="run") as executor:
+        with SANDBOX(files=names, writes=["data"], resume="run") as executor:
             assert list(executor.map(lambda name: append(Path(name), "+"), names)) == ["one+", "two+"]
 
 

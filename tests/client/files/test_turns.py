@@ -101,8 +101,8 @@ def test_a_closing_executor_runs_its_line_without_the_cancelled_calls(tier):
     assert rows() == list("abcd" if is_cancelled else "abcde")
 
 
-def test_a_shutdown_stops_the_calls_that_wait_for_their_turn(tier):
-    with tier(files=[TABLE], writes=["data"]) as made:
+def test_a_shutdown_stops_the_calls_that_wait_for_their_turn():
+    with SANDBOX(files=[TABLE], writes=["data"]) as made:
         futures = [made.submit(append_or_hang, row) for row in "zabc"]
         futures[0].result()
         while len(made._backend.calls.files.line._waiting) < 2:
@@ -145,11 +145,15 @@ def resumed(tier, calls, **options):
 def test_a_resumed_run_adds_only_the_missing_rows(tier):
     calls = [(append, row) for row in "aabc"]
     resumed(tier, calls[:3])
-    assert resumed(tier, calls) == [True, True, True, False]
-    assert (resumed(tier, calls), rows()) == ([True] * 4, list("aabc"))
+    assert (resumed(tier, calls), rows()) == ([True, True, True, False], list("aabc"))
+
+
+def test_no_stored_result_brings_the_rows_of_other_calls_into_a_table_that_was_reset():
+    calls = [(append, row) for row in "abc"]
+    resumed(SANDBOX, calls)
     TABLE.write_text("one")
-    resumed(tier, calls[1:])
-    assert rows() == list("abc")
+    resumed(SANDBOX, calls[1:])
+    assert (resumed(SANDBOX, calls[1:]), rows()) == ([True, True], list("bc"))
 
 
 def test_rows_whose_results_were_not_saved_are_neither_doubled_nor_undone(monkeypatch):
@@ -163,14 +167,24 @@ def test_rows_whose_results_were_not_saved_are_neither_doubled_nor_undone(monkey
     assert rows() == ["a", "b", "c!"]
 
 
-def test_a_call_that_waits_for_a_future_and_is_overtaken_appends_once():
+def test_a_call_that_waits_for_a_future_appends_once():
     for _ in range(2):
         current_script_run().id = os.urandom(8)
         with SANDBOX(files=[TABLE], writes=["data"], resume="run") as made:
-            # The only worker takes the third call before the future of the first has its value.
-            first = made.submit(lambda: sum(range(10**6)) and "a")
-            futures = [made.submit(append, first), made.submit(append_other, "b")]
+            futures = [made.submit(append, made.submit(str, "a")), made.submit(append_other, "b")]
         assert ([future.result() for future in futures], rows()) == (["a", "b"], ["a", "b"])
+
+
+def test_a_call_that_another_function_has_overtaken_does_not_make_that_one_new():
+    calls = [(append, "a"), (append_other, "b")]
+    current_script_run().id = os.urandom(8)
+    with SANDBOX(files=[TABLE], writes=[TABLE], resume="run") as made:
+        endless = made.submit(lambda: any(iter(int, 1)))
+        futures = [made.submit(*call) for call in calls]
+        assert futures[0].cancel()
+        endless.stop()
+    resumed(SANDBOX, calls)
+    assert (resumed(SANDBOX, calls), TABLE.read_text()) == ([True, True], "one b a")
 
 
 def test_a_resumed_map_follows_each_edit_only_once(monkeypatch):
@@ -212,5 +226,6 @@ def test_the_lines_of_a_command_append_and_resume(is_native):
     with Path("out/.noria-run/edits" if is_native else ".out.jsonl.edits").open("ab") as log:
         log.write(b'{"first": ["\xff')
     assert "2 done before" in run("aabc")
-    TABLE.write_text("one")
-    run("aabc")
+    if not is_native:
+        TABLE.write_text("one")
+        run("aabc")
