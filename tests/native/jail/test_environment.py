@@ -11,6 +11,7 @@ import pytest
 
 from noria.native.calls import JAILS_VARIABLES, Call, InvalidCall, pack_header, split_input
 from noria.native.jail import view
+from tests.native.jails import source_of
 
 ENV = (("LD_LIBRARY_PATH", "/job/lib"), ("OMP_NUM_THREADS", "7"), ("PYTHONHASHSEED", "5"), ("TZ", "XYZ-3"))
 
@@ -32,6 +33,13 @@ def test_python_has_the_variables_from_its_start_and_stays_warm(bench):
     assert bench.value(source, env=ENV) == (expected, -3 * 3600, "7", True, 1)
     assert bench.value(source, env=ENV)[-1] == 2
     assert bench.value(source)[1:] == (0, "1", False, 1)
+
+
+@pytest.mark.slow
+def test_the_bytecode_of_a_sent_module_is_no_written_file(bench, tmp_path):
+    files = source_of({"main.py": b"import helper", "helper.py": b"open('result', 'w')"}, tmp_path / "in")
+    script = f"{view.Python.find(None).program} -S main.py"
+    assert list(bench.new_files(script, files=files)) == ["result"]
 
 
 @pytest.mark.long

@@ -19,8 +19,6 @@ from noria.native.jail.worker import HOME, OWN
 VARIABLES: Final = {
     "VIRTUAL_ENV": VENV,
     "PYTHONUNBUFFERED": "1",
-    # With a folder for bytecode, Python would ignore what pip has compiled.
-    "PYTHONDONTWRITEBYTECODE": "1",
     "NUMBA_CACHE_DIR": f"{HOME}/.cache/numba",
     "GRADIO_EXAMPLES_CACHE": f"{HOME}/.cache/gradio",
     "JUPYTER_CONFIG_PATH": f"{OWN}/jupyter",
