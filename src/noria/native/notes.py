@@ -23,6 +23,11 @@ LARGE_HOME: Final = "large home"
 """The kind of the row which says that the jail has ended, because its home was too large to keep."""
 PACKAGED: Final = "packaged"
 """The kind of the row which confirms that a command has got its packages."""
+UNPACKAGED: Final = "unpackaged"
+"""The kind of the row which says why a command's usual Python lacks its packages.
+
+Its name is the version of Python that has them instead, or empty if none has.
+"""
 TAIL: Final = "tail"
 """The kind of the rows with the last lines of a failed call's files. Their names are ``NUMBER:PATH``."""
 TAIL_FILES: Final = 3

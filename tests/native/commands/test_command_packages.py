@@ -12,8 +12,9 @@ import pytest
 from noria import NativeExecutor, RunChanged
 from noria.cluster.native.offers import MIRROR, need_of, place_of
 from noria.native.calls import PACKAGES_VARIABLE, Call, CommandPackages, pack_header, split_input
-from noria.native.client.commands.packages import PackageOption
+from noria.native.client.commands.packages import PackageOption, warn_of_missing_packages
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.reports import CallReport
 from noria.native.client.search import upgrade_advice
 from noria.native.machine import MachineFailure
 from noria.native.outputs import split_output
@@ -115,29 +116,55 @@ def test_a_miner_installs_them_and_keeps_the_packages_of_its_own_python(tmp_path
     (lent / "pyvenv.cfg").write_text(f"home = {Path(sys.executable).resolve().parent}\n")
     bench = Bench(tmp_path / "machine", installer=Packages(tmp_path / "wheels", 1 << 30), paths=(lent,))
 
-    def run(*words, is_served=True):
-        call = command(*words).with_packages(CommandPackages("3.99", True, ("tiny==1",)))
+    def run(*words, is_served=True, package="tiny==1"):
+        call = command(*words).with_packages(CommandPackages("3.99", True, (package,)))
         call = call if is_served else msgspec.structs.replace(call, packages=())
         ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
+        warn_of_missing_packages(words[0], CallReport.parse(ended.log), set())
         return split_output(ended.output)[0] if ended.status == 0 else ended.log
 
     with closing(bench.machine):
         assert run("tiny-tool") == b"the program\n"
-        assert run("python", "-c", "import owners, tiny; tiny.main()") == b"the program\n"
+        assert run("python3", "-c", "import owners, tiny; tiny.main()") == b"the program\n"
         with pytest.raises(MachineFailure, match=r"no command 'absent'.* packages="):
             run("absent")
         # An agent of an older miner gets the variable, but no wheels.
-        assert b"another version" in run("python3", "-c", "import tiny", is_served=False)
+        with pytest.warns(RuntimeWarning, match="older release"):
+            assert b"another version" in run("python3", "-c", "import tiny", is_served=False)
+        # The second command has the same jail.
+        for _ in range(2):
+            with pytest.warns(RuntimeWarning, match="could not install them: pip cannot install tiny==2"):
+                assert run("python3", "-c", "import owners; print(1)", package="tiny==2") == b"1\n"
+        with pytest.raises(MachineFailure, match="pip cannot install tiny==2"):
+            run("tiny-tool", package="tiny==2")
+
+
+@pytest.mark.long
+def test_a_python3_that_cannot_get_the_packages_stays_as_it_is(tmp_path, install):  # noqa: F811
+    install("tiny", "1")
+    (lent := tmp_path / "lent").mkdir()
+    (lent / "python3").write_text("#!/bin/sh\necho another version")
+    (lent / "python3").chmod(0o755)
+    named = f"python3.{sys.version_info.minor}"
+    script = f"python3; {named} -c 'import tiny; print(tiny.VERSION)'"
+    call = command("sh", "-c", script).with_packages(CommandPackages("3.99", False, ("tiny==1",)))
+    bench = Bench(tmp_path / "machine", paths=(lent,))
+    with closing(bench.machine):
+        ended = bench.machine.start(0, call, memoryview(b""), None, bench.spool).result(120)
+    assert split_output(ended.output)[0] == b"another version\n1\n"
+    with pytest.warns(RuntimeWarning, match=f"start it with `{named}"):
+        warn_of_missing_packages("sh", CallReport.parse(ended.log), set())
 
 
 @pytest.mark.long
 def test_a_resumed_command_notices_other_packages(tmp_path, monkeypatch, install):  # noqa: F811
     require_jail()
     script = "import json, os, tiny; print(json.dumps([tiny.VERSION, os.environ['MC_CORES']]))"
+    python = f"python3.{sys.version_info.minor}"
 
     def run(packages):
         with NativeExecutor.local(packages=packages, resume=tmp_path / "run") as executor:
-            return json.loads(executor.submit_command(["python3", "-c", script]).result())
+            return json.loads(executor.submit_command([python, "-c", script]).result())
 
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")

@@ -6,18 +6,23 @@ Unlike ``PYTHONPATH``, such an environment leaves other interpreters alone, such
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from typing import Final
 
+from noria._core import MachineFailure
+from noria.native.calls import Call
 from noria.native.interpreter import describe
 from noria.native.jail.view import Python, View
+from noria.native.notes import PACKAGED, UNPACKAGED, connection_lines, miss_line
 
 PREFIX_FOLDERS: Final = ("share", "etc", "include")
 """pip puts these beside the packages, but programs such as Jupyter seek them below ``sys.prefix``."""
+_PYTHON_NAME: Final = re.compile(r"python(3(\.[0-9]+t?)?)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,32 +64,85 @@ def venv_layout(python: Python, packages: Mapping[str, Path], further_lines: Seq
     return VenvLayout(files, links)
 
 
-def command_python(view: View, version: str) -> Python:
-    """Return the interpreter for a command with packages, whose client has this version of Python.
+def kept_python(view: View, call: Call) -> str:
+    """Return the name of the machine's interpreter on whose own packages a command may rely, if any.
 
-    A ``python3`` that the owner lends with ``--native-path`` stays, because scripts rely on its compiled
-    packages. A command unpickles nothing, so a machine that lacks the client's version uses its own.
+    A command that the machine lacks comes with its packages, and relies on nothing else.
     """
-    plain = view.find_command("python3")
-    if plain is not None and view.is_lent(plain) and (lent := _python_at(plain)):
-        return lent
-    return view.pythons[version] if version in view.versions() else view.own
+    if call.command_packages is None or not view.has_command(call.command[0]):
+        return ""
+    name = call.command[0] if _PYTHON_NAME.fullmatch(call.command[0]) else "python3"
+    return name if view.find_command(name) else ""
 
 
-def command_venv(view: View, python: Python, packages: Sequence[Path]) -> VenvLayout:
-    """Return the environment that a command's jail has as its first folder of packages, before `packages`.
+@dataclass(frozen=True, slots=True)
+class CommandEnvironment:
+    """Gives a command its packages, and takes nothing away with which it would run without them.
 
-    The packages of the machine's ``python3`` come last, so a script keeps what it has without ``packages=``.
+    `install` returns the folders of the packages for an interpreter, or raises `MachineFailure`. If they are
+    those of this process, and so `are_own`, they fit only its version of Python.
     """
-    lines = []
-    with suppress(OSError, ValueError):
-        if plain := view.find_command("python3"):
-            described = describe(Path(plain))
-            # The start-up code of another version's packages may not run.
-            is_alike = described.platform["python_version"] == python.version
-            lines = [_site_line(site) if is_alike else site for site in described.sites]
-    places = {f"/packages/{number}": folder for number, folder in enumerate(packages, start=1)}
-    return venv_layout(python, places, lines)
+
+    view: View
+    folder: Path
+    install: Callable[[Path], list[Path]]
+    are_own: bool
+
+    def create(self, call: Call) -> tuple[list[Path], bytes]:
+        """Return the jail's folders of packages, and the lines that tell the client what the command has got.
+
+        The machine's interpreter gets the packages. If it cannot, it stays as it is, and the client's version
+        gets them under its own name. If that fails too, a command that the machine has runs without them.
+        """
+        assert call.command_packages is not None
+        kept = kept_python(self.view, call)
+        problem = ""
+        if kept:
+            try:
+                return self._with(self._machines_python(kept), kept), miss_line(PACKAGED, [""])
+            except MachineFailure as error:
+                problem = str(error)
+        python = self._clients_python(call.command_packages.python)
+        try:
+            folders = self._with(python, kept or "python3", without={kept, "python3"} if kept else ())
+        except MachineFailure as error:
+            if not self.view.has_command(call.command[0]):
+                raise
+            return [], _lack_line("", problem or str(error))
+        return folders, _lack_line(python.version, problem) if kept else miss_line(PACKAGED, [""])
+
+    def _machines_python(self, name: str) -> Python:
+        python = _python_at(self.view.find_command(name) or "")
+        if python is None:
+            raise MachineFailure("it is not Python 3.11 or later")
+        if self.are_own and python.version != self.view.own.version:
+            raise MachineFailure(f"it is Python {python.version}, and a local executor installs nothing")
+        return self.view.own if self.are_own else python
+
+    def _clients_python(self, version: str) -> Python:
+        """Return the client's version. A command unpickles nothing, so the machine's own serves too."""
+        has_version = not self.are_own and version in self.view.versions()
+        return self.view.pythons[version] if has_version else self.view.own
+
+    def _with(self, python: Python, plain: str, without: Container[str] = ()) -> list[Path]:
+        """Return a virtual environment and its packages. Those of the machine's `plain` Python come last."""
+        packages = self.install(python.program)
+        lines = []
+        with suppress(OSError, ValueError):
+            if program := self.view.find_command(plain):
+                described = describe(Path(program))
+                is_alike = described.platform["python_version"] == python.version.removesuffix("t")
+                lines = [_site_line(site) for site in described.sites if is_alike]
+        places = {f"/packages/{number}": folder for number, folder in enumerate(packages, start=1)}
+        layout = venv_layout(python, places, lines)
+        links = {name: to for name, to in layout.links.items() if name.removeprefix("bin/") not in without}
+        VenvLayout(layout.files, links).write(self.folder)
+        return [self.folder, *packages]
+
+
+def _lack_line(version: str, problem: str) -> bytes:
+    # The installer's further sentences have remedies that suit only functions.
+    return connection_lines(UNPACKAGED, [(version, problem.partition(". ")[0].partition("\n")[0])])
 
 
 def _site_line(folder: str) -> str:

@@ -14,11 +14,21 @@ from noria.native.bootstrap.builds import pack_builds
 from noria.native.calls import SENT, Call, CommandPackages
 from noria.native.client.functions import PYTHON
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.reports import CallReport
 from noria.native.client.requirements import PackageOrigin, PackageResolver, Requirements
+from noria.native.notes import PACKAGED, UNPACKAGED
 
 WITHOUT_PACKAGES: Final = (
     "{name} ran without the packages that you have named, because its miner or agent is of an older "
     "release: if it needs them, ask that machine's owner to update Noria"
+)
+NOT_INSTALLED: Final = (
+    "{name} ran without the packages that you have named, because its machine could not install them: "
+    "{reason}"
+)
+OTHER_PYTHON: Final = (
+    "{name} ran where the machine's usual Python lacks the packages that you have named, because they do not "
+    "fit it: {reason}. If a script needs them, start it with `python{version}`"
 )
 _PROGRAM: Final = re.compile(r"^(?:\.\./)*bin/([^/,]+),", re.MULTILINE)
 """A program in a distribution's ``RECORD``."""
@@ -27,6 +37,20 @@ _PROGRAM: Final = re.compile(r"^(?:\.\./)*bin/([^/,]+),", re.MULTILINE)
 def pinned_versions(resolver: PackageResolver) -> tuple[str, ...]:
     """Return the packages on which a command's result depends, whatever this process has imported."""
     return resolver.assuming((), lambda _module: False).packages
+
+
+def warn_of_missing_packages(name: str, report: CallReport, told: set[object]) -> None:
+    """Warn of each way in which commands have lacked their packages, unless the user was `told` of it."""
+    if report.missed(PACKAGED):
+        return
+    words = WITHOUT_PACKAGES
+    version = reason = ""
+    if lacks := report.missed(UNPACKAGED):
+        _, version, reason = lacks[0]
+        words = OTHER_PYTHON if version else NOT_INSTALLED
+    if words not in told:
+        told.add(words)
+        warn_without_raising(words.format(name=name, version=version, reason=reason), RuntimeWarning)
 
 
 class PackageOption:
