@@ -2,7 +2,9 @@
 
 import json
 import os
+import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -106,6 +108,20 @@ def test_a_miner_can_return_only_the_named_files(tmp_path):
     returned = source_of(asked | {"~kept/logs2": b"3"}, tmp_path / "spool")
     assert not is_salvage(returned.folder, call)
     assert contents(save_kept_files(returned, call)[0]) == {"logs/a": "2"}
+
+
+def test_kept_files_plant_no_code_and_leave_room_on_the_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=1 << 30))
+    call = Call(1, 1 << 30, 1, b"", ("true",), keep_on_failure=kept_paths(["logs", ".cache", "made.py"]))
+    names = ".cache/a", "made.py", "logs/json.py", "logs/.git/config", "logs/" + "a/" * 1500 + "deep"
+    files = {f"~kept/{name}": b"1" for name in names} | {"~kept/logs/huge": bytes(2 << 20)}
+    returned = source_of(files, tmp_path / "spool")
+    folder, note = save_kept_files(returned, call)
+    assert contents(folder).keys() == {".cache/a", "made.py", "logs/json.py.txt"}
+    assert "3 of them are left out" in note
+    (tmp_path / "spool").unlink()
+    assert save_kept_files(returned, call)[0] is None
+    assert list(folder.parent.iterdir()) == [folder]
 
 
 @pytest.mark.slow
