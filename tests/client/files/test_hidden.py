@@ -7,17 +7,17 @@ import pytest
 from noria.client.files.executor_files import ExecutorFiles
 from noria.work.functions import CannotTravel
 
-ZARR = "hidden://.z*"
+ZARR = "hidden://.z[agm]*"
 STORE = ["store/.zgroup", "store/a/.zarray", "store/a/0"]
 
 
 @pytest.fixture(autouse=True)
 def store(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for name in (*STORE, "store/.env", "store/.git/.zarray", "store/.zfolder/a"):
+    for name in (*STORE, "store/.env", "store/.zsh_history", "store/.git/.zarray", "store/.zarchive/a"):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text("{}")
-    Path("store/.zlink").symlink_to(".env")
+    Path("store/.zalias").symlink_to(".env")
 
 
 def sent(files, *arguments):
@@ -34,7 +34,7 @@ def test_the_advice_sends_the_metadata_and_nothing_else(capsys):
 def test_a_listing_is_no_consent_and_keys_stay():
     with pytest.raises(CannotTravel, match="hidden"):
         sent([ZARR, *Path("store").iterdir()])
-    Path("store/.zkey").write_text(f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}\n-----END PRIVATE KEY-----\n")
+    Path("store/.zaccess").write_text(f"-----BEGIN PRIVATE KEY-----\n{'A' * 64}\n-----END PRIVATE KEY-----\n")
     with pytest.raises(CannotTravel, match="private key"):
         sent(["store", ZARR])
 

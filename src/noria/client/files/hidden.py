@@ -1,4 +1,4 @@
-"""The entries of ``files=`` that let hidden files travel with their folders, such as ``hidden://.z*``.
+"""The entries of ``files=`` that let hidden files travel with their folders, as ``hidden://.zarray`` does.
 
 Hidden files often hold secrets. A plain path is no consent to send one, because `Path.glob` and `os.listdir`
 also find ``.env``. So the user names them with a scheme, which no listing produces.
@@ -16,6 +16,8 @@ SCHEME: Final = "hidden://"
 PATTERN: Final = re.compile(r"\.\w[^/]*")
 """A letter must follow the dot, so that no entry covers all hidden files."""
 ZARR_METADATA: Final = (".zarray", ".zattrs", ".zgroup", ".zmetadata")
+ZARR_ENTRY: Final = f"{SCHEME}.z[agm]*"
+"""It leaves out the files of Zsh, whose history and settings often hold secrets."""
 
 
 class HiddenNames:
@@ -33,7 +35,7 @@ class HiddenNames:
             if not PATTERN.fullmatch(pattern):
                 raise ValueError(
                     f"files= names {SCHEME + pattern!r}, but {SCHEME} takes only a file's name, with a "
-                    f"letter after its dot: write one such as {SCHEME}.zarray or {SCHEME}.z*"
+                    f"letter after its dot: write one such as {SCHEME}.zarray or {ZARR_ENTRY}"
                 )
 
     def admits(self, path: str) -> bool:
@@ -56,5 +58,5 @@ def unsent_line(paths: list[str]) -> str:
     more = f" and {len(paths) - 3:,} more" if len(paths) > 3 else ""
     line = f"hidden files stay here: {', '.join(map(repr, paths[:3]))}{more}"
     if any(path.rpartition("/")[2] in ZARR_METADATA for path in paths):
-        line += f'; to send Zarr\'s metadata, add "{SCHEME}.z*" to files= (--files)'
+        line += f'; to send Zarr\'s metadata, add "{ZARR_ENTRY}" to files= (--files)'
     return line

@@ -121,7 +121,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         Makes the numbers of `random`, NumPy and PyTorch repeatable. By default each run draws others.
     files
         Files and folders that every call gets. ``"hf://owner/name"`` sends a model from Hugging Face's cache,
-        and ``"torch://name"`` one from PyTorch's. ``"hidden://.z*"`` lets such hidden files travel too.
+        and ``"torch://name"`` one from PyTorch's. ``"hidden://.zarray"`` sends such hidden files too.
     output
         The folder for the files that calls write. Without it they are discarded.
     writes
