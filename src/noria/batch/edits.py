@@ -15,11 +15,12 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
 from noria.client.files.delivery.backups import Backups, chunks_of
-from noria.client.files.output import Content, version_of
+from noria.client.files.output import Content, say, version_of
 from noria.client.files.places import versions_in, with_folders
 from noria.client.files.turns import Turn
 from noria.primitives.disk.files import sync_folder
@@ -29,6 +30,11 @@ from noria.primitives.system.storage import sync_descriptor
 from noria.work.carried.lookup_guest import sent_name
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder
 from noria.work.files.source import FolderSource
+
+BACK: Final = (
+    "{!r} is back after an earlier run removed it, and such files stay, because their lines' edits are not "
+    "applied twice: to process them anew, use another --output-dir"
+)
 
 
 class _FirstFiles(msgspec.Struct, frozen=True, array_like=True):
@@ -70,6 +76,9 @@ class LineEdits:
         """By line: the sent files that it has edited in an earlier run."""
         self._held: defaultdict[str, set[str]] = defaultdict(set)
         """By line: the files that still hold its edit."""
+        self._removals: defaultdict[str, set[str]] = defaultdict(set)
+        """By line: those of its edited files that it has removed."""
+        self._has_told_of_return = False
         self.removed: dict[str, str] = {}
         for first, edits in reversed(_read(path).items()):
             versions, held = _rewound(present, edits)
@@ -77,6 +86,8 @@ class LineEdits:
                 self._first = first
                 for edit in filter(lambda edit: edit.old, edits):
                     self._edited[edit.line].add(edit.name)
+                    if not edit.new:
+                        self._removals[edit.line].add(edit.name)
                 for edit in held:
                     self._held[edit.line].add(edit.name)
                     if edit.name not in present:
@@ -104,8 +115,19 @@ class LineEdits:
         return with_folders(replace(inputs, folder=folder, places=places, kept=backups.kept), folders)
 
     def is_lost(self, line: str) -> bool:
-        """Return whether a file lacks an edit that this line has made, as it does once the user resets it."""
-        return not self._edited[line] <= self._held[line]
+        """Return whether a file lacks an edit of this finished line, as it does once the user resets it.
+
+        A removed file that is back may be a new one with equal content. If the line has entered the former
+        one in a table, another run would remove it without a second entry. So the line stays finished.
+        """
+        lost = self._edited[line] - self._held[line]
+        removals = self._removals[line]
+        if lost and lost <= removals and self._edited[line] - removals:
+            if not self._has_told_of_return:
+                self._has_told_of_return = True
+                say(BACK.format(min(lost)))
+            return False
+        return bool(lost)
 
     def watch(self, line: str, turn: Turn) -> None:
         """Log the edits of a line's call, and leave out those that the files already hold."""

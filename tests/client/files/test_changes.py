@@ -24,7 +24,7 @@ from noria.client.resume.record import ResultRecord
 from noria.native.bootstrap.lookups import SOUGHT
 from noria.native.calls import Call
 from noria.native.client.future import NativeFuture
-from noria.native.client.reports import WORKER_NOTES_MAX, CallReport
+from noria.native.client.reports import WORKER_NOTES_MAX, CallReport, agreed_log
 from noria.native.client.result import NativeResult
 from noria.native.jail.worker import GONE
 from noria.native.outputs import pack_output
@@ -84,7 +84,9 @@ def test_a_removed_file_moves_to_the_backups_and_is_never_pruned(monkeypatch, ca
     # A version that Noria has written itself could otherwise be dropped.
     deliver(line(), "data/made")
     deliver(line("rdata/made", "rdata/empty/"))
-    assert Path(capsys.readouterr().err.split()[-1]).read_text() == ""
+    removal, size = capsys.readouterr().err.splitlines()[-2:]
+    assert Path(removal.split()[-1]).read_text() == ""
+    assert f"take 0 MiB, and Noria may not drop any: delete {replaced().folder} " in size
     assert sorted(path.name for path in Path("data").iterdir()) == ["a.txt", "b é.txt"]
     for text in "mine", "also mine":
         Path("data/made").write_text(text)
@@ -115,6 +117,7 @@ def test_a_forged_report_touches_only_the_sent_version_in_a_place(tmp_path):
     Path("out/swapped").rename("unused")
     Path("out/swapped").symlink_to("../mine")
     Path("out/up").symlink_to(tmp_path)
+    Path("out/.repository/refs").mkdir(parents=True)
     before = state(tmp_path)
     names = [str(path.relative_to(Path.cwd())) for path in Path.cwd().rglob("*")]
     names += "out/swapped/a", "out/up/outside.txt", "out/up/project/data/empty", "out/../data/a.txt", "out"
@@ -128,7 +131,8 @@ def test_a_forged_report_touches_only_the_sent_version_in_a_place(tmp_path):
         "out/" + "x" * 300,
     )
     notes = [kind + name + end for kind in "rx" for name in names for end in ("", "/")]
-    assert answer(unit, line(*notes), "out/up/planted/", "out/.git/", "out/code.py/", "planted/") is None
+    folders = "out/up/planted/", "out/.git/", "out/code.py/", "planted/", "out/" + "deep/" * 40
+    assert answer(unit, line(*notes), *folders) is None
     del before[Path("out/sent").absolute()]
     assert state(tmp_path) == before
     assert contents(replaced().kept) == {b"mine"}
@@ -189,12 +193,13 @@ def test_execute_bits_return_but_not_on_path_or_through_a_hard_link(monkeypatch)
         Path(name).write_text("#!/bin/sh")
         Path(name).chmod(0o755)
     os.link("data/b é.txt", "twin")
-    programs = [f"xdata/{name}" for name in ("a.txt", "new", "edited", "empty/ls", "b é.txt")]
+    Path("data/tool.py").touch()
+    programs = [f"xdata/{name}" for name in ("a.txt", "new", "edited", "empty/ls", "b é.txt", "tool.py")]
     deliver(line(*programs, "ndata/former"), "data/new", "data/edited", "data/empty/ls")
     assert A.stat().st_mode & 0o7777 == 0o750
     assert all(map(is_program, ["data/new", "data/edited"]))
     assert not any(map(is_program, ["data/former", "data/empty/ls", "twin"]))
-    assert named().keys() == {"data/empty/ls", "data/b é.txt"}
+    assert named().keys() == {"data/empty/ls", "data/b é.txt", "data/tool.py"}
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -209,6 +214,27 @@ async def test_only_what_all_replicas_report_returns(order):
     deliver(unit.result().log, "data/new")
     assert (A.exists(), Path("data/b é.txt").exists(), is_program("data/new")) == (False, True, False)
     assert {name for name, reason in named().items() if "replicas" in reason} == {"data/b é.txt", "data/new"}
+
+
+@pytest.mark.parametrize("start", [b"", line()])
+@pytest.mark.parametrize("later", [b"", b"\nan earlier attempt\n"])
+def test_a_replica_cannot_outvote_the_others_with_an_unfinished_line(start, later):
+    forged = start + line("rdata/a.txt").removesuffix(b"\n")
+    deliver(agreed_log([forged, line()]) + later)
+    assert A.exists()
+
+
+def test_the_named_backups_of_an_earlier_release_are_mentioned_once(capsys):
+    old = Path(".noria-replaced/data/a.txt")
+    old.parent.with_name(".kept").mkdir(parents=True)
+    deliver(line())
+    assert ".noria-replaced" not in capsys.readouterr().err
+    old.parent.mkdir()
+    old.write_text("former")
+    for _ in range(2):
+        deliver(line(), "data/a.txt")
+    assert capsys.readouterr().err.count(".noria-replaced") == 1
+    assert old.read_text() == "former"
 
 
 @pytest.mark.parametrize("notes", [["c"], ["r" + "deep/" * 2000], [""] * WORKER_NOTES_MAX])
@@ -313,6 +339,31 @@ def test_a_command_resumes_although_its_lines_have_removed_its_files(mirrored):
     assert "1 done before" in book_lines("a.txt", "b é.txt")
     assert (contents("data"), contents("booked")) == (set(), {b"one", b"two"})
     assert not is_program("booked/a.txt")
+
+
+def enter(order, ledger):
+    append(ledger, order.read_text())
+    order.unlink()
+
+
+@pytest.mark.long
+def test_an_equal_new_file_stays_if_its_call_is_not_applied_again(mirrored, capsys):
+    ledger = Path("data/b é.txt")
+    run(mirrored, (enter, A, ledger))
+    A.write_text("one")
+    assert run(mirrored, (enter, A, ledger)) == [(None, True)]
+    assert (ledger.read_text(), A.exists()) == ("twoone", True)
+    assert "'data/a.txt' are back" in capsys.readouterr().err
+
+
+@pytest.mark.long
+def test_an_equal_new_file_stays_if_its_line_is_not_applied_again(mirrored):
+    options = "--native --local --mirror --output-dir out --files data --writes data"
+    for _ in range(2):
+        A.write_text("one")
+        ended = noria("job", "run", *options.split(), "--", "sh", "-c", f"cat {A} >> 'data/b é.txt'; rm {A}")
+    assert (Path("data/b é.txt").read_text(), A.exists()) == ("twoone", True)
+    assert "'data/a.txt' is back" in ended.stderr
 
 
 KILLED = """

@@ -182,8 +182,7 @@ class StoredValues:
         if due:
             report = unit.report
             self._writer.write(key, sent, due, FileReport(fresh=report.fresh.difference(report.inputs([]))))
-        # Only what the first run has removed goes again. It may have had reasons to keep the other files.
-        removed = call.inputs.removed if call.inputs else frozenset()
+        removed = edits.removals_to_repeat(call.inputs) if edits and call.inputs else frozenset()
         self._writer.repeat(sent, replace(unit.report.changes, permit=removed.intersection))
         return paths
 

@@ -59,7 +59,8 @@ class ChangeWriter:
         if not tops or not places.mirror:
             return [], {}
         files = [name for name in sent if not tops.isdisjoint(steps_of(name)) and name not in written]
-        folders = [name for name in changes.removed if name.endswith("/")]
+        # No call gets a hidden folder, and a repository breaks without some of its empty ones.
+        folders = [name for name in changes.removed if name.endswith("/") and places.saved([name])]
         spellings = {folded(name): name for name in written}
         allowed = []
         reasons = {}
@@ -116,8 +117,9 @@ class ChangeWriter:
     ) -> dict[str, str]:
         """Give files the execute bits that they had in the call. Return why some still differ."""
         wanted = dict.fromkeys(changes.plain, False) | dict.fromkeys(changes.programs, True)
-        reasons = {name: EXECUTABLE for name in wanted if name in sent and not self._places.covers(name)}
-        for name in self._plain(name for name in wanted if name in written or name in sent):
+        allowed = set(self._plain(name for name in wanted if name in written or name in sent))
+        reasons = {name: EXECUTABLE for name in wanted if name in sent and name not in allowed}
+        for name in sorted(allowed):
             try:
                 is_known = name in written or digest_of(self._places.path(name)) == sent[name]
                 is_right = is_known and self._set_bit(name, is_program=wanted[name])
