@@ -6,10 +6,12 @@ import os
 
 import pytest
 
+from noria.bindings.access import ChainAccessError
 from noria.bindings.portal.calls import send_token_call
 from noria.childchain.client import claims
 from noria.childchain.client.directory import NETWORKS_VARIABLE
 from noria.childchain.client.errors import StateUnknown
+from noria.childchain.client.folders import snapshot_folder
 from noria.childchain.client.status import read_status
 from noria.childchain.client.tokens import read_tokens
 from noria.childchain.hub.calls import send_call
@@ -25,6 +27,7 @@ from noria.rpc import Backend, RpcConfig, RpcServer
 from tests.childchain.client.conftest import own_data_folder as own_data_folder
 from tests.childchain.client.shop import FRIEND
 from tests.childchain.keepers.market import market as market
+from tests.childchain.keepers.shop import call_method, url_of
 from tests.childchain.operator.shop import ALICE
 from tests.childchain.snapshots.nodes import flood
 from tests.cli.command import noria
@@ -112,6 +115,28 @@ async def test_status_shows_what_is_unread_and_its_option_reads_it(flooded):
     async with RpcServer(Backend(flooded.parent.chain, "noria/test"), RpcConfig(port=0)) as main:
         assert await asyncio.to_thread(status) == (41, 1)
         assert await asyncio.to_thread(status, "--all-withdrawals") == (0, 1)
+
+
+async def test_a_node_on_a_customers_folder_loads_the_skipped_messages_or_admits_their_lack(
+    flooded, monkeypatch
+):
+    async with flooded.customer() as customer:
+        await customer.rebuilt()
+    shop = flooded.shop
+    folder = snapshot_folder(flooded.child)
+    questions = [("noria_unclaimedMessages", format_data(FRIEND)), ("noria_messageProof", "0x7")]
+    with monkeypatch.context() as patch:
+        patch.setattr(sources, "PATIENCE_SECONDS", 0.05)
+        async with shop.node(folder, key=None, policy=None) as node:
+            for question in questions:
+                with pytest.raises(ChainAccessError, match="lacks 41 old messages"):
+                    await call_method(node, *question, kind=object)
+            assert (await call_method(node, "noria_messageProof", hex(40), kind=dict))["final"]
+    shop.directory.given = [shop.directory.named(url_of(0))]
+    async with shop.node(folder, key=None, policy=None) as node:
+        for question in questions:
+            expected = await call_method(shop.keepers[0], *question, kind=object)
+            assert await call_method(node, *question, kind=object) == expected
 
 
 async def test_a_letter_that_is_not_listed_is_delivered_without_a_wait(flooded, tmp_path, monkeypatch):

@@ -15,8 +15,7 @@ from noria.childchain.parent_logs import Progress
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.store import store_errors
 from noria.childchain.snapshots.account import fetch_account
-from noria.childchain.snapshots.download import throttled
-from noria.childchain.snapshots.outbox import fetch_messages
+from noria.childchain.snapshots.download import load_skipped
 from noria.childchain.snapshots.sources import RpcPeers
 from noria.network.state.errors import StateUnavailable
 from noria.primitives.types import Address
@@ -47,13 +46,10 @@ async def read_all(replica: Replica, progress: Progress) -> bool:
         return False
     progress(f"loading {len(skipped):,} old withdrawals, so that no node can hide one")
     peers = await _peers(replica)
-    async with replica.syncing:
-        with store_errors(replica.history.path):
-            try:
-                root = replica.outbox.root(skipped.stop)
-                await fetch_messages(replica, peers, skipped.stop, root, set(), throttled(progress))
-            except StateUnavailable as error:
-                raise _unknown(replica, peers) from error
+    try:
+        await load_skipped(replica, peers, progress)
+    except StateUnavailable as error:
+        raise _unknown(replica, peers) from error
     return True
 
 

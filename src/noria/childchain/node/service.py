@@ -17,7 +17,7 @@ import structlog
 from noria._core import Header
 from noria.bindings.access import ChainAccessError, ParentAccess
 from noria.bindings.unblocking_sender import parent_sender
-from noria.childchain.directory import Directory
+from noria.childchain.directory import Directory, nodes_of
 from noria.childchain.follower.missing import describe_deadline
 from noria.childchain.follower.service import OPERATOR_DUTIES, WATCHER_DUTIES, Duty, Follower
 from noria.childchain.hub.views import ChildState, read_child
@@ -33,11 +33,12 @@ from noria.childchain.parent_tables import ParentChanged
 from noria.childchain.replica.capacity import REPEAT_SECONDS
 from noria.childchain.replica.chain import Replica
 from noria.childchain.replica.kept_blocks import MissingBlocks
-from noria.childchain.snapshots.download import try_snapshot
+from noria.childchain.snapshots.download import load_skipped, try_snapshot
 from noria.childchain.snapshots.server import SnapshotServer
-from noria.childchain.snapshots.sources import ChildRpc
+from noria.childchain.snapshots.sources import ChildRpc, RpcPeers
 from noria.execution.mempool.admission import Outcome
 from noria.execution.mempool.rejections import RejectedTransaction
+from noria.network.state.errors import StateUnavailable
 from noria.primitives.concurrency.background import race
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_time
@@ -277,6 +278,8 @@ async def open_child(
             await catch_up()
         elif not await despite_full_disk(replica.history, catch_up, failures.append):
             raise failures[-1]
+        if replica.skipped_messages and config.directory is not None:
+            await _try_skipped_messages(replica, config.directory, progress or (lambda _: None))
         # From now on the head moves only together with the mempool.
         replica.adopt = lambda _: asyncio.sleep(0)
         node = ChildNode(config, replica, await stack.enter_async_context(ChildExecution(replica.engine)))
@@ -292,6 +295,21 @@ async def open_child(
             await node.operator.sequencer.saved.restore()
         await _despite_reorganisations(node.step)
         yield node
+
+
+async def _try_skipped_messages(
+    replica: Replica, directory: Directory, progress: Callable[[str], None]
+) -> None:
+    """Complete a customer's folder, or warn. It may be the last copy, so the node starts in any case."""
+    peers = RpcPeers(await nodes_of(directory, replica.access, replica.child))
+    progress(f"loading {len(replica.skipped_messages):,} old messages that this folder has skipped")
+    try:
+        await load_skipped(replica, peers, progress)
+    except StateUnavailable:
+        progress(
+            f"warning: no node has delivered them ({peers.describe_problems()}), so this one lists no "
+            "withdrawals and serves no snapshot: start it again with --child-node URL"
+        )
 
 
 async def _despite_reorganisations(read: Callable[[], Awaitable[None]]) -> None:

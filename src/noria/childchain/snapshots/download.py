@@ -78,6 +78,15 @@ async def try_snapshot(replica: Replica, nodes: Sequence[ChildRpc], progress: Pr
             progress(f"warning: executing the history instead, because {error}")
 
 
+async def load_skipped(replica: Replica, peers: RpcPeers, progress: Progress) -> None:
+    """Download `Replica.skipped_messages`, or raise `StateUnavailable`. The next call continues."""
+    async with replica.syncing:
+        with store_errors(replica.history.path):
+            count = replica.skipped_messages.stop
+            root = replica.outbox.root(count)
+            await fetch_messages(replica, peers, count, root, set(), throttled(progress))
+
+
 def throttled(progress: Progress) -> Callable[[object], None]:
     """Return a function that passes on one line in `PROGRESS_SECONDS`."""
     reported = time.monotonic()

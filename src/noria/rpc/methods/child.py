@@ -62,6 +62,12 @@ def _child(context: Context) -> ChildNode:
     return child
 
 
+def _check_whole_outbox(child: ChildNode) -> None:
+    """Refuse to call a message absent if the node runs on a customer's folder, which may have skipped it."""
+    if skipped := child.replica.skipped_messages:
+        raise server_error(f"this node lacks {len(skipped):,} old messages: use another node of the child")
+
+
 async def _from_operator(request: Awaitable[_T]) -> _T:
     try:
         return await request
@@ -81,13 +87,18 @@ def child_status(context: Context) -> dict[str, Any]:
 @registry.method("noria_messageProof", nullable(an_object("Message proof")))
 def message_proof(context: Context, index: CountArg) -> dict[str, Any] | None:
     """Return a message of the outbox and, once it is committed, the arguments of the hub's ``claim``."""
-    return view.message_proof(_child(context), index)
+    child = _child(context)
+    if index in child.replica.skipped_messages and child.replica.message(index) is None:
+        _check_whole_outbox(child)
+    return view.message_proof(child, index)
 
 
 @registry.method("noria_unclaimedMessages", an_object("Unclaimed messages"))
 def unclaimed_messages(context: Context, account: AddressArg) -> dict[str, Any]:
     """Return the indices of the first committed messages from or to an account that nobody has claimed."""
-    return view.unclaimed_messages(_child(context), Address(account))
+    child = _child(context)
+    _check_whole_outbox(child)
+    return view.unclaimed_messages(child, Address(account))
 
 
 @registry.method("noria_portalRecord", nullable(an_object("Portal record")))
