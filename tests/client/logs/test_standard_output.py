@@ -264,6 +264,15 @@ def test_only_a_screen_gets_control_characters_escaped():
     assert text.getvalue() == "\x1b[1mgröße\n"
 
 
+def test_text_gets_the_encoding_of_the_scripts_stream():
+    written = io.BytesIO()
+    with redirect_stdout(io.TextIOWrapper(written, "latin-1")):
+        output = ScriptOutput()
+    output.write("größe\n".encode(), UNCHANGED)
+    output.write(b"\xff\xfe", UNCHANGED)
+    assert written.getvalue() == "größe\n".encode("latin-1") + b"\xff\xfe"
+
+
 def test_a_closed_pipe_raises_like_print():
     reader, writer = os.pipe()
     os.close(reader)

@@ -10,7 +10,7 @@ from noria import NativeExecutor, SandboxWarning
 from noria.client.files.details import details_of, relocated, with_details
 from noria.client.files.executor_files import ExecutorFiles
 from noria.native.client.backend import NativeBackend
-from noria.native.client.details import CallDetails
+from noria.native.client.details import EARLIER_MAX, CallDetails, note_in_state
 from noria.work.files.manifest import FILES_MAX, Entry, Folder
 from noria.work.files.source import FolderSource
 from tests.cli.command import noria
@@ -78,6 +78,32 @@ def test_a_miner_that_overlooks_the_details_is_named_once(local, monkeypatch, ca
     with local(files=["a"]) as executor:
         assert [executor.submit_command(["cat", "a"]).result() for _ in range(2)] == [b"a", b"a"]
     assert capsys.readouterr().err.count("has given a call its files as links") == 1
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:an earlier executor has made")
+def test_a_reused_command_says_that_its_files_have_another_order_in_time(local, capsys):
+    def newest(**seconds):
+        for name, time in seconds.items():
+            Path(name).touch()
+            os.utime(name, (time, time))
+        with local(files=["a", "b", "c"], writes=["c"], resume="run") as executor:
+            listed = executor.submit_command(["ls", "-t", "a", "b"]).result()
+        return listed[:1], "if it depends on" in capsys.readouterr().err
+
+    assert newest(a=1, b=2, c=3) == (b"b", False)
+    assert newest(a=5, b=6, c=1) == (b"b", False)
+    assert newest(a=7, b=6) == (b"b", True)
+
+
+def test_a_long_calls_details_outlast_many_runs_with_other_times(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    files = FolderSource(Folder([Entry("a", 0, ())]), {})
+    runs = [b'{"a":[%d,false]}' % number for number in range(EARLIER_MAX + 2)]
+    noted = [note_in_state(files.folder.id, details) for details in runs]
+    first = CallDetails(runs[0]).added_to(files)
+    assert first in list(CallDetails(runs[30], noted[30]).earlier_folders(files))
+    assert noted[-1] == runs[1:-1]
 
 
 def test_a_full_folder_travels_without_details_and_with_a_warning():

@@ -14,6 +14,8 @@ from noria.native.client import local
 from noria.native.client.detached.scheduler import machine_seconds
 from noria.native.client.thread import NativeJobThread
 from noria.native.gpus.prices import gpu_prices
+from noria.work.files.manifest import Entry, Folder
+from noria.work.files.source import FolderSource
 from tests.native.fake_miners import GIB, Miner, Submitted, call_of, ended, native_job
 from tests.native.jails import require_jail
 from tests.native.releases import release  # noqa: F401
@@ -62,6 +64,15 @@ async def test_the_price_is_the_lowest_that_suffices_unless_a_miner_has_kept_the
     machines[2].kept.append(Submitted(replace(call, gpu_cores=40)).unit.unit_id)
     assert price(call) == 40
     assert price(replace(call, nonce=b"other")) == 5
+
+    def touched(call):
+        unit = Submitted(call, present).unit
+        unit.earlier_folders = lambda: [earlier]
+        return unit
+
+    earlier, present = (FolderSource(Folder([Entry(name, 0, ())]), {}) for name in ("earlier", "present"))
+    machines[2].kept.append(kept := Submitted(replace(call, gpu_cores=40), earlier).unit.unit_id)
+    assert NativeJobThread.priced_unit(job, call, touched).unit_id == kept
 
 
 @virtual

@@ -127,12 +127,12 @@ def test_everyday_commands_behave_as_at_home_or_noria_says_why(miners, monkeypat
     assert_like_home(NativeExecutor, miners=miners, **SMALL, **options)
 
 
-@pytest.mark.parametrize("by", ["resume", "nonce"])
+@pytest.mark.parametrize("by", ["resume", "nonce", "detach"])
 def test_a_kept_result_is_found_although_its_file_has_another_time(miners, monkeypatch, by):
-    def times_seen(seconds, *words):
+    def times_seen(seconds, *words, **options):
         os.utime("data", (seconds, seconds))
-        resume = "run" if by == "resume" else None
-        with NativeExecutor(miners=miners[1:], files=["data"], resume=resume, **SMALL) as executor:
+        resume = None if by == "nonce" else "run"
+        with NativeExecutor(miners=miners[1:], files=["data"], resume=resume, **SMALL, **options) as executor:
             futures = [
                 executor.submit_command(
                     ["sh", "-c", "stat -Lc %Y data; date +%N", word], nonce=None if resume else word.encode()
@@ -156,7 +156,9 @@ def test_a_kept_result_is_found_although_its_file_has_another_time(miners, monke
         patch.setattr("noria.native.client.resume.unit.forget_sent", lambda _: None)
         patch.setattr(NativeBackend, "_details", first_as_released)
         earlier = times_seen(1_000, "without details", "touched")
-    *kept, new = times_seen(2_000, "without details", "touched", "new")
+    *kept, new = times_seen(
+        2_000, "without details", "touched", "new", detach="1h" if by == "detach" else None
+    )
     assert kept == earlier
     assert (kept[1][0], new[0]) == (b"1000", b"2000")
 

@@ -6,6 +6,7 @@ must agree on them, and a resume folder keeps them. Only the last attempt of a c
 
 from __future__ import annotations
 
+import codecs
 import io
 import os
 import sys
@@ -125,7 +126,7 @@ def _write(stream: Any, data: bytes) -> None:
         # A progress bar replaces a terminal's stream while it is shown, and keeps the lines above itself.
         stream = sys.stdout if _is_terminal(stream) and _is_terminal(sys.stdout) else stream
         stream.write(text)
-    elif isinstance(stream, io.TextIOWrapper):
+    elif isinstance(stream, io.TextIOWrapper) and not _needs_encoding(stream, data):
         # The script's own lines come first.
         stream.flush()
         left = memoryview(data)
@@ -137,6 +138,17 @@ def _write(stream: Any, data: bytes) -> None:
     # `print` needs only the method `write`.
     if hasattr(stream, "flush"):
         stream.flush()
+
+
+def _needs_encoding(stream: io.TextIOWrapper, data: bytes) -> bool:
+    """Return whether the bytes are text in the calls' UTF-8, and the stream has another encoding."""
+    if codecs.lookup(stream.encoding).name == "utf-8":
+        return False
+    try:
+        data.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
 
 
 def is_notebook(stream: object) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Final
@@ -20,11 +20,15 @@ from noria.client.job.warnings import warn_without_raising
 from noria.client.providers.saved_network import network_file
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.primitives.disk.files import write_atomically
-from noria.work.files.manifest import FolderId, InvalidFolder
+from noria.work.files.manifest import Folder, FolderId, InvalidFolder
 from noria.work.files.source import FolderSource
 
-EARLIER_MAX: Final = 8
-"""The number of earlier runs whose details a unit tries."""
+EARLIER_MAX: Final = 64
+"""The number of earlier details that a unit tries.
+
+A folder's time changes with each file that is added or removed, so every run may have other details, and a
+long call can outlast many runs.
+"""
 KEPT_SECONDS: Final = 30 * 86_400
 """How long a run's notes outlast its call's time limit: well over a week in a queue and a day at a miner."""
 GIVES_LINKS: Final = (
@@ -55,9 +59,18 @@ class CallDetails:
     def earlier_folders(self, files: FolderSource) -> Iterator[FolderSource]:
         """Yield the folders that the same attempt may have had. Release 0.7.0 sent no details."""
         yield files
-        for details in self.earlier:
-            with suppress(InvalidFolder):
-                yield with_details(files, details, FOLDER_BYTES_MAX)
+        for each in _with_each(files.folder, tuple(self.earlier)):
+            yield replace(files, folder=each.folder, in_memory={**files.in_memory, **each.in_memory})
+
+
+@lru_cache(1)
+def _with_each(folder: Folder, earlier: tuple[bytes, ...]) -> list[FolderSource]:
+    """Add each of the details to a folder. The units of a map share these, which take long to build."""
+    sources = []
+    for details in earlier:
+        with suppress(InvalidFolder):
+            sources.append(with_details(FolderSource(folder, {}), details, FOLDER_BYTES_MAX))
+    return sources
 
 
 @lru_cache(4)

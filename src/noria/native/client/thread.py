@@ -184,7 +184,9 @@ class NativeJobThread(JobThread):
         if call.is_resumable and (kept := {unit for each in machines for unit in each.kept}):
             for other in calls[1:]:
                 with suppress(InvalidCall):
-                    if (unit := make(other)).unit_id in kept:
+                    unit = make(other)
+                    unit.match_kept(kept)
+                    if unit.unit_id in kept:
                         return unit
         return make(calls[0])
 

@@ -342,6 +342,8 @@ class DetachedJob:
         """Give a call to a miner, leave it waiting, or fail it if waiting cannot help."""
         fitting, problems = self._candidates(unit)
         # Another miner would charge again for a unit that an earlier job has left.
+        for each in fitting:
+            unit.work.match_kept(each.kept)
         fitting = [each for each in fitting if unit.work.unit_id in each.kept] or fitting
         if (miner := scheduler.choose(unit, fitting)) is not None:
             if self._waiters.begin(unit.call.nonce):

@@ -81,13 +81,19 @@ def as_first_sent(record: ResultRecord, sent: NativeCall, seconds: int, secret: 
     return sent
 
 
-def note_details(record: ResultRecord, details: bytes, seconds: int) -> list[bytes]:
-    """Store the details of a unit with a time limit of `seconds`, and return those of earlier runs."""
+def earlier_details(record: ResultRecord, details: bytes) -> list[bytes]:
+    """Return the other details with which earlier runs have sent a unit."""
+    tables = record.run.tables
+    query = "select digest from sent_pieces where seed = ? and digest != ? limit ?"
+    rows = tables.query(query, record.seed + DETAILS_SUFFIX, blake3(details), EARLIER_MAX)
+    return [_piece(tables, digest) for (digest,) in rows]
+
+
+def note_details(record: ResultRecord, details: bytes, seconds: int) -> None:
+    """Store the details of a unit with a time limit of `seconds`."""
     tables = record.run.tables
     seed = record.seed + DETAILS_SUFFIX
     digest = blake3(details)
-    query = "select digest from sent_pieces where seed = ? and digest != ? limit ?"
-    earlier = [_piece(tables, other) for (other,) in tables.query(query, seed, digest, EARLIER_MAX)]
     now = int(time.time())
     tables.write(
         ("delete from sent where expiry < ?", [(now,)]),
@@ -95,7 +101,6 @@ def note_details(record: ResultRecord, details: bytes, seconds: int) -> list[byt
         ("insert or ignore into sent_pieces values (?, ?)", [(seed, digest)]),
         ("insert or ignore into pieces values (?, ?)", [(digest, details)]),
     )
-    return earlier
 
 
 def forget_sent(record: ResultRecord) -> None:

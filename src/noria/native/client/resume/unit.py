@@ -23,7 +23,7 @@ from noria.native.calls import Call
 from noria.native.client.functions import NativeCall
 from noria.native.client.identity.calls import is_covered
 from noria.native.client.result import NativeResult
-from noria.native.client.resume.sent_pickles import as_first_sent, forget_sent, note_details
+from noria.native.client.resume.sent_pickles import as_first_sent, earlier_details, forget_sent, note_details
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.values.returned import save_appendix
 from noria.primitives.disk.storage_faults import is_disk_full
@@ -110,7 +110,10 @@ class ResumedUnit:
     def note_details(self, details: bytes, seconds: int) -> list[bytes]:
         """Store the times of the unit's files, and return earlier ones. A prepaid order keeps its own."""
         self._has_stored_details = not (self.is_prepaid or self._record.problem)
-        return note_details(self._record, details, seconds) if self._has_stored_details else []
+        earlier = earlier_details(self._record, details)
+        if self._has_stored_details:
+            note_details(self._record, details, seconds)
+        return earlier
 
     def note_order(self, unit: WorkUnit) -> None:
         """Prepare for the result of an attempt, which a later run may get."""
