@@ -179,6 +179,37 @@ def test_a_file_that_changes_during_every_attempt_ends_the_repeats():
     assert rows(TABLES[0]) == ["first"] + ["mine"] * (REPEATS_MAX + 1)
 
 
+def test_a_call_that_loses_to_each_call_of_another_executor_still_adds_its_row():
+    fast, slow = ScriptedJob(), ScriptedJob()
+    future = slow.submit("slow", TABLES[:1])
+    for number in range(REPEATS_MAX + 2):
+        slow.begin()
+        fast.submit(number, TABLES[:1])
+        fast.finish()
+        slow.end()
+    slow.finish()
+    assert (future.result(), future.cost) == ("slow", REPEATS_MAX + 3)
+    assert rows(TABLES[0]) == [*map(str, range(REPEATS_MAX + 2)), "slow"]
+
+
+def test_a_call_runs_again_if_it_ends_while_another_executor_delivers_the_table():
+    first, second = ScriptedJob(), ScriptedJob()
+    futures = [first.submit("first", TABLES[:1]), second.submit("second", TABLES[:1])]
+    second.begin()
+    futures[0].turn.before_place = lambda files: second.end() or files
+    first.finish()
+    second.finish()
+    assert [future.result() for future in futures] == rows(TABLES[0]) == ["first", "second"]
+
+
+def test_a_row_that_another_program_adds_during_a_delivery_stays():
+    job = ScriptedJob()
+    future = job.submit("call", TABLES[:1])
+    future.turn.before_place = lambda files: add_row(TABLES[0], "mine") or files
+    job.finish()
+    assert (type(future.exception()), rows(TABLES[0])) == (FileExistsError, ["mine"])
+
+
 @pytest.mark.parametrize(
     ("name", "connect", "words"),
     [("data/a.txt", ("example.org:443",), CONNECTED), ("data/new", (), "name it in files=")],

@@ -7,13 +7,16 @@ calls of its function join too, unless they have begun, so that most calls run o
 
 A call in the line has no unit. The call before it queues one while its own unit is still in the job, and in a
 thread of that job. A job that is closing therefore accepts the unit, and waits for the whole line.
+Executors cannot share a line for that reason. They only see each other's deliveries, and repeat their calls.
 """
 
 from __future__ import annotations
 
 import heapq
 import itertools
+import os
 import threading
+from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -45,8 +48,35 @@ CONNECTED: Final = (
 CONFIDENTIAL: Final = f"A confidential call is not repeated, because its files are sealed: {ONE_BY_ONE}"
 DETACHED: Final = f"A detached job repeats no call, because it orders them all in advance: {ONE_BY_ONE}"
 EXHAUSTED: Final = (
-    f"The call has run {REPEATS_MAX + 1} times, and its file changed each time: stop whatever else writes it"
+    f"The call has run at least {REPEATS_MAX + 1} times, and its file changed each time: stop whatever else "
+    "writes it"
 )
+
+
+class _Deliveries:
+    """The sent files that the calls of all executors in this process return, by their paths.
+
+    Attributes
+    ----------
+    lock
+        Makes one step of checking a file and claiming it. It comes before the lock of a line.
+    owners
+        The call that is delivering each file.
+    counts
+        The number of calls that have been allowed to deliver each file.
+    """
+
+    def __init__(self) -> None:
+        self.reset()
+        os.register_at_fork(after_in_child=self.reset)
+
+    def reset(self) -> None:
+        self.lock = threading.RLock()
+        self.owners: dict[Path, Turn] = {}
+        self.counts: Counter[Path] = Counter()
+
+
+_DELIVERIES: Final = _Deliveries()
 
 
 class WaitingCall(Protocol):
@@ -85,6 +115,10 @@ class Turn:
         The files that already hold this call's edit, from an earlier run. They are never outdated or renewed.
     refusal
         Why the call is not repeated; empty if it may be.
+    repeats, rivals
+        The clashes that count towards `REPEATS_MAX`, and the deliveries of its files up to the last clash.
+    admitted
+        The files that the call may deliver, until its turn ends.
     before_place
         Gets the files that are about to be delivered, and returns those that shall be.
     before_removal
@@ -102,6 +136,8 @@ class Turn:
         self.before_place: Callable[[Mapping[str, Content]], Mapping[str, Content]] = dict
         self.before_removal: Callable[[Collection[str]], None] = lambda _: None
         self.repeats = 0
+        self.rivals = 0
+        self.admitted: frozenset[str] = frozenset()
         self.clashed: set[str] = set()
         self.call: WaitingCall | None = None
         self._start: Callable[[bool], None] | None = None
@@ -162,6 +198,9 @@ class Turn:
             return permitted
 
         report = replace(report, changes=replace(changes, permit=permit))
+        # Another program may have added to a file since the check. The writer then keeps that version.
+        if checked := self.admitted - self.pinned:
+            self.line.writer.reserve(checked, checked)
         try:
             self.line.writer.write(self._writer_id, self.sent, self.before_place(files), report)
         except FileExistsError as error:
@@ -280,15 +319,21 @@ class TurnLine:
 
     def admit(self, turn: Turn, names: frozenset[str]) -> bool:
         """Reserve the sent files that an attempt returns, or return False if it must run again."""
-        with self._lock:
+        with _DELIVERIES.lock, self._lock:
             outdated = {name for name in names if self._is_outdated(turn, name)}
-            if outdated and turn.repeats < REPEATS_MAX:
+            if outdated and self._may_repeat(turn, outdated):
                 self._note_clash(turn, outdated)
                 return False
             if outdated:
                 turn.refusal = EXHAUSTED
             self._reserved = dict.fromkeys(names, turn) | self._reserved
             self._written |= names
+            turn.admitted |= names
+            for path in map(self.writer.places.path, names):
+                _DELIVERIES.counts[path] += 1
+                # A command has one executor, and may end before it has placed a result.
+                if not self.is_placed_later:
+                    _DELIVERIES.owners.setdefault(path, turn)
             return True
 
     def join(self, turn: Turn) -> None:
@@ -317,17 +362,28 @@ class TurnLine:
         self._advance()
 
     def _is_outdated(self, turn: Turn, name: str) -> bool:
-        if self._reserved.get(name, turn) is not turn:
+        path = self.writer.places.path(name)
+        if self._reserved.get(name, turn) is not turn or _DELIVERIES.owners.get(path, turn) is not turn:
             return True
         if name in turn.pinned:
             return False
         # The delivery reports a file that cannot be read.
         with suppress(OSError):
-            return digest_of(self.writer.places.path(name)) not in ("", versions_in(turn.sent)[name])
+            return digest_of(path) not in ("", versions_in(turn.sent)[name])
         return False
 
+    def _may_repeat(self, turn: Turn, outdated: set[str]) -> bool:
+        """Count a clash, and return whether the call may run again.
+
+        A call may lose to each call of another executor. Such clashes end with those calls, so none counts.
+        """
+        rivals = sum(_DELIVERIES.counts[self.writer.places.path(name)] for name in turn.clashed | outdated)
+        if not turn.repeats or rivals == turn.rivals:
+            turn.repeats += 1
+        turn.rivals = rivals
+        return turn.repeats <= REPEATS_MAX
+
     def _note_clash(self, turn: Turn, outdated: set[str]) -> None:
-        turn.repeats += 1
         turn.clashed |= outdated
         # After an edit by the user, the other calls may still run in parallel.
         if contested := outdated & self._written:
@@ -340,6 +396,10 @@ class TurnLine:
 
     def _free(self, turn: Turn) -> None:
         self._reserved = {name: owner for name, owner in self._reserved.items() if owner is not turn}
+        for path in map(self.writer.places.path, turn.admitted):
+            if _DELIVERIES.owners.get(path) is turn:
+                del _DELIVERIES.owners[path]
+        turn.admitted = frozenset()
         if self._holder is turn:
             self._holder = None
 
