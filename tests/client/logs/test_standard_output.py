@@ -242,6 +242,9 @@ def test_a_jail_adds_children_and_libraries_and_leaves_out_secrets_and_failed_at
     ):
         executor.submit(uses_other_code).result()
         assert take() == b"python ******\nchild\nlibrary\n"
+        erasing = executor.submit(os.system, "echo first; echo second > /dev/stdout")
+        assert (erasing.result(), take()) == (0, b"second\n")
+        assert "has erased what this call wrote" in erasing.log
         executor.options(retries=1).submit(fails_once).result()
         assert take() == b"is a retry: True\n"
         list(executor.map(row, range(200)))

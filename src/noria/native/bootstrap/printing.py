@@ -20,6 +20,12 @@ from noria.native.bootstrap.references import FOLDER
 from noria.work.carried.print_guest import BYTES_MAX, with_prints
 
 FILE: Final = f"{FOLDER}/stdout"
+START: Final = b"\0noria\0"
+"""The file begins with these bytes, unless a call has emptied it by opening ``/dev/stdout``."""
+ERASED: Final = (
+    b"noria: opening /dev/stdout for writing has erased what this call wrote to standard output before: "
+    b'open it with the mode "a", or with >> in a shell\n'
+)
 
 
 class _StdoutFile:
@@ -57,11 +63,16 @@ class _StdoutFile:
         # A fork that has returned from the function too must leave the file to its parent.
         if posix.getpid() != self._process:
             return
+        start = len(START) if os.pread(_file(), len(START), 0) == START else 0
         # One byte beyond the limit suffices to show that it is exceeded.
-        wanted = min(posix.fstat(_file()).st_size, BYTES_MAX + 1 - self._size)
-        self.prints.append(os.pread(_file(), wanted, 0))
+        wanted = min(posix.fstat(_file()).st_size - start, BYTES_MAX + 1 - self._size)
+        self.prints.append(os.pread(_file(), wanted, start))
         self._size += len(self.prints[-1])
-        os.ftruncate(_file(), 0)
+        os.ftruncate(_file(), start)
+        if not start:
+            os.write(_file(), START)
+            with suppress(OSError):
+                os.write(2, ERASED)
 
 
 _collector: Final = _StdoutFile()
@@ -121,6 +132,7 @@ def _file() -> int:
     """Open the one file of this process, because a call may keep a copy of the descriptor for later ones."""
     descriptor = posix.open(FILE, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
     posix.unlink(FILE)
+    os.write(descriptor, START)
     # Fortran's library would otherwise buffer its lines for a file until the process ends.
     os.putenv("GFORTRAN_UNBUFFERED_PRECONNECTED", "y")
     return descriptor
