@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from noria.client.files import output
+from noria.client.files.delivery import backups
 from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.turns import CONNECTED, REPEATS_MAX
 from noria.native.calls import Call
@@ -237,3 +238,14 @@ def test_a_long_line_of_calls_that_cannot_start_fails_without_recursion():
     job.work[futures[1]] = "-----BEGIN PRIVATE KEY-----\nAAAA", TABLES[:1]
     job.end()
     assert all("private key" in str(future.exception(0)) for future in futures[2:])
+
+
+def test_the_backups_of_one_table_stay_bounded_while_calls_append(monkeypatch):
+    monkeypatch.setattr(backups, "KEPT_BYTES_MAX", 2000)
+    job = ScriptedJob()
+    futures = [job.submit(f"{number:09}", TABLES[:1]) for number in range(60)]
+    job.begin()
+    job.begin()
+    job.finish()
+    assert sorted(rows(TABLES[0])) == [future.result(0) for future in futures]
+    assert sum(path.stat().st_size for path in job.files.writer.backups.kept.iterdir()) <= 4000

@@ -207,6 +207,9 @@ class Turn:
             if error.errno is None and self.refusal and not self.names.isdisjoint(files):
                 error.args = (f"{error}. {self.refusal}",)
             raise
+        # A call in the line gets the present version. Others may still need the one of their submission.
+        if self._present:
+            self.line.writer.backups.prune_if_due()
 
     def leave(self) -> bool:
         """Leave the line, and return whether the call was waiting there. The caller must then fail it."""
