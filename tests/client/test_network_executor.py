@@ -428,5 +428,5 @@ def test_the_job_thread_leaves_a_unit_s_callbacks_unchanged(own: World) -> None:
         unit = future.unit
         future.stop()
     assert unit is not None
-    assert (unit.on_start, unit.on_error) == (future.begin, future.fail)
+    assert (unit.on_start, unit.on_error) == (future.begin, future.on_error)
     assert future.cancelled()

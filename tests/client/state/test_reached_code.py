@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 HEAD = """
 import dataclasses, functools, os
 RATE = 1
-def leaf(): return RATE or os.path.getmtime("data.txt")
+def leaf(): return RATE or os.path.getctime("data.txt")
 """
 STEPS = "class M:\n def run(self, n): return self.step()\n def step(self): return leaf()\n"
 SHAPES = {
@@ -51,7 +51,7 @@ def test_a_call_warns_of_the_times_of_files(line, shape, executor, load, tmp_pat
     study = load("\n" * 20 * line + HEAD + shape)
     monkeypatch.chdir(tmp_path)
     Path("data.txt").touch()
-    with pytest.warns(SandboxWarning, match="uses getmtime"):
+    with pytest.warns(SandboxWarning, match="uses getctime"):
         assert executor.submit(study.work, Path("data.txt")).result() == 1
 
 
