@@ -228,6 +228,9 @@ def test_a_command_gets_a_moment_for_its_last_processes(executor):
     assert dict(ended(executor.submit_command(["sh", "-c", "(sleep 0.1; echo 1 > z) &"])).files) == {
         "z": b"1\n"
     }
+    executor.submit_command(["bash", "-c", "cat < <(exec >&-; sleep 0.1; false)"]).result()
+    with pytest.warns(FileNotWritten, match="failed after the call"):
+        executor.submit_command(["sh", "-c", "(sleep 0.1; false) &"]).result()
     with pytest.warns(FileNotWritten, match="'sleep' still ran"):
         executor.submit_command(["sh", "-c", "sleep 60 &"]).result()
     with pytest.warns(FileNotWritten, match="'/tmp/z' is discarded"):

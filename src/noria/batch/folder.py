@@ -21,7 +21,14 @@ from noria.client.files.executor_files import ExecutorFiles
 from noria.client.files.lookups import ELSEWHERE, Lookups
 from noria.client.files.output import OutputFolder, saved_names
 from noria.client.files.outside import OutsideNames
-from noria.client.files.places import WrittenPlaces, places_for, versions_in, with_folders, writes_option
+from noria.client.files.places import (
+    WHOLE,
+    WrittenPlaces,
+    places_for,
+    versions_in,
+    with_folders,
+    writes_option,
+)
 from noria.client.files.renaming import UNCHANGED
 from noria.client.files.snapshot import RESERVED
 from noria.client.files.spellings import are_one, real_path
@@ -386,7 +393,8 @@ def _disk_errors(folder: Path) -> Iterator[None]:
 def _refuse_mixing(places: WrittenPlaces, *own: Path | None) -> None:
     """Refuse places in which a miner could replace the command's own files."""
     for path in filter(None, own):
-        for name in places.names:
+        places.protected.add(path)
+        for name in places.names - {WHOLE}:
             if _below(path, real_path(name)) is not None:
                 raise BadArgument(f"--writes {name} would let calls replace {path}: keep the two apart")
 

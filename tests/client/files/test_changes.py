@@ -1,12 +1,10 @@
 """Removals, empty folders and execute bits return, but no report of a miner destroys or plants a file."""
 
-import base64
 import os
 import signal
 import subprocess
 import sys
 import warnings
-import zlib
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,20 +16,15 @@ from hypothesis import strategies as st
 
 from noria import FileNotSent, NativeExecutor, SandboxWarning
 from noria.client.files.delivery import backups
-from noria.client.files.executor_files import ExecutorFiles
 from noria.client.resume.program import current_script_run
 from noria.client.resume.record import ResultRecord
 from noria.native.bootstrap.lookups import SOUGHT
-from noria.native.calls import Call
-from noria.native.client.future import NativeFuture
 from noria.native.client.reports import WORKER_NOTES_MAX, CallReport, agreed_log
-from noria.native.client.result import NativeResult
-from noria.native.jail.worker import GONE
-from noria.native.outputs import pack_output
-from noria.work.files.manifest import EMPTY_FOLDER, Entry, Folder
+from noria.work.files.manifest import EMPTY_FOLDER
 from noria.work.units.receipts import Status
 from tests.cli.command import noria
 from tests.client.files.differential import contents, named, replaced
+from tests.client.files.forged import answer, deliver, executor_files, line, state
 from tests.native.fake_miners import Miner, call_of, native_job
 from tests.native.jails import require_jail
 from tests.native.virtual_jobs import virtual
@@ -39,40 +32,6 @@ from tests.native.virtual_jobs import virtual
 pytestmark = pytest.mark.filterwarnings("ignore::noria.RepeatedRandomNumbers")
 
 A = Path("data/a.txt")
-
-
-def line(*notes):
-    packed = base64.b64encode(zlib.compress("\0".join(["o", *notes]).encode()))
-    return f"\n{GONE}{packed.decode()}\n".encode()
-
-
-def executor_files(files=("data",), writes=("data",), *, mirror=True):
-    return ExecutorFiles(files, writes=writes, keeps_tmp=True, mirror=mirror)
-
-
-def answer(unit, log, *returned, status=Status.OK):
-    """End a command as a miner could, with this log and these empty files and folders. Return its error."""
-    output = (
-        pack_output(b"", Folder([Entry(name, 0, ()) for name in returned])) if status == Status.OK else b"no"
-    )
-    future = NativeFuture("true", lambda *_, **__: None, Call(1, 64 << 20, 1, b"", ("true",)), unit, None)
-    ids = dict.fromkeys(("unit_id", "program", "input_id"), bytes(32))
-    numbers = dict.fromkeys(("fuel_limit", "fuel", "cost", "seconds"), 1)
-    future.receive(
-        NativeResult(**ids, **numbers, status=status, output=output, log=log, replicas=(), own_run=False)
-    )
-    return future.exception()
-
-
-def deliver(log, *returned, **options):
-    files = executor_files(**options)
-    error = answer(files.call(None)[2], log, *returned)
-    files.close()
-    assert error is None
-
-
-def state(top):
-    return {path: (path.lstat().st_mode, path.is_file() and path.read_text()) for path in top.rglob("*")}
 
 
 def is_program(name):

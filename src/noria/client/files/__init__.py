@@ -16,7 +16,7 @@ for lack of one.
 - Returning: `UnitFiles` (`unit_files.py`) stays with a unit until its result. `renaming.py` restores the
   script's names in that result, and `output.py` writes its files, or `delivery` those in the places of
   ``writes=`` (`places.py`). `turns.py` repeats a call whose copy of a file there is outdated.
-  `advice.py` explains its errors.
+  `protected.py` limits the place ``.``, and `advice.py` explains a call's errors.
 - Warning: code such as ``if path.exists()`` raises no error for a file that was not sent, and silently
   computes something else. Each call reports what it looks for (`report.py`), `missing.py` looks for that on
   this machine, and `lookups.py` warns.

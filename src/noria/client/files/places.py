@@ -5,8 +5,9 @@ from __future__ import annotations
 import errno
 import json
 import os
+import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import lru_cache
@@ -22,8 +23,10 @@ from noria.client.files.output import (
     expanded,
     guarded_folders,
     saved_names,
+    version_of,
 )
 from noria.client.files.outside import OutsideNames, script_name, without_levels
+from noria.client.files.protected import ProtectedPaths, could_shadow, is_environment
 from noria.client.files.renaming import RENAMED, unaliased
 from noria.client.files.snapshot import RESERVED, steps_of
 from noria.client.files.spellings import real_path, relative_name
@@ -45,6 +48,8 @@ SUBFOLDERS_MAX: Final = 4096
 """The most subfolders that a call gets. They take a quarter of a manifest's entries."""
 ADVISED_MAX: Final = 8
 """Number of places that fit in the line of a message."""
+WHOLE: Final = "."
+"""The current folder as a place. It leaves out the `ProtectedPaths`."""
 AS_FOLDER: Final = "{!r} does not exist, so the calls get it as a folder; if it is a file, create it"
 AS_FILE: Final = "{!r} does not exist, so the calls must create it; if it is a folder, end its name with /"
 
@@ -60,8 +65,12 @@ class WrittenPlaces:
         The same, as the user has written them.
     is_native, mirror
         Whether the calls run in a jail, and whether their removals and execute bits return.
+    protected
+        What the place `WHOLE` leaves out.
     is_of_command
         Whether messages must spell the options as the command line does.
+    new_folders
+        The places that count as folders, even if they are missing.
     assumed
         What the user must know of each missing place that may be a file or a folder. A folder must exist
         before the call starts, so nothing that the call does can settle this.
@@ -88,13 +97,14 @@ class WrittenPlaces:
         self.is_of_command = False
         guarded = guarded_folders()
         texts = [os.fsdecode(place) for place in writes]
-        given = {_checked(text, outside, guarded, is_native=is_native): text for text in texts}
+        given = {_checked(text, outside, guarded, is_native=is_native, mirror=mirror): text for text in texts}
         self.names = given.keys()
+        self.protected = ProtectedPaths(base)
         marked = {name for name, text in given.items() if text.endswith("/")}
         unknown = [name for name in given if name not in marked and not (base / name).exists()]
-        self._new_folders = marked.union(name for name in unknown if not Path(name).suffix)
+        self.new_folders = marked.union(name for name in unknown if not Path(name).suffix)
         self.assumed = {
-            name: (AS_FOLDER if name in self._new_folders else AS_FILE).format(name) for name in unknown
+            name: (AS_FOLDER if name in self.new_folders else AS_FILE).format(name) for name in unknown
         }
         self.spelled = list(given.values())
         self._roots = {name: _root_of(real_path(base / name), base) for name in given}
@@ -103,23 +113,43 @@ class WrittenPlaces:
 
     def covers(self, name: str) -> bool:
         """Return whether a normal, relative path is one of the places or lies in one."""
+        if WHOLE in self.names and name.partition("/")[0] not in ("", "..", RENAMED):
+            return True
         return not self.names.isdisjoint(steps_of(name))
+
+    def protects(self, name: str) -> bool:
+        """Return whether a covered path must stay as it is, because only `WHOLE` covers it."""
+        return WHOLE in self.names and self.names.isdisjoint(steps_of(name)) and self.protected.holds(name)
 
     def leads_to(self, name: str) -> bool:
         """Return whether a normal, relative path is covered, or holds a place."""
         return name in self._steps or self.covers(name)
 
-    def saved(self, names: Iterable[str]) -> dict[str, str]:
-        """Return the name on the disk of each of these files that lies in a place and is not hidden."""
+    def saved(self, names: Iterable[str], own: Container[str] = ()) -> dict[str, str]:
+        """Return the name on the disk of each of these files that may arrive. See `own_code` for `own`."""
         found = {}
         for name in names:
             for below, saved in saved_names([without_levels(name)]).items():
-                found[name] = name.removesuffix(below) + saved
-        return {name: saved for name, saved in found.items() if self.covers(saved)}
+                found[name] = name if name in own else name.removesuffix(below) + saved
+        covered = ((name, saved) for name, saved in found.items() if self.covers(saved))
+        return {name: saved for name, saved in covered if not (self.protects(name) or self.protects(saved))}
+
+    def renamed(self, names: Iterable[str]) -> list[str]:
+        """Return those of these files that get a suffix, unless they are `own_code`."""
+        return [name for name, saved in self.saved(names).items() if saved != name and self.covers(name)]
+
+    def own_code(self, files: Mapping[str, Content], sent: Folder) -> set[str]:
+        """Return the Python files that keep their names, because the call has only copied or moved them."""
+        code = self.renamed(files)
+        known = {(Path(name).name, version) for name, version in versions_in(sent).items()} if code else ()
+        copies = (name for name in code if (Path(name).name, version_of(files[name])) in known)
+        return {name for name in copies if not could_shadow(self.path(name), self.base)}
 
     def locate(self, name: str) -> tuple[Path, list[str]]:
         """Return a real folder above a covered path, and the names from there, which must not be links."""
-        place = next(step for step in reversed(steps_of(name)) if step in self._roots)
+        place = next((step for step in reversed(steps_of(name)) if step in self._roots), None)
+        if place is None:
+            return self._roots[WHOLE][0], name.split("/")
         root, parts = self._roots[place]
         return root, [*parts, *name.removeprefix(place).split("/")[1:]]
 
@@ -166,14 +196,19 @@ class WrittenPlaces:
     def folders(self) -> frozenset[str]:
         """Return the folders that a call needs: the places, their subfolders, and those of named files."""
         existing = [name for name in self.names if (self.base / name).is_dir()]
-        new = (name for name in self._new_folders if not (self.base / name).exists())
+        new = (name for name in self.new_folders if not (self.base / name).exists())
         parents = (name.rpartition("/")[0] for name in self.names if "/" in name)
-        return frozenset([*existing, *new, *parents, *islice(self._subfolders(existing), SUBFOLDERS_MAX)])
+        subfolders = islice(self._subfolders(existing), SUBFOLDERS_MAX)
+        return frozenset([*existing, *new, *parents, *subfolders]) - {WHOLE}
 
     def writable_marks(self, source: FolderSource) -> set[str]:
         """Return the folders below `WRITABLE` for a native call with these files."""
         sent = paths_of(source.folder)
-        outermost = (name for name in sent & self.names if not self.covers(name.rpartition("/")[0]))
+        places = filter(self.covers, sent) if WHOLE in self.names else sent & self.names
+        outermost = [name for name in places if not self.covers(name.rpartition("/")[0])]
+        if WHOLE in self.names and len(outermost) > SUBFOLDERS_MAX:
+            # So many marks may not fit in a manifest. This one stands for all files, also outside ones.
+            return {WRITABLE}
         return {f"{WRITABLE}/{sent_name(name)}" for name in outermost}
 
     def _subfolders(self, tops: Iterable[str]) -> Iterator[str]:
@@ -182,8 +217,10 @@ class WrittenPlaces:
         for folder in pending:
             with suppress(OSError):
                 for name in self._folders_in(folder):
-                    pending.append(f"{folder}/{name}")
-                    yield pending[-1]
+                    path = name if folder == WHOLE else f"{folder}/{name}"
+                    if not self.protects(path):
+                        pending.append(path)
+                        yield path
 
     def _folders_in(self, folder: str) -> list[str]:
         """List a folder only if it may have other subfolders now. A folder of results may be large."""
@@ -205,11 +242,11 @@ class WrittenPlaces:
 
 
 def saved_paths(
-    names: Iterable[str], output: OutputFolder | None, places: WrittenPlaces | None
+    names: Iterable[str], output: OutputFolder | None, places: WrittenPlaces | None, own: Container[str] = ()
 ) -> dict[str, Path]:
     """Return where a call's files lie on this machine, by the names that the call gave them."""
     placed, others = places.split(dict.fromkeys(names)) if places else ({}, dict.fromkeys(names))
-    paths = {name: places.path(saved) for name, saved in places.saved(placed).items()} if places else {}
+    paths = {name: places.path(saved) for name, saved in places.saved(placed, own).items()} if places else {}
     return paths | (
         {name: output.path / saved for name, saved in saved_names(others).items()} if output else {}
     )
@@ -275,7 +312,9 @@ def _quoted(name: str) -> str:
     return json.dumps(name, ensure_ascii=not name.isprintable())
 
 
-def _checked(text: str, outside: OutsideNames, guarded: Mapping[Path, str], *, is_native: bool) -> str:
+def _checked(
+    text: str, outside: OutsideNames, guarded: Mapping[Path, str], *, is_native: bool, mirror: bool
+) -> str:
     """Return a place relative to the current folder, or raise `InvalidOption`."""
     if not text.isprintable() or "*" in text:
         raise InvalidOption("writes", f"takes plain names, not {text!r:.80}: name the folder, or each file")
@@ -286,12 +325,22 @@ def _checked(text: str, outside: OutsideNames, guarded: Mapping[Path, str], *, i
     real = real_path(outside.base / name)
     # The rules hold for a link's target too.
     forms = [without_levels(form) for form in (name, os.path.relpath(real, outside.base))]
-    if what := guarded.get(real):
+    is_whole = name == WHOLE and bool(text)
+    if is_whole and real_path(Path.home()).is_relative_to(real):
+        problem = "is or holds the home folder: work in a folder of its own"
+    elif is_whole and (is_environment(real) or real == real_path(sys.prefix)):
+        problem = "is a Python environment: work in a folder of its own"
+    elif is_whole and not (is_native and mirror):
+        problem = (
+            "is the current folder, and only native calls with mirror=True (--mirror) may change all of it: "
+            'pass that, or name each file, or a folder of its own, such as "plots"'
+        )
+    elif not is_whole and (what := guarded.get(real)):
         problem = (
             f"is or holds {what}, where a returned file could be run as code: name each file, or a folder "
             'of its own, such as "plots"'
         )
-    elif any(saved_names(forms).get(form) != form for form in forms):
+    elif not is_whole and any(saved_names(forms).get(form) != form for form in forms):
         problem = "is hidden or could be run as code: choose another name"
     elif name.partition("/")[0] in RESERVED and not is_native:
         problem = "begins with a name that the sandbox uses: choose another name, or use a native executor"

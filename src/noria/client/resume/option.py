@@ -41,6 +41,8 @@ def run_of(
             "changes with each result: name only the inputs in files=, and give each call the files that it "
             "edits as Path arguments",
         )
+    if files.places is not None:
+        files.places.protected.add(resume)
     from noria.client.resume.run import ResumeSession
 
     return ResumeSession(resume, changed, files, streams, policy)

@@ -151,7 +151,9 @@ class StoredValues:
         placed, others = places.split(files) if places else ({}, files)
         digests = unit.finished.files
         placed_digests, other_digests = places.split(digests) if places else ({}, digests)
-        paths = saved_paths(placed_digests, None, places)
+        code = {name: places.path(name) for name in places.renamed(placed_digests)} if places else {}
+        own = {name for name, path in code.items() if path_digest(path) == digests[name]}
+        paths = saved_paths(placed_digests, None, places, own)
         edits = self._edits
         superseded = edits.superseded(call.inputs) if edits and call.inputs else set()
         lost = [

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 from noria.client.files.delivery.backups import Backups, digest_of, guarded, is_open_for_writing
-from noria.client.files.delivery.differences import EXECUTABLE, NEEDED, OTHER_NAME, TWICE
+from noria.client.files.delivery.differences import EXECUTABLE, NEEDED, OTHER_NAME, PROTECTED, TWICE
 from noria.client.files.output import expanded, say
 from noria.client.files.places import WrittenPlaces
 from noria.client.files.report import FolderChanges
@@ -68,7 +68,9 @@ class ChangeWriter:
             name = path.rstrip("/")
             if not places.covers(name):
                 continue
-            if name in self._needed:
+            if places.protects(name):
+                reasons[name] = PROTECTED
+            elif name in self._needed:
                 reasons[name] = NEEDED
             elif self._has_other_name(name, tops, spellings.get(folded(name), name)):
                 reasons[name] = OTHER_NAME
@@ -117,7 +119,7 @@ class ChangeWriter:
     ) -> dict[str, str]:
         """Give files the execute bits that they had in the call. Return why some still differ."""
         wanted = dict.fromkeys(changes.plain, False) | dict.fromkeys(changes.programs, True)
-        allowed = set(self._plain(name for name in wanted if name in written or name in sent))
+        allowed = set(self._plain((name for name in wanted if name in written or name in sent), written))
         reasons = {name: EXECUTABLE for name in wanted if name in sent and name not in allowed}
         for name in sorted(allowed):
             try:
@@ -155,9 +157,9 @@ class ChangeWriter:
             say(f"calls have removed {name!r}{more}. Its content is in {backup}")
         self._removed.clear()
 
-    def _plain(self, names: Iterable[str]) -> list[str]:
-        """Return the paths that lie in a place, behind no link, and are neither hidden nor Python's code."""
-        saved = self._places.saved(names)
+    def _plain(self, names: Iterable[str], own: Collection[str] = ()) -> list[str]:
+        """Return the paths that lie in a place, behind no link, and may arrive under their own names."""
+        saved = self._places.saved(names, own)
         return [name for name in saved if saved[name] == name and not self._places.link_in(name)]
 
 
