@@ -159,6 +159,8 @@ def test_watching_files_costs_little_fuel(define, sandbox):
     probes = "return sum(os.path.exists(f'part-{each}') for each in range(number))"
     # A probe that nothing watches needs about 41,000.
     assert fuel(probes, 100) - fuel(probes, 0) < 100 * 82_000
+    # Release 0.7.0 needed about this much, and its programs may have such limits.
+    assert fuel("return os.path.exists('nothing')", 0) < 16_000_000
     opens = "for each in range(number):\n    try: open(f'part-{each}')\n    except OSError: pass"
     # Noting each in full would need about 500,000.
     assert fuel(opens, 100) - fuel(opens, 0) < 100 * 320_000

@@ -27,6 +27,8 @@ from noria.work.science_patches.start import INSTALLED
 
 FOLDER: Final = Path(__file__).parents[1] / "science_patches"
 COMPILE_FUEL: Final = 10**11
+UNCOMPRESSED: Final = "lookup_guest"
+"""Decompressing it would cost 1.6 million fuel, so that limits which were enough for 0.7.0 would not be."""
 
 
 def module_names() -> list[str]:
@@ -82,7 +84,7 @@ def compiled(name: str) -> bytes:
     texts = {path.stem: path.read_text("utf-8") for path in FOLDER.glob("[!.]*.py")}
     text = GUESTS[name].read_text("utf-8") if name in GUESTS else texts.pop(name)
     others = set(re.findall(r"\b[A-Z_]+\b", "\n".join(texts.values())))
-    for level in range(9, 0, -1):
+    for level in [0] if name == UNCOMPRESSED else range(9, 0, -1):
         call = capture(guest_function(_compile)).call((name, text, others, level))
         code = bytes(decode_result(program.run(call.archive, COMPILE_FUEL).output))
         # Preludes are searched for integer types along with the user's data, and may spell one by chance.
