@@ -41,7 +41,7 @@ def job_thread(budget="10 NOR", spool=None, **options) -> Iterator[NativeJobThre
 
 def run(thread, call):
     future = Future()
-    future.live_log = None
+    future.live_log = future.conclude = None
     parts = (make_part(pack_header(call)),)
     unit = WorkUnit(
         PROGRAM, parts, call.fuel_limit, on_result=future.set_result, on_error=future.set_exception
