@@ -11,6 +11,7 @@ FILES = {
     "data/sub/run.log": "started\nfailed\n",
     "data/b.csv": "3,4\n",
     "data/a.csv": "1,2\n",
+    "data/key": "secret\n",
     "work/target.txt": "stale\n",
     "work/source.txt": "fresh\n",
     "work/Makefile": "target.txt: source.txt\n\tcp source.txt target.txt\n",
@@ -92,9 +93,18 @@ COMMANDS = {
     "mkdir": "mkdir -p out/a/b",
     "realpath": "realpath data/a.csv",
     "hidden file": "echo 1 > out/.done",
+    "cp -p": "cp -p data/a.csv out/kept.csv && cp -p data/key out/",
+    "touch -d": "touch -d 2020-01-01 work/words.txt out/new",
+    "touch": "touch work/source.txt && sleep 0.02 && touch work/Makefile",
+    "index": "echo 1 > out/z.bam && sleep 0.02 && echo 2 > out/b.bai",
+    "chmod 600": "chmod 600 work/words.txt; echo 1 > out/a; chmod 640 out/a; umask 077; echo 2 > out/b",
+    "ln -s folder": "mkdir out/run && echo 1 > out/run/a && ln -s run out/latest",
+    "ln -s nothing": "ln -s none out/dangling",
     "find ../store": "find ../store -type f",
 }
 FUNCTIONS = copy_tree, walk, resolve, resolve_inside, write_abspath, archive, database, newest, remove_tree
 CASES = COMMANDS | {function.__name__: function for function in FUNCTIONS}
+ORDERED = {"touch": ("work/source.txt", "work/Makefile"), "index": ("out/z.bam", "out/b.bai")}
+"""The files whose order of times is compared. In other cases it depends on the clock's ticks."""
 PROGRAMS = {"zip": ("zip", "unzip"), "rsync": ("rsync",), "make": ("make",)}
 """What the cases need beyond a minimal system."""

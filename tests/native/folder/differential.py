@@ -1,6 +1,6 @@
 """Runs each of the `cases` directly and through a native executor, from the same files at the same path.
 
-A case is right if the output and the resulting names, contents and execute bits are equal. Otherwise Noria
+A case is right if the output and the resulting names, contents, modes and times are equal. Otherwise Noria
 must raise an error or say something.
 """
 
@@ -14,15 +14,23 @@ import tempfile
 import warnings
 from contextlib import closing, redirect_stderr
 from functools import cache, partial
+from itertools import pairwise
 from pathlib import Path
 
-from tests.native.folder.cases import CASES, FILES, PROGRAMS
+from tests.native.folder.cases import CASES, FILES, ORDERED, PROGRAMS
 
 LARGE = Path("large/big.bin")
 LARGE_BYTES = 65 << 20
 """A jail gets no copy of so large a file."""
 NAMING = "realpath", "resolve", "write_abspath"
-ALWAYS_LOUD = {"gzip -k large": "exit code", "hidden file": "hidden file"}
+ALWAYS_LOUD = {
+    "gzip -k large": "exit code",
+    "hidden file": "hidden file",
+    "ln -s folder": "'out/latest'",
+    "ln -s nothing": "'out/dangling'",
+}
+RECENT = 1_750_000_000
+"""Only the times before this one are the same in every run."""
 LOUD_BY_DEFAULT = {
     **ALWAYS_LOUD,
     **dict.fromkeys(["gzip", "mv", "rm", "remove_tree", "sed -i", "chmod +x"], "mirror=True"),
@@ -44,6 +52,7 @@ def restore_project():
     for age, name in enumerate([*FILES, "data/sub", "data/empty"]):
         os.utime(name, (1_700_000_000 + 60 * age,) * 2)
     Path("work/tool.sh").chmod(0o755)
+    Path("data/key").chmod(0o600)
     with closing(sqlite3.connect("work/rows.db")) as rows:
         rows.executescript("pragma synchronous = off; create table t(n); insert into t values (1)")
     if not LARGE.exists():
@@ -51,13 +60,16 @@ def restore_project():
         os.truncate(LARGE, LARGE_BYTES)
 
 
-def tree():
+def tree(name):
     def describe(path):
         if path.is_symlink() or path.is_dir():
             return "link" if path.is_symlink() else "folder"
-        return hashlib.sha256(path.read_bytes()).hexdigest(), os.access(path, os.X_OK)
+        status = path.stat()
+        digest = hashlib.sha256(path.read_bytes()).hexdigest()
+        return digest, os.access(path, os.X_OK), status.st_mode & 0o044, min(status.st_mtime, RECENT)
 
-    return {str(path): describe(path) for path in Path().rglob("*") if path != LARGE}
+    order = [Path(a).stat().st_mtime < Path(b).stat().st_mtime for a, b in pairwise(ORDERED.get(name, ()))]
+    return order, {str(path): describe(path) for path in Path().rglob("*") if path != LARGE}
 
 
 @cache
@@ -66,9 +78,9 @@ def at_home(name, _project):
     restore_project()
     case = CASES[name]
     if callable(case):
-        return case(), tree()
+        return case(), tree(name)
     environment = {"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8"}
-    return subprocess.check_output(["sh", "-c", case], env=environment, umask=0o022), tree()
+    return subprocess.check_output(["sh", "-c", case], env=environment, umask=0o022), tree(name)
 
 
 def through(executor, name, is_resumed):
@@ -89,7 +101,7 @@ def through(executor, name, is_resumed):
     said = [line for line in said if "the calls get" not in line]
     if error is not None:
         return False, "\n".join([*said, repr(error)])
-    return (future.result(), tree()) == wanted, "\n".join(said)
+    return (future.result(), tree(name)) == wanted, "\n".join(said)
 
 
 def outcomes(make, is_resumed):

@@ -9,6 +9,7 @@ import sys
 import time
 import zlib
 from contextlib import closing
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -88,7 +89,9 @@ def test_the_notes_list_removals_and_execute_bits(bench, tmp_path, folder):
     script = "rm -r d empty; chmod +x b; chmod -x plain; cp c copy; touch new; chmod +x new"
     source = detailed(files, tmp_path / "in", programs=("plain", "run"))
     ended = bench.run(script, files=source, folder=folder)
-    assert notes_of(ended) == ["o", "nplain", "rd/", "rd/a", "rempty/", "xb", "xnew"]
+    # The order of the two new files depends on the clock's ticks.
+    notes = [note for note in notes_of(ended) if note[0] != "s"]
+    assert notes == ["o", "nplain", "rd/", "rd/a", "rempty/", "xb", "xnew"]
     assert [entry.path for entry in split_result(ended.status, ended.output)[1].entries] == ["copy", "new"]
     assert notes_of(bench.run("true", files=source, folder=folder)) == ["o"]
     if not folder:
@@ -113,6 +116,23 @@ def test_a_runner_keeps_its_connection_to_a_sent_database_until_a_call_writes(be
         "db"
     ]
     assert bench.value(read, **options) == (False, [])
+
+
+def test_thousands_of_files_keep_their_order_and_privacy_and_a_column_too_long_is_bare(bench, tmp_path):
+    script = """
+        import os, random, time
+        os.umask(0o077)
+        start = time.time_ns()
+        for number in range(2000):
+            open(f"{number}.txt", "w").close()
+            os.utime(f"{number}.txt", ns=(0, random.getrandbits(59) if number % 2 else start + number))
+    """
+    files = detailed({"a": b"a"}, tmp_path / "in")
+    notes = {note[0]: note[1:] for note in notes_of(bench.run(script, is_python=True, files=files))}
+    names = sorted(range(2000), key=str)
+    ranks = accumulate(int(cell or 0) for cell in notes["s"].split(","))
+    assert list(ranks) == [0 if number % 2 else number // 2 + 1 for number in names]
+    assert (set(notes["p"].split(",")), notes["t"], "c" in notes) == ({"63"}, "", False)
 
 
 def test_a_long_list_of_notes_says_that_it_is_cut():

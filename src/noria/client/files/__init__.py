@@ -29,7 +29,7 @@ Invariants:
 - A unit with a folder holds one call. Grouped calls would see each other's files.
 - Miners choose the names of returned files. These stay inside the output folder and the places of
   ``writes=``, and cross no unnamed link. They replace files only in those places.
-- A call's report leads only to messages, except that ``mirror`` applies its removals and execute bits.
+- A call's report leads only to messages and `stamps.py`, except for ``mirror``'s removals and execute bits.
   Observing changes neither its random numbers nor its resume key.
 
 The thread that submits a call lists and hashes its files. The thread that completes its future writes the

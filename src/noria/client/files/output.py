@@ -17,8 +17,10 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from noria.client.files.errors import FileNotWritten
+from noria.client.files.partials import partial_name
 from noria.client.files.renaming import RENAMED
 from noria.client.files.spellings import DiskSpellings, contrast, real_path, stored_as
+from noria.client.files.stamps import Stamp
 from noria.client.job.warnings import MachineTrouble, warn_of_job
 from noria.primitives.system.storage import sync_descriptor
 from noria.work.files.manifest import CHUNK_BYTES
@@ -39,10 +41,14 @@ DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY
 
 
 class Streamed(NamedTuple):
-    """A file that may not fit in memory. Each call of `pieces` reads it from its start."""
+    """A file that may not fit in memory. Each call of `pieces` reads it from its start.
+
+    Only a native call's file has a `stamp`.
+    """
 
     size: int
     pieces: Callable[[], Iterable[bytes]]
+    stamp: Stamp | None = None
 
 
 Content: TypeAlias = bytes | Streamed
@@ -231,6 +237,8 @@ class OutputFolder:
             return has_content(folder, name, data) and self._entry(place, name) == name
 
         if is_saved(names[0]):
+            if data.stamp is not None:
+                data.stamp.renew(folder, names[0])
             return names[0]
         with staged(folder, data) as partial:
             for name in names:
@@ -272,11 +280,13 @@ def version_of(content: Content) -> str:
 @contextmanager
 def staged(folder: int, data: Streamed) -> Iterator[str]:
     """Write a hidden file in an open folder, and yield its name, which is removed afterwards."""
-    partial = f".noria-{os.urandom(8).hex()}.partial"
+    partial = partial_name()
     try:
-        with os.fdopen(_create(folder, partial), "wb") as file:
+        with os.fdopen(_create(folder, partial, data.stamp.closed if data.stamp else 0), "wb") as file:
             file.writelines(data.pieces())
             file.flush()
+            if data.stamp is not None:
+                data.stamp.apply(file.fileno())
             sync_descriptor(file.fileno())
         yield partial
     finally:
@@ -333,8 +343,8 @@ def _candidates(name: str, suffix: str) -> list[str]:
     return [name, _suffixed(name, suffix), _suffixed(name, f"{suffix}-{digest}")]
 
 
-def _create(folder: int, name: str) -> int:
-    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666, dir_fd=folder)
+def _create(folder: int, name: str, closed: int = 0) -> int:
+    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666 & ~closed, dir_fd=folder)
 
 
 def _publish(folder: int, partial: str, name: str) -> bool:

@@ -11,9 +11,10 @@ import json
 import os
 import re
 import stat
+import zlib
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import islice, pairwise
 
 COPIES_MODULE = "noria_copies"
 """The name of `copies` in a jail. The runner inherits it, so it must hide no module of a call."""
@@ -35,6 +36,11 @@ FILES_MAX = 16_384
 LEVEL = re.compile(r"\.noria-up-([1-9][0-9]?)/")
 """Begins the name of a path that lies so many folders above the working folder."""
 _PLACE_BYTES_MAX = 2048
+_PACKED_BYTES_MAX = 4600
+"""So many fit into `worker.GONE_BYTES_MAX` as Base64."""
+_LINKS_SHOWN_MAX = 4
+_ROUNDING_NS = 2 * 10**9
+"""A program may round the present time so far before it gives that to a file, as zip does."""
 
 
 class MountLayout:
@@ -86,6 +92,13 @@ class WorkingFolder:
         """The name and the placement of each sent file, by its absolute path."""
         self._folders: dict[str, int | None] = {}
         self._mode_notes: list[str] = []
+        self._columns: list[str] = []
+        self._links: list[str] = []
+        """The call's links that lead to no file."""
+        self._started_ns = 0
+        self._sent_times: set[int | None] = set()
+        self._restored_times: set[int] = set()
+        """The times in the checkpoint. They lie before the call's start, but come from a miner's clock."""
         self._kept_folder = self.path
         """It lasts, since the runner may know its inode. For a checkpoint, the node makes all folders."""
 
@@ -108,6 +121,10 @@ class WorkingFolder:
             if time_ns is not None:
                 os.utime(self._path_of(name), ns=(time_ns, time_ns))
         self.given.watch()
+        self._restored_times = _times_in(checkpoint) if checkpoint else set()
+        # This reads the clock of the file system.
+        os.chmod(self.top, 0o755)
+        self._started_ns = os.stat(self.top).st_ctime_ns
 
     def new_files(self, lost: list[str], checkpoint: str | None) -> dict[str, str]:
         """Return the absolute paths of the new files and empty folders by their names, after `given.check`.
@@ -116,10 +133,18 @@ class WorkingFolder:
         A checkpoint file does not. There is at most one more than `FILES_MAX`, for the node to refuse.
         """
         found = ((self._layout.name_of(place), f"{self.top}/{place}") for place in self._new_places(lost))
-        return dict(islice(((name, path) for name, path in found if name != checkpoint), FILES_MAX + 1))
+        paths = dict(islice(((name, path) for name, path in found if name != checkpoint), FILES_MAX + 1))
+        # A client of 0.7.0 sends neither details nor a folder.
+        if self._has_details or self._is_mirror:
+            self._columns = self._columns_of([paths[name] for name in sorted(paths) if name[-1] != "/"])
+            if self._links:
+                shown = ", ".join(repr(name[-45:]) for name in sorted(self._links)[:_LINKS_SHOWN_MAX])
+                lost.append(f"links to folders or to nothing do not return, so make them yourself: {shown}")
+        self._links = []
+        return paths
 
     def notes(self) -> list[str]:
-        """Return what the call has removed, and the execute bits that `new_files` has found.
+        """Return what the call has removed, and the modes and times that `new_files` has found.
 
         They are sorted, so that replicas cut them alike.
         """
@@ -130,8 +155,15 @@ class WorkingFolder:
             folders = (name for name in self._folders if not os.path.isdir(self._path_of(name)))
             notes += [copies.REMOVED + name for name in folders]
             notes += [copies.ORDINARY, *self._mode_notes]
+        notes.sort(key=lambda note: (note != copies.ORDINARY, note))
+        columns = sorted(self._columns, key=len)
         self._mode_notes = []
-        return sorted(notes, key=lambda note: (note != copies.ORDINARY, note))
+        self._columns = []
+        # The longest columns give way first. A bare letter says that its column did not fit.
+        for index in reversed(range(len(columns))):
+            if len(zlib.compress(os.fsencode("\0".join(notes + columns)))) > _PACKED_BYTES_MAX:
+                columns[index] = columns[index][0]
+        return notes + columns
 
     def clear(self) -> None:
         """Leave only the intact files."""
@@ -141,6 +173,33 @@ class WorkingFolder:
     def name_of(self, path: str) -> str:
         """Return the name of an absolute path below `top`."""
         return self._layout.name_of(path.removeprefix(f"{self.top}/"))
+
+    def _columns_of(self, paths: Sequence[str]) -> list[str]:
+        """Return the notes on the order, the times and the privacy of files, unless they say nothing."""
+        try:
+            statuses = [os.stat(path) for path in paths]
+        except OSError:
+            return list(copies.COLUMNS)
+        written = [each.st_mtime_ns if self._is_by_clock(each) else 0 for each in statuses]
+        rank_of = {time_ns: rank for rank, time_ns in enumerate(sorted(set(written)))}
+        ranks = [rank_of[time_ns] for time_ns in written]
+        columns = {
+            # Neighbours mostly differ by the same few numbers, which compress well.
+            copies.ORDER: [rank - earlier or "" for earlier, rank in pairwise([0, *ranks])],
+            copies.TIMES: ["" if self._is_by_clock(each) else each.st_mtime_ns for each in statuses],
+            copies.CLOSED: [copies.closed_bits(each.st_mode) or "" for each in statuses],
+        }
+        texts = {kind: ",".join(map(str, values)) for kind, values in columns.items()}
+        return [kind + text for kind, text in texts.items() if text.strip(",")]
+
+    def _is_by_clock(self, status: os.stat_result) -> bool:
+        """Return whether a file has its time from a write, and not from a program such as tar or cp -p."""
+        time_ns = status.st_mtime_ns
+        # A write gives both times the same value, whatever the clock shows.
+        if time_ns == status.st_ctime_ns or time_ns in self._restored_times:
+            return True
+        is_recent = self._started_ns - _ROUNDING_NS <= time_ns <= status.st_ctime_ns + _ROUNDING_NS
+        return is_recent and time_ns not in self._sent_times
 
     def _path_of(self, name: str) -> str:
         return f"{self.top}/{self._layout.place_of(name)}"
@@ -159,6 +218,7 @@ class WorkingFolder:
         earlier = self._files
         rows = plan["files"].items()
         self._files = {self._path_of(name): (name, copies.Placement(*row)) for name, row in rows}
+        self._sent_times = {placement.time_ns for _, placement in self._files.values()}
         self._folders = plan["folders"]
         self._has_details = plan["has_details"]
         if outdated := {path for path in self.given.intact if self._files.get(path) != earlier[path]}:
@@ -226,15 +286,25 @@ class WorkingFolder:
             status = entry.stat(follow_symlinks=False)
             # Other calls may share this inode, so its mode changes only if it must.
             if not status.st_mode & stat.S_IRUSR:
-                os.chmod(path, 0o444)
-            is_new = not self.given.is_unedited(path, status)
+                os.chmod(path, status.st_mode & 0o777 | stat.S_IRUSR)
+            is_new = not self.given.is_unedited(path, status) or self._is_made_private(path, status.st_mode)
             self._note_mode(name, path, status.st_mode, is_new=is_new)
             return is_new
         if os.path.isfile(path):
             return os.readlink(path) != f"{FILES}/{name}" and os.access(path, os.R_OK)
         if os.path.isdir(path) and not os.path.realpath(path).startswith((self.top, FILES)):
             lost.append(f"{name!r} is only a link to a folder")
+        # Hidden names would not return anyway. Those of the levels are among them.
+        elif entry.is_symlink() and "/." not in "/" + LEVEL.sub("", name):
+            self._links.append(name)
         return False
+
+    def _is_made_private(self, path: str, mode: int) -> bool:
+        """Return whether a call has closed a sent file in its places. Only a returned file has its mode."""
+        if not self._has_details or path not in self._files:
+            return False
+        sent = self._files[path][1]
+        return sent.way == copies.EXCLUSIVE_COPY and copies.closed_bits(mode) > copies.closed_bits(sent.mode)
 
     def _note_mode(self, name: str, path: str, mode: int, *, is_new: bool) -> None:
         # Without a mirror, each sent file has the owner's bit, and passes it on to its copies.
@@ -253,6 +323,12 @@ class WorkingFolder:
         except OSError as error:
             # A failed call may have left a folder that nobody can enter.
             return not isinstance(error, PermissionError)
+
+
+def _times_in(top: str) -> set[int]:
+    """Return the times of a file, or of the files in a folder."""
+    paths = [top, *(f"{folder}/{name}" for folder, _, names in os.walk(top) for name in names)]
+    return {os.lstat(path).st_mtime_ns for path in paths if os.path.lexists(path)}
 
 
 def is_unedited_database(descriptor: int) -> bool:

@@ -63,7 +63,7 @@ def _order_of(details: bytes, places: WrittenPlaces | None, *, has_bits: bool) -
     """
     rows = sorted(
         (time, name, has_bits and is_executable)
-        for name, (time, is_executable) in json.loads(details).items()
+        for name, (time, is_executable, *_) in json.loads(details).items()
         if not name.endswith("/") and not (places and places.covers(script_name(name)))
     )
     return blake3(json.dumps([row[1:] for row in rows]).encode())

@@ -1,0 +1,50 @@
+"""Names the hidden files into which returned files are written, and removes those of killed runs."""
+
+from __future__ import annotations
+
+import fnmatch
+import hashlib
+import os
+import re
+import time
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+ABANDONED_SECONDS: Final = 3600
+"""A partial file that has not grown for so long is a killed run's. No write or flush takes this time."""
+_OWNER: Final = re.compile(r"\.noria-(\w+)-([0-9]{1,9})-\w+\.partial")
+
+
+def partial_name() -> str:
+    """Return a new name that tells which process writes the file."""
+    return f".noria-{_scope()}-{os.getpid()}-{os.urandom(8).hex()}.partial"
+
+
+def remove_abandoned(folder: int) -> None:
+    """Remove the beginnings of files that killed runs have left in an open folder."""
+    for name in fnmatch.filter(os.listdir(folder), ".noria-*.partial"):
+        with suppress(OSError):
+            if time.time() - os.lstat(name, dir_fd=folder).st_mtime > ABANDONED_SECONDS or _is_orphan(name):
+                os.unlink(name, dir_fd=folder)
+
+
+def _is_orphan(name: str) -> bool:
+    """Return whether a file's writer has certainly ended, or raise `OSError` if it is another user's."""
+    if (owner := _OWNER.fullmatch(name)) and owner[1] == _scope():
+        try:
+            os.kill(int(owner[2]), 0)
+        except ProcessLookupError:
+            return True
+    return False
+
+
+@cache
+def _scope() -> str:
+    """Return where this process's id has its meaning. Other machines and containers may share the disk."""
+    scope = os.uname().nodename
+    with suppress(OSError):
+        scope += Path("/proc/sys/kernel/random/boot_id").read_text()
+        scope += str(Path("/proc/self/ns/pid").readlink())
+    return hashlib.sha256(os.fsencode(scope)).hexdigest()[:12]
