@@ -13,6 +13,7 @@ import pytest
 from noria.cli.network.activity import machine_lines
 from noria.cli.network.stopping import DrainOptions, StopGuard
 from noria.cli.shared import confirmation
+from noria.client.machines import known
 from noria.client.providers import saved_network
 from noria.market.messages import AccountName, JobActivity, MachineActivity, UnitTally
 from noria.market.sponsorship import Sponsor
@@ -50,19 +51,19 @@ def test_names_stay_text_within_80_columns_and_a_silent_machine_is_not_idle():
 
 
 def test_a_name_outlasts_its_issuers_absence_and_a_later_member_cannot_replace_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(activity, "network_file", lambda: tmp_path / "network")
+    monkeypatch.setattr(known, "network_file", lambda: tmp_path / "network")
     first, later = (MachineActivity("ws", 1, "", 0, [], [AccountName(ADA, name)]) for name in ("Ada", "Eve"))
     for answer in (first, "it does not answer"):
-        assert activity.GroupNames(b"root", {b"1": answer, b"2": later}).people == {ADA: "Ada"}
+        assert known.GroupNames(b"root", {b"1": answer, b"2": later}).people == {ADA: "Ada"}
     (file,) = tmp_path.glob("names-*")
     assert file.stat().st_mode & 0o077 == 0
     file.write_bytes(b"\xff")
-    assert activity.GroupNames(b"root", {b"1": "it does not answer"}).people == {}
+    assert known.GroupNames(b"root", {b"1": "it does not answer"}).people == {}
 
 
 async def test_a_member_learns_the_names_of_machines_and_of_other_issuers_guests(tmp_path, monkeypatch):
     answer = MachineActivity("ws2", 1, "", 0, [], [AccountName(ADA, "Ada")])
-    monkeypatch.setattr(activity, "network_file", lambda: tmp_path / "network")
+    monkeypatch.setattr(known, "network_file", lambda: tmp_path / "network")
     monkeypatch.setattr(activity, "ask_machines", AsyncMock(return_value={b"2": answer}))
     assert await activity.read_names(Mock(genesis_root=b"root"), Mock(), tmp_path) == {
         b"2": "ws2",

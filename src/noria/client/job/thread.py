@@ -59,6 +59,7 @@ from noria.client.job.warnings import (
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
+from noria.client.machines.known import learn_names
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.providers.network_access import watch_finality
 from noria.client.wallet import open_wallet
@@ -304,6 +305,7 @@ class JobThread:
         """Open and run the job. The first unit starts this task."""
         tasks = BackgroundTasks("job-thread")
         tasks.spawn(watch_finality(self._connected.access, self._warn_network))
+        tasks.spawn(learn_names(self._connected.access, self.wallet.key))
         try:
             await self._run_job(tasks)
         finally:

@@ -1,86 +1,30 @@
-"""Asks a group's machines who runs what, over the encrypted connections between peers.
-
-Only the issuer of an invitation knows its note. Each machine therefore sends its own names, and the asking
-user remembers them for the hours in which that machine is off.
-"""
+"""Who runs what on a group's machines, as rows for the output."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccess
 from noria.bindings.members import is_member
-from noria.bindings.miner_list import PAGE, read_miner_addresses
-from noria.client.job.setup import requester_transport
-from noria.client.providers.saved_network import network_file
+from noria.client.machines.asking import NAMES_SECONDS, ask_machines
+from noria.client.machines.known import GroupNames
 from noria.client.wallet import open_wallet
 from noria.market.messages import (
-    AccountName,
-    AskActivity,
     JobActivity,
-    MachineActivity,
-    MalformedWorkMessage,
-    activity_digest,
 )
-from noria.market.protocol import work_protocol
-from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.market.requester.errors import plain_text
-from noria.network.transport import Transport
 from noria.operate.miner.folder import read_account
 from noria.operate.network.group.folder import own_names
 from noria.primitives.addresses import checksum_address
-from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
-from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
-
-ASK_SECONDS: Final = 8.0
-"""Enough for a dial through a relay. A machine that is off delays the status by this long at most."""
-NAMES_SECONDS: Final = 2.0
-"""Names are a courtesy, so the machines that are off must not hold up a command."""
-
-
-class _KnownMachine(msgspec.Struct, frozen=True):
-    """The names in a machine's latest answer."""
-
-    machine: str = ""
-    names: list[AccountName] = []
-
-
-class GroupNames:
-    """The names of a group's machines and people, from these `answers` and from earlier ones."""
-
-    def __init__(self, genesis_root: bytes, answers: Mapping[Address, MachineActivity | str]) -> None:
-        path = network_file().with_name(f"names-{genesis_root.hex()[:16]}.json")
-        before: dict[str, _KnownMachine] = {}
-        # Without this file, addresses stand in for some names.
-        with suppress(OSError, ValueError, msgspec.MsgspecError):
-            before = msgspec.json.decode(path.read_bytes(), type=dict[str, _KnownMachine])
-        self._known = {}
-        for miner, answer in answers.items():
-            if isinstance(answer, str):
-                self._known[miner.hex()] = before.get(miner.hex(), _KnownMachine())
-            else:
-                self._known[miner.hex()] = _KnownMachine(answer.machine, answer.names)
-        if self._known != before:
-            with suppress(OSError):
-                data = msgspec.json.encode(self._known)
-                write_atomically(path, data, sync="nothing", mode=PRIVATE, shared=True)
-        # If two machines name one account, the first in the registry wins. That is normally a founder.
-        machines = reversed(self._known.values())
-        self.people = {each.account: each.name for known in machines for each in known.names}
-
-    def machine(self, miner: Address) -> str:
-        """Return a machine's name; empty if it has never answered."""
-        return one_line(self._known[miner.hex()].machine)
 
 
 async def read_group_activity(access: ChainAccess, folder: Path | None = None) -> list[dict[str, Any]]:
@@ -131,35 +75,6 @@ def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[d
         for each in jobs
     ]
     return sorted(rows, key=lambda row: (row["name"], row["account"], row["job"]))
-
-
-async def ask_machines(
-    access: ChainAccess, key: PrivateKey, seconds: float = ASK_SECONDS
-) -> dict[Address, MachineActivity | str]:
-    """Return each registered miner's answer, or the reason why there is none."""
-    miners = await read_miner_addresses(access, PAGE)
-    async with await requester_transport(access) as transport:
-        request = AskActivity(key.sign(activity_digest(access.genesis_root, transport.peer_id)))
-        answers = await asyncio.gather(*(_ask(access, transport, each, request, seconds) for each in miners))
-    return dict(zip(miners, answers, strict=True))
-
-
-async def _ask(
-    access: ChainAccess, transport: Transport, miner: Address, request: AskActivity, seconds: float
-) -> MachineActivity | str:
-    connection = Connection(transport, work_protocol(access.genesis_root).name)
-    try:
-        async with asyncio.timeout(seconds):
-            if (contact := await access.contact(miner)) is None:
-                return "it is no longer registered"
-            await connection.connect(contact)
-            return await connection.ask(request, MachineActivity, timeout_seconds=seconds)
-    except (TimeoutError, NotReachable):
-        return "it does not answer"
-    except MinerRefused as refusal:
-        return f"it {PEER_TOO_OLD}" if refusal.name == "malformed" else plain_text(str(refusal))
-    except (ChainAccessError, MalformedWorkMessage) as error:
-        return plain_text(str(error))
 
 
 async def _member_key(access: ChainAccess, folder: Path | None) -> PrivateKey:

@@ -1,0 +1,46 @@
+"""What a person reads for a miner's address.
+
+Messages arise deep inside a job, where nothing may be awaited. So the process keeps one table of names, which
+`noria.client.machines` fills. A machine declares its own name, so the table serves only to be read by people:
+no call is ever placed by it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from noria.primitives.addresses import checksum_address
+from noria.primitives.types import Address
+
+SHORT_CHARACTERS: Final = 10
+"""A short address has ``0x`` and eight digits."""
+
+_shown: dict[Address, str] = {}
+
+
+def machine_name(miner: Address) -> str:
+    """Return the text that stands for a miner in a message.
+
+    In a group, that is ``ws3``, or ``ws3 (0x1a2B3c4D)`` if the name alone could mislead, or ``0x1a2B3c4D``
+    if the machine has never told its name. Any other miner has its whole address, because a stranger could
+    forge a short one.
+    """
+    return _shown.get(miner) or checksum_address(miner)
+
+
+def short_address(miner: Address) -> str:
+    """Return the beginning of an address, as `noria network status` prints it."""
+    return checksum_address(miner)[:SHORT_CHARACTERS]
+
+
+def show_names(names: Mapping[Address, str]) -> None:
+    """Set the names of all machines of one group. They must be printable; an unknown one is empty."""
+    folded = [name.casefold() for name in names.values()]
+    for miner, name in names.items():
+        if not name:
+            _shown[miner] = short_address(miner)
+        elif folded.count(name.casefold()) > 1 or name.casefold().startswith("0x"):
+            _shown[miner] = f"{name} ({short_address(miner)})"
+        else:
+            _shown[miner] = name
