@@ -7,11 +7,16 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import KW_ONLY, dataclass
+from typing import Final
 
 import typer
 
+from noria.cli.shared.columns import fitted_text
 from noria.primitives.text import one_line
+
+_fits_warnings: Final = ContextVar("fits_warnings", default=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +65,18 @@ def note(message: str) -> None:
 
 def warn(message: str) -> None:
     """Print a warning on standard error."""
-    typer.echo(f"warning: {one_line(message)}", err=True)
+    text = f"warning: {one_line(message)}"
+    typer.echo(fitted_text(text) if _fits_warnings.get() else text, err=True)
+
+
+@contextmanager
+def fitted_warnings() -> Iterator[None]:
+    """Keep warnings within 80 columns, for a report that people read. Elsewhere each takes one line."""
+    token = _fits_warnings.set(True)
+    try:
+        yield
+    finally:
+        _fits_warnings.reset(token)
 
 
 @contextmanager
