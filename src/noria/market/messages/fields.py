@@ -94,6 +94,12 @@ Fuel: TypeAlias = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 WeiText: TypeAlias = Annotated[str, Meta(pattern=r"^(0|[1-9][0-9]{0,28})$")]
 """An amount in wei as decimal text, because MessagePack integers have at most 64 bits."""
 Name: TypeAlias = Annotated[str, Meta(max_length=128)]
+WORD: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}"
+"""The form of a label and of a machine's name. It is safe in a terminal, in a page and as an argument."""
+LABELS_MAX: Final = 16
+Labels: TypeAlias = Annotated[
+    tuple[Annotated[str, Meta(pattern=rf"\A{WORD}\Z")], ...], Meta(max_length=LABELS_MAX)
+]
 Reason: TypeAlias = Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)]
 Entries: TypeAlias = Annotated[tuple[Annotated[str, Meta(max_length=261)], ...], Meta(max_length=64)]
 """A list of network destinations. The longest has ``*.``, a name of 253 characters, a colon and a port."""

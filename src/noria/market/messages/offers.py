@@ -16,6 +16,7 @@ from noria.market.messages.fields import (
     Count,
     Entries,
     Hash,
+    Labels,
     Message,
     Miner,
     Name,
@@ -52,12 +53,15 @@ class Native(Message, frozen=True, tag="native", omit_defaults=True):
         Whether the offer may describe single machines and GPUs.
     connect
         The destinations that the job's calls need.
+    wants_labels
+        Whether the offer may have labels. A miner of release 0.7.0 refuses this field.
     """
 
     signature: Signed
     command: Annotated[str, Meta(max_length=4096)] = ""
     wants_shapes: bool = False
     connect: Entries = ()
+    wants_labels: bool = False
 
 
 def native_digest(genesis_root: Hash32, peer: str) -> Hash32:
@@ -173,6 +177,8 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     connect, missing
         The request's destinations, and those of them that the miner does not allow. If it allows all, the
         offer describes only the machines that do.
+    labels
+        The words with which the owner describes the machine. Nothing proves them.
     """
 
     cores: Count
@@ -187,6 +193,7 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     has_agents: bool = False
     connect: Entries = ()
     missing: Entries = ()
+    labels: Labels = ()
 
     def without_shapes(self) -> NativeOffer:
         """Return the offer for a request without `Native.wants_shapes`."""

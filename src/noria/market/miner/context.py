@@ -73,6 +73,8 @@ class MinerContext:
         Whether the chain is a group's, where finality can stand still for weeks.
     is_member, machine_name
         Says whether an account may see who runs what, apart from the miner's own; and the name that it sees.
+    labels
+        The words with which the owner describes the machine, and for which native calls can ask.
     runtimes
         The runtimes that a unit may name in place of its job's program.
     """
@@ -105,6 +107,7 @@ class MinerContext:
     is_group: bool = False
     is_member: Callable[[Address], Awaitable[bool]] | None = None
     machine_name: str = "the machine"
+    labels: tuple[str, ...] = ()
     runtimes: RuntimeOffers = field(default_factory=lambda: RuntimeOffers({}))
 
     def uploads_of(self, assignment: Assignment) -> UploadStore:
