@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
 from noria.hosting.gateway.settings import GatewaySettings, InvalidGatewaySettings
-from noria.market.messages import GPU_CORES_MAX
+from noria.market.messages import GPU_CORES_MAX, LABELS_MAX, WORD
 from noria.market.protocol import WORK_LIMITS
 from noria.network.config import Budget, TransportLimits
 from noria.node.errors import InvalidSetting
@@ -131,6 +131,10 @@ class NodeConfig:
         Most cores that the jobs of one account use at once. 0 means no limit.
     owners
         The accounts whose jobs come first on this machine, beside the wallet of the user who runs the node.
+    machine_name
+        The name by which a group's members see and choose this machine. Defaults to its host name.
+    labels
+        Up to 16 words, such as ``avx512``, for which native calls can ask.
     job_storage_mb
         Disk quota for requesters' uploads, in MiB; at least 64.
     work_storage_mb
@@ -272,6 +276,8 @@ class NodeConfig:
     keep_awake: bool = field(default=False, kw_only=True)
     cores_per_member: int = 0
     owners: tuple[str, ...] = field(default=(), kw_only=True)
+    machine_name: str | None = field(default=None, kw_only=True)
+    labels: tuple[str, ...] = field(default=(), kw_only=True)
     seeds: tuple[str, ...] = ()
     network: str | None = None
     max_peers: int = 64
@@ -352,6 +358,7 @@ class NodeConfig:
             fetch_settings(self.oracle_hosts, self.oracle_roots, self.oracle_deny, self.oracle_proxy)
         self._check_native()
         self._check_sharing()
+        check_naming(self.machine_name, self.labels)
         check_agents(self.agents, self.agents_host, self.agents_only, self.batch)
         if self.agents is not None and not self.takes_jobs:
             raise InvalidSetting("agents", "needs a miner with miner_account_keystore and mine_jobs")
@@ -473,6 +480,22 @@ def check_start(checkpoint: str | None, *, replays: bool) -> None:
         parse_checkpoint(checkpoint)
     except LightError as error:
         raise InvalidSetting("checkpoint", str(error)) from None
+
+
+def check_naming(machine_name: str | None, labels: Sequence[str]) -> None:
+    """Raise `InvalidSetting` unless members could type a machine's name and its labels."""
+    for setting, words in (("machine_name", [machine_name] if machine_name else []), ("labels", labels)):
+        for word in words:
+            if not re.fullmatch(WORD, word):
+                raise InvalidSetting(
+                    setting,
+                    f"{word!r:.80} is not a word such as ws-3: use up to 64 ASCII letters, digits and "
+                    "underscores, with dots and hyphens between them",
+                )
+    if machine_name and machine_name.lower().startswith("0x"):
+        raise InvalidSetting("machine_name", "only addresses begin with 0x: choose another name")
+    if len(labels) > LABELS_MAX:
+        raise InvalidSetting("labels", f"a machine has at most {LABELS_MAX} labels: remove some")
 
 
 def check_rest(hours: str, when_idle: bool, agents: int | None) -> None:

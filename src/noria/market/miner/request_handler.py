@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+import msgspec
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -126,6 +127,7 @@ class WorkRequestHandler:
         self._is_owner = context.is_owner
         self._pause = context.pause
         self._is_halted = context.is_halted
+        self._labels = context.labels
         self._hellos = asyncio.Semaphore(HELLOS_MAX)
         self._offers = asyncio.Semaphore(HELLOS_MAX)
         self._hello_lock = asyncio.Lock()
@@ -276,6 +278,8 @@ class WorkRequestHandler:
         async with self._offers:
             await host.check_member(account)
             offer = await host.offer(account, native.command, native.connect)
+        if native.wants_labels:
+            offer = msgspec.structs.replace(offer, labels=self._labels)
         return offer if native.wants_shapes else offer.without_shapes()
 
     def _quote(self) -> Quote:

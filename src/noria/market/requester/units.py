@@ -9,6 +9,7 @@ from typing import Final, Protocol, TypeAlias
 
 from noria.market.messages import INLINE_BYTES_MAX, PARTS_MAX, BlobPart, BytesPart
 from noria.market.requester.input_hash import input_id
+from noria.market.requester.machine_wish import MachineWish
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.verification.verified_result import Reviser, SignedReceipt, VerifiedResult
 from noria.primitives.types import Hash32
@@ -113,6 +114,8 @@ class WorkUnit:
         Decides the unit's drawn seats.
     secrets
         The values to mask in a native unit's log and error.
+    wish
+        The machines on which a native unit may run.
 
     Attributes
     ----------
@@ -160,6 +163,7 @@ class WorkUnit:
     lot: SeatLot = field(default_factory=SeatLot)
     secrets: tuple[str, ...] = ()
     earlier_folders: Callable[[], Iterable[FolderSource]] = tuple
+    wish: MachineWish = field(default_factory=MachineWish)
     base_limit: int = field(init=False)
     input_bytes: int = field(init=False)
     input_id: BlobId = field(init=False)

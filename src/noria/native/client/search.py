@@ -61,8 +61,10 @@ class NoNativeOffer:
     is_for_members: bool = False
 
 
-def lacks(machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
+def lacks(miner: Address, machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
     """Say what a machine lacks for a unit, apart from its command; empty if it fits."""
+    if unwanted := unit.wish.lack(miner, machine.labels):
+        return unwanted
     found = []
     if call.python and call.python not in machine.pythons:
         versions = plain_text(", ".join(machine.pythons)) or "none"
@@ -151,7 +153,7 @@ def choose_miners(
 def shortfalls(offers: Mapping[Address, MinerOffer], unit: WorkUnit) -> dict[Address, str]:
     """Return what each miner `lacks` for a unit."""
     call, _ = split_input(unit.parts[0].data)
-    return {miner: lacks(offer.machine, call, unit) for miner, offer in offers.items()}
+    return {miner: lacks(miner, offer.machine, call, unit) for miner, offer in offers.items()}
 
 
 class NativeSearch:

@@ -171,7 +171,7 @@ class NativeAssignment:
             return "has made no offer"
         if unit.call.folder and self._lacks_mirror:
             return LACKS_MIRROR
-        return lacks(self.machine, unit.call, unit.work)
+        return lacks(self.claimant.miner, self.machine, unit.call, unit.work)
 
     def may_take(self, unit: NativeUnit) -> bool:
         """Return whether a unit could go to this miner."""

@@ -83,8 +83,11 @@ class Recruiter:
     def _count_missing(self, units: list[NativeUnit]) -> int:
         """Return how many machines fit one of the units, and can still be drawn."""
         hired = {each.claimant.miner for each in self._assignments}
-        missing = [machine for miner, machine in self._machines.items() if miner not in hired]
-        useful = sum(any(not lacks(machine, each.call, each.work) for each in units) for machine in missing)
+        missing = [(miner, machine) for miner, machine in self._machines.items() if miner not in hired]
+        useful = sum(
+            any(not lacks(miner, machine, each.call, each.work) for each in units)
+            for miner, machine in missing
+        )
         return min(useful, ASSIGNMENTS_MAX - len(hired))
 
     async def _round(self, waiting: list[NativeUnit]) -> None:
