@@ -2,30 +2,68 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterable
 
 from noria.market.requester.errors import BudgetSpent, NotFunded
 from tests.native.fake_miners import now
 from tests.simulation.sharing.lab import HOUR, SharedLab
+from tests.simulation.sharing.machines import Workstation
 from tests.simulation.sharing.users import UserCall
+
+
+class Shares:
+    """Each user's core hours while she and others had calls waiting, and her equal share of their sum."""
+
+    def __init__(self) -> None:
+        self.received = Counter()
+        self.deserved = Counter()
+
+    def add(self, rivals: set[str], hours: Counter) -> None:
+        if len(rivals) > 1:
+            for user in rivals:
+                self.received[user] += hours[user]
+                self.deserved[user] += sum(hours[each] for each in rivals) / len(rivals)
+
+    @property
+    def ratios(self) -> dict[str, float]:
+        """Each user's core hours as a multiple of her equal share."""
+        return {user: self.received[user] / due for user, due in sorted(self.deserved.items()) if due}
+
+    @property
+    def spread(self) -> float:
+        """How far the smallest ratio is below the largest, as a part of that."""
+        ratios = self.ratios.values()
+        return 1 - min(ratios, default=1) / max(ratios, default=1)
 
 
 class Figures:
     """Samples a lab. The default interval is a prime, so that it keeps step with no timer.
 
+    A call *waits* from its submission to its outcome, except while a machine that is up runs it. It *fits* a
+    machine that has its command, and enough cores and memory when empty. Where the call is queued, and which
+    machines its job has hired, makes no difference. A single waiting call therefore counts against all idle
+    cores of all machines that it fits.
+
     Attributes
     ----------
-    wanted, working, reserved
-        The core hours of the awake machines whose size a waiting call fits; the part that ran calls; and the
-        part that was free while a larger call was queued at that machine.
-    received, deserved
-        Each user's core hours while she and others had single-core calls waiting, and her equal share of
-        their sum. A machine counts for nobody while its owner has calls waiting, or running there.
+    wanted, working
+        The core hours of the awake machines that a waiting call fits, and the part that ran calls. A machine
+        that fails every call is in neither, because it can do no work.
+    reserved, too_few
+        Two idle parts of `wanted`: a larger call was queued at that machine; or none was, but the free cores
+        were too few for each waiting call. In the remaining idle part, a call could have started.
+    failing
+        The core hours that the failing machines would add to `wanted`.
+    shares, blind_shares
+        How the users with single-core calls waiting have shared the machines. The first counts a user only
+        at the machines that such a call fits, and the second at all. A machine counts for nobody while its
+        owner has calls waiting, or running there.
     """
 
     def __init__(self, lab: SharedLab, interval_seconds: float = 293) -> None:
-        self.wanted = self.working = self.reserved = 0.0
-        self.received = Counter()
-        self.deserved = Counter()
+        self.wanted = self.working = self.reserved = self.too_few = self.failing = 0.0
+        self.shares = Shares()
+        self.blind_shares = Shares()
         self._lab = lab
         self._hours = interval_seconds / HOUR
         lab.spawn(self._watch())
@@ -35,36 +73,39 @@ class Figures:
             await asyncio.sleep(self._hours * HOUR)
             jobs = [job for job in self._lab.jobs if not (job.runner and job.runner.is_closed_on_chain)]
             waiting = [call for job in jobs for call in job.calls if call.is_waiting]
-            self._sample_cores({(call.header.cores, call.header.memory_bytes) for call in waiting})
-            self._sample_users({call.user for call in waiting if call.header.cores == 1})
+            kinds = {_kind_of(call): call for call in waiting}.values()
+            for machine in self._lab.machines.values():
+                fitting = [call for call in kinds if machine.fits(call.header)]
+                if machine.is_awake and fitting:
+                    self._sample_cores(machine, fitting)
+                if machine.is_up.is_set() and not machine.fails:
+                    self._sample_users(self.shares, machine, fitting)
+                    self._sample_users(self.blind_shares, machine, kinds)
 
-    def _sample_cores(self, sizes: set[tuple[int, int]]) -> None:
-        for machine in self._lab.machines.values():
-            fits = any(cores <= machine.cores and memory <= machine.memory for cores, memory in sizes)
-            if machine.is_awake and fits:
-                free = machine.free_cores
-                self.wanted += machine.cores * self._hours
-                self.working += (machine.cores - free) * self._hours
-                if free and any(header.cores > free for header in machine.queued):
-                    self.reserved += free * self._hours
-
-    def _sample_users(self, rivals: set[str]) -> None:
-        if len(rivals) < 2:
+    def _sample_cores(self, machine: Workstation, fitting: list[UserCall]) -> None:
+        if machine.fails:
+            self.failing += machine.cores * self._hours
             return
+        free = machine.free_cores
+        self.wanted += machine.cores * self._hours
+        self.working += (machine.cores - free) * self._hours
+        if free and any(header.cores > free for header in machine.queued):
+            self.reserved += free * self._hours
+        elif all(call.header.cores > free for call in fitting):
+            self.too_few += free * self._hours
+
+    def _sample_users(self, shares: Shares, machine: Workstation, waiting: Iterable[UserCall]) -> None:
+        rivals = {call.user for call in waiting if call.header.cores == 1}
         hours = Counter()
-        for machine in self._lab.machines.values():
-            calls = [run.call for run in machine.running]
-            if machine.is_up.is_set() and machine.owner not in rivals | {call.user for call in calls}:
-                for call in calls:
-                    hours[call.user] += call.header.cores * self._hours
-        for user in rivals:
-            self.received[user] += hours[user]
-            self.deserved[user] += sum(hours[each] for each in rivals) / len(rivals)
+        for run in machine.running:
+            hours[run.call.user] += run.call.header.cores * self._hours
+        if machine.owner not in rivals | hours.keys():
+            shares.add(rivals, hours)
 
     @property
-    def shares(self) -> dict[str, float]:
-        """Each user's core hours as a multiple of her equal share."""
-        return {user: self.received[user] / due for user, due in sorted(self.deserved.items()) if due}
+    def use(self) -> float:
+        """The part of the awake cores that work while a call that fits is waiting."""
+        return self.working / self.wanted if self.wanted else 1
 
     @property
     def lost_hours(self) -> float:
@@ -81,26 +122,34 @@ class Figures:
         errors = [call.error for call in calls if call.error]
         unpaid = sum(isinstance(error, BudgetSpent | NotFunded) for error in errors)
         wanted = self.wanted or 1
-        shares = self.shares
-        spread = 1 - min(shares.values(), default=1) / max(shares.values(), default=1)
+        unused = self.wanted - self.working - self.reserved - self.too_few
+        misled = sum(run.machine.fails for call in calls for run in call.runs)
         examples = {type(error): error for error in errors}
         kinds = Counter(map(type, errors))
         return [
             f"Calls: {len(calls):,} in {len(self._lab.jobs)} jobs, {len(done):,} done, {len(errors)} failed",
             *(f"  {count} times {examples[kind]!r:.300}" for kind, count in kinds.items()),
             f"Money: {unpaid} failed calls, {len(self._lab.ledger.refusals)} reverted transactions",
-            f"Awake cores while a fitting call waits: {(self.working + self.reserved) / wanted:.1%} work or "
-            f"are reserved, {self.reserved / wanted:.1%} are reserved, of {self.wanted:,.0f} core hours",
+            f"Awake cores while a fitting call waits: {self.use:.1%} work, of {self.wanted:,.0f} core hours",
+            f"  Idle: {self.reserved / wanted:.1%} reserved, {self.too_few / wanted:.1%} too few for a call "
+            f"that waits elsewhere, {unused / wanted:.1%} although a call could start",
+            f"  Failing machines: {misled:,} attempts; {self.working / (wanted + self.failing):.1%} work "
+            "if their cores count as idle",
             f"Core hours: {sum(call.header.cores * call.seconds for call in done) / HOUR:,.0f} delivered, "
             f"{self.lost_hours:,.0f} lost to interruptions",
-            f"Users with work waiting: the smallest share is {spread:.1%} below the largest",
+            f"Users with work waiting: the smallest share is {self.shares.spread:.1%} below the largest, "
+            f"or {self.blind_shares.spread:.1%} without regard to software",
             *(
-                f"  {user}: {self.received[user]:,.0f} core hours, {share:.2f} of an equal share"
-                for user, share in shares.items()
+                f"  {user}: {self.shares.received[user]:,.0f} core hours, {share:.2f} of an equal share"
+                for user, share in self.shares.ratios.items()
             ),
             "Calls for a whole machine:",
             *(f"  {_describe_large(call)}" for call in calls if call.header.cores > 1),
         ]
+
+
+def _kind_of(call: UserCall) -> tuple:
+    return call.user, call.header.cores, call.header.memory_bytes, call.header.command[0]
 
 
 def delay_seconds(call: UserCall) -> float:

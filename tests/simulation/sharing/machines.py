@@ -27,13 +27,16 @@ from tests.native.fake_miners import GIB, now
 from tests.simulation.sharing.chain import MinerChain, answering
 from tests.simulation.sharing.network import Port
 
+FAILURE_SECONDS = 1
+"""How long a call lasts on a machine that fails it."""
+
 
 def key_of(name: str) -> PrivateKey:
     return PrivateKey(blake3(name.encode()))
 
 
 class TimedRun(Run):
-    """One run of a user's call on a machine. Its output is the call's nonce."""
+    """One run of a user's call on a machine. Its output is the call's name."""
 
     def __init__(self, machine: "Workstation", call) -> None:
         super().__init__()
@@ -49,9 +52,13 @@ class TimedRun(Run):
 
     def thaw(self) -> None:
         self._thawed_at = now()
-        output = pack_output(self.call.header.nonce, EMPTY_FOLDER)
-        ended = Ended(Status.OK, output, b"", int(1000 * self.call.seconds))
-        left = self.call.seconds - self.worked_seconds
+        if self.machine.fails:
+            seconds = FAILURE_SECONDS
+            ended = Ended(Status.FAILED, b"exit code 1", b"", 1000 * seconds)
+        else:
+            seconds = self.call.seconds
+            ended = Ended(Status.OK, pack_output(self.call.name, EMPTY_FOLDER), b"", int(1000 * seconds))
+        left = seconds - self.worked_seconds
         self._timer = asyncio.get_running_loop().call_later(left, self._end, ended)
         self.machine.port.stir()
 
@@ -84,27 +91,36 @@ class TimedJails:
         self._calls = calls
 
     def has_command(self, name: str) -> bool:
-        return name == "sleep"
+        return name in self._machine.commands
 
     def start(self, owner, header, *_, **__) -> TimedRun:
         machine = self._machine
         reserved = sum(run.call.header.memory_bytes for run in machine.running)
         assert header.cores <= machine.free_cores, "the miner overbooks its cores"
         assert header.memory_bytes + reserved <= machine.memory, "the miner overbooks its memory"
-        return TimedRun(machine, self._calls[header.nonce])
+        assert self.has_command(header.command[0]), "the miner starts a command that it lacks"
+        return TimedRun(machine, self._calls[header.command[1].encode()])
 
     def release(self, owner) -> None:
         """No jail stays warm."""
 
 
 class Workstation:
-    """A member of the group. `owner` is a user's name, and `options` go to its `MinerContext`."""
+    """A member of the group. `owner` is a user's name, and `options` go to its `MinerContext`.
 
-    def __init__(self, lab, name: str, cores: int, memory: int, owner: str | None, **options) -> None:
+    It has `commands` beside ``sleep``. While it `fails`, each call there ends with an error, as if a data set
+    were missing.
+    """
+
+    def __init__(
+        self, lab, name: str, cores: int, memory: int, owner: str | None, commands=(), fails=False, **options
+    ) -> None:
         self.name = name
         self.cores = cores
         self.memory = memory
         self.owner = owner
+        self.commands = {"sleep", *commands}
+        self.fails = fails
         self.key = key_of(name)
         self.runs: list[TimedRun] = []
         self.running: list[TimedRun] = []
@@ -124,6 +140,11 @@ class Workstation:
     @property
     def free_cores(self) -> int:
         return self.cores - sum(run.call.header.cores for run in self.running)
+
+    def fits(self, header) -> bool:
+        """Return whether the empty machine has the command, the cores and the memory for a call."""
+        is_large_enough = header.cores <= self.cores and header.memory_bytes <= self.memory
+        return is_large_enough and header.command[0] in self.commands
 
     @property
     def queued(self) -> list:

@@ -1,8 +1,9 @@
 """Simulate a lab's month, and print how well it was shared: ``python -m tests.simulation.sharing.month``.
 
-Five users run one sweep after another with default settings, apart from a time limit of twice their longest
-call. About once a day, one of them wants a whole machine. The seed decides the work and the nights, but not
-the order of simultaneous events. The module `lab` says what is real, and how the month is made cheap.
+Five users run one sweep after another with default settings, apart from ``retries=1`` and time limits that
+are two to ten times too long. About once a day, one of them wants a whole machine. The machines have unequal
+software, and one fails every call. The seed decides the work and the nights, but not the order of
+simultaneous events. The module `lab` says what is real, and `figures` what is counted.
 """
 
 import argparse
@@ -23,6 +24,17 @@ SERVERS = (16, 16, 8, 8, 6, 4, 4, 4, 2, 2)
 DESKTOPS = (8, 8, 6, 4, 4, 4, 4, 2, 2, 2)
 """The cores of the machines that stay on, and of those that are off at night."""
 OWNERS = {2: "ada", 10: "ben", 12: "cleo"}
+COMMANDS = {"blast": range(0, 20, 2), "matlab": (5, 8, 11)}
+"""The machines that have a command, by their index. All have ``sleep``."""
+FAILING = 4
+"""The index of the machine that fails every call: a server that has ``blast``."""
+SOFTWARE = (
+    ("sleep", ("sleep",)),
+    ("matlab", ("sleep",)),
+    ("sleep", ("sleep",) * 16 + ("blast",) * 3 + ("matlab",)),
+    ("blast", ("blast",)),
+)
+"""The equally likely kinds of sweep: the first call's command, and those from which the others draw."""
 CALL_SECONDS = {
     "ada": (1, DAY),
     "ben": (20 * 60, 4 * HOUR),
@@ -43,15 +55,21 @@ async def nights(leave, come_back, dice: Random) -> None:
         await come_back()
 
 
+def limit_for(seconds: float, dice: Random) -> int:
+    return math.ceil(seconds * dice.uniform(2, 10))
+
+
 async def sweeps(lab: SharedLab, user: str, dice: Random) -> None:
     shortest, longest = CALL_SECONDS[user]
     while True:
         await asyncio.sleep(dice.uniform(0, 16 * HOUR))
-        job = lab.job(user)
+        job = lab.job(user, retries=1)
+        command, later = dice.choice(SOFTWARE)
         left = dice.uniform(*SWEEP_CORE_HOURS) * HOUR
         while left > 0:
             seconds = math.exp(dice.uniform(math.log(shortest), math.log(longest)))
-            job.submit(seconds, limit=2 * longest)
+            job.submit(seconds, limit=limit_for(seconds, dice), command=command)
+            command = dice.choice(later)
             left -= seconds
         await job.finish()
 
@@ -59,8 +77,9 @@ async def sweeps(lab: SharedLab, user: str, dice: Random) -> None:
 async def large_calls(lab: SharedLab, dice: Random) -> None:
     while True:
         await asyncio.sleep(dice.uniform(0.5, 1.5) * DAY)
-        job = lab.job(dice.choice(list(CALL_SECONDS)))
-        job.submit(dice.uniform(0.5, 3) * HOUR, cores=max(SERVERS), limit=6 * HOUR)
+        job = lab.job(dice.choice(list(CALL_SECONDS)), retries=1)
+        seconds = dice.uniform(0.5, 3) * HOUR
+        job.submit(seconds, cores=max(SERVERS), limit=limit_for(seconds, dice))
         await job.finish()
 
 
@@ -69,7 +88,10 @@ async def simulate(days: float, seed: int, pace: Pace = QUICK) -> list[str]:
         for index, cores in enumerate(SERVERS + DESKTOPS):
             dice = Random(f"{seed} {index}")
             memory = cores * dice.choice((2, 4, 8)) * GIB
-            machine = await lab.machine(cores, memory=memory, owner=OWNERS.get(index))
+            commands = {name for name, places in COMMANDS.items() if index in places}
+            machine = await lab.machine(
+                cores, memory=memory, owner=OWNERS.get(index), commands=commands, fails=index == FAILING
+            )
             habits = (
                 (machine.stop, machine.start),
                 (machine.suspend, machine.resume),

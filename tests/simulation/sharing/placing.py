@@ -44,7 +44,7 @@ class PassMemory:
 
     def patches(self) -> Iterator:
         yield patch.object(NativePlacement, "_fill", self._with_memory(NativePlacement._fill))
-        yield patch.object(NativeAssignment, "objection", self._by_size(NativeAssignment.objection))
+        yield patch.object(NativeAssignment, "objection", self._by_needs(NativeAssignment.objection))
         for methods, wrap in ((SUMS, self._remembered), (CHANGES, self._without_memory)):
             for kind, names in methods.items():
                 for name in names:
@@ -68,8 +68,11 @@ class PassMemory:
 
         return call
 
-    def _by_size(self, objection):
-        return self._remembered(objection, lambda each, unit: (each, unit.call.cores, unit.call.memory_bytes))
+    def _by_needs(self, objection):
+        def key_of(miner, unit) -> tuple:
+            return miner, unit.call.cores, unit.call.memory_bytes, unit.call.command[0]
+
+        return self._remembered(objection, key_of)
 
     def _remembered(self, query, key_of=None):
         if isinstance(query, property):

@@ -40,7 +40,7 @@ async def test_two_sweeps_share_a_machine_equally(pace):
         for job in lab.jobs:
             await job.finish()
 
-        assert figures.shares == pytest.approx({"ada": 1, "ben": 1}, abs=0.2)
+        assert figures.shares.ratios == pytest.approx({"ada": 1, "ben": 1}, abs=0.2)
         assert max(call.runs[0].ended_at for call in lab.calls.values()) == pytest.approx(65, abs=5)
 
 

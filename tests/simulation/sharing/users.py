@@ -1,18 +1,22 @@
-"""A user's job: the executor's settings, and the real hiring and scheduling, without their threads."""
+"""A user's job: the executor's settings, and the real hiring, placing and retries, without threads."""
 
 import asyncio
+from concurrent.futures import CancelledError
 from contextlib import suppress
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from noria.client.files.unit_files import UnitFiles
 from noria.client.job import thread
 from noria.market.requester.errors import JobError
-from noria.market.requester.units import WorkUnit, make_part
-from noria.native.calls import PROGRAM, Call, pack_header
+from noria.market.requester.units import WorkUnit
+from noria.native.calls import Call
 from noria.native.client import executor
+from noria.native.client.future import NativeFuture
 from noria.native.client.limits import MEMORY_BYTES_PER_CORE, SECONDS
+from noria.native.client.retries.record import AttemptRecord
+from noria.native.client.retries.series import AttemptSeries
 from noria.native.client.thread import NativeJobThread
-from noria.native.outputs import split_result
 from tests.market.miner.fake_chain import DOMAIN
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import now
@@ -23,25 +27,25 @@ from tests.simulation.sharing.placing import GatheringEvent
 
 
 class UserCall:
-    """A call that takes `seconds`, and what became of it. `miner` has delivered its result."""
+    """A command that takes `seconds`, and what became of it. `miner` has delivered its result.
+
+    Its only argument is its `name`, by which the jails know it in every attempt.
+    """
 
     def __init__(self, user: str, header: Call, seconds: float) -> None:
         self.user = user
         self.header = header
+        self.name = header.command[1].encode()
         self.seconds = seconds
         self.submitted_at = now()
         self.runs: list[TimedRun] = []
         self.error: BaseException | None = None
         self.miner: bytes | None = None
         self.ended = asyncio.Event()
-        self.unit = WorkUnit(
-            PROGRAM,
-            (make_part(pack_header(header)),),
-            header.fuel_limit,
-            on_result=self._on_result,
-            on_error=self._on_error,
-            on_start=lambda: True,
+        self.future = NativeFuture(
+            header.command[0], lambda stdout, *_, **__: bytes(stdout), header, UnitFiles(), None
         )
+        self.future.add_done_callback(self._on_done)
 
     @property
     def is_waiting(self) -> bool:
@@ -49,16 +53,13 @@ class UserCall:
         is_running = any(run.ended_at is None and run.machine.is_up.is_set() for run in self.runs)
         return not (is_running or self.ended.is_set())
 
-    def _on_result(self, result) -> None:
-        if split_result(result.status, result.output)[0] != self.header.nonce:
-            self.error = AssertionError("the result is another call's")
-        self.miner = result.replicas[0].receipt.miner
-        result.release()
+    def _on_done(self, future: NativeFuture) -> None:
         self.ended.set()
-
-    def _on_error(self, error: BaseException) -> None:
-        self.error = error
-        self.ended.set()
+        self.error = CancelledError() if future.cancelled() else future.exception()
+        if self.error is None:
+            self.miner = future.settled.replicas[0].receipt.miner
+            if future.result() != self.name:
+                self.error = AssertionError("the result is another call's")
 
 
 class InlineThreads:
@@ -94,6 +95,7 @@ class UserJob:
         self.warnings: list[str] = []
         self.runner = None
         self._lab = lab
+        self._retries = options.get("retries", 0)
         self._running: asyncio.Task | None = None
         key = key_of(user)
         chain = UserChain(lab.ledger, lab.pace.client_head_seconds, key.address)
@@ -109,21 +111,30 @@ class UserJob:
         with patch.multiple(thread, JobLoop=InlineThreads, connect=answering(connected), _OPEN=set()):
             self._thread = NativeJobThread(settings, queue_seconds=options.get("patience"))
         self._thread._warn = lambda message, kind: self.warnings.append(message)
+        self._thread.add = self._add
         self._thread._journal = SimpleNamespace(bans=lambda _: {})
         self._thread._transport = UserTransport(f"job{len(lab.jobs)}", lab.machines)
 
-    def submit(self, seconds: float, *, cores=1, memory=None, limit=SECONDS, **fields) -> UserCall:
+    def submit(
+        self, seconds: float, *, cores=1, memory=None, limit=SECONDS, command="sleep", **fields
+    ) -> UserCall:
         assert seconds <= limit, "the jails enforce no time limit"
-        nonce = b"%d" % len(self._lab.calls)
-        header = Call(cores, memory or cores * MEMORY_BYTES_PER_CORE, limit, nonce, ("sleep",), **fields)
-        call = self._lab.calls[nonce] = UserCall(self.user, header, seconds)
+        name = b"%d" % len(self._lab.calls)
+        memory = memory or cores * MEMORY_BYTES_PER_CORE
+        header = Call(cores, memory, limit, name, (command, name.decode()), **fields)
+        call = self._lab.calls[name] = UserCall(self.user, header, seconds)
         self.calls.append(call)
-        if self.runner is None:
-            self._thread._early.append(call.unit)
-        else:
-            self.runner.add(call.unit)
-        self._running = self._running or self._lab.spawn(self._run())
+        record = AttemptRecord(seed=name)
+        series = AttemptSeries(self._thread, record, self._retries, header, (), None, command, command)
+        series.order(call.future)
         return call
+
+    def _add(self, unit: WorkUnit, *_, **__) -> None:
+        if self.runner is None:
+            self._thread._early.append(unit)
+        else:
+            self.runner.add(unit)
+        self._running = self._running or self._lab.spawn(self._run())
 
     def sweep(self, count: int, seconds: float, **options) -> list[UserCall]:
         return [self.submit(seconds, **options) for _ in range(count)]
