@@ -23,6 +23,7 @@ from noria.native.client.connections.refusals import NOTE_START
 from noria.native.client.executor import NativeExecutor
 from noria.native.client.failed_files import KEPT_START, TAIL_START
 from noria.native.client.future import NativeFuture
+from noria.native.client.retries.outcome import RAN_ON
 from noria.primitives.errors import OperationError
 from noria.primitives.text import one_line
 from noria.work.functions import MalformedResult
@@ -167,7 +168,7 @@ class CommandMap:
         for row in error.log.splitlines()[-LOG_LINES:] if isinstance(error, UnitFailed) else ():
             self._reporter.note(one_line(f"| {row[:LINE_LENGTH]}"))
         for note in getattr(error, "__notes__", ()):
-            if note.startswith(NOTE_START):
+            if note.startswith((NOTE_START, RAN_ON)):
                 self._reporter.note(one_line(note.replace("connect=", "--connect")))
             elif note.startswith(TAIL_START):
                 for row in note.splitlines():

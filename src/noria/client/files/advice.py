@@ -22,7 +22,7 @@ NAME_LENGTH_MAX: Final = 1024
 """A longer name gets no advice, because each of its folders costs a look at the disk."""
 QUOTED: Final = re.compile(r"'([^']+)'")
 STAYED_BEHIND: Final = (
-    "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
+    "Your machine has this file. To send it, pass it as a Path, or name its package in packages=[...]."
 )
 UNSENT_HIDDEN: Final = (
     'hidden files often hold secrets, so {!r} stays here: rename it, or add "hidden://{}" to files='

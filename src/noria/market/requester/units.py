@@ -12,7 +12,7 @@ from noria.market.requester.input_hash import input_id
 from noria.market.requester.machine_wish import MachineWish
 from noria.market.requester.scheduling.lot import SeatLot
 from noria.market.requester.verification.verified_result import Reviser, SignedReceipt, VerifiedResult
-from noria.primitives.types import Hash32
+from noria.primitives.types import Address, Hash32
 from noria.work.files.manifest import FolderId, folder_program
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId, ProgramId, UnitId, blob_id, unit_id
@@ -104,6 +104,8 @@ class WorkUnit:
         Tells the user which call or line this is. No miner gets it.
     retry_of
         The first receipt of the failed attempt that the unit repeats, which then counts as no failure.
+    failed_on
+        The miners of the failed attempts since the call's last progress, which a native job avoids.
     folder
         The files that the unit sees; None for the read-only sandbox. If one of them can no longer be read,
         the unit fails with `ChunkUnavailable`.
@@ -151,6 +153,7 @@ class WorkUnit:
     closing: Callable[[int], Part] | None = None
     label: str = ""
     retry_of: Receipt | None = None
+    failed_on: tuple[Address, ...] = ()
     folder: FolderSource | None = None
     runtime: ProgramSource | None = None
     offset: int = 0

@@ -43,13 +43,15 @@ class DetachedScheduler:
         return self._missing(unit, miner) <= self._spare
 
     def choose(self, unit: NativeUnit, miners: Sequence[PrepaidAssignment]) -> PrepaidAssignment | None:
-        """Return the miner that would finish a call first, among those with room and money."""
+        """Return the miner that would finish a call first, among those with room and money.
+
+        A retry waits for room at a miner where it has not failed, if such a miner takes calls.
+        """
+        able = [each for each in miners if each.takes(unit) and self.can_pay(unit, each)]
+        if failed_on := unit.work.failed_on:
+            able = [each for each in able if each.is_open and each.claimant.miner not in failed_on] or able
         return min(
-            (
-                each
-                for each in miners
-                if each.takes(unit) and len(each.attempts) < each.window and self.can_pay(unit, each)
-            ),
+            (each for each in able if len(each.attempts) < each.window),
             key=lambda each: self._seconds[each] + machine_seconds(unit.call, each.machine),
             default=None,
         )
