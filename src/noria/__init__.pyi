@@ -56,6 +56,7 @@ from noria.client.job.warnings import NotCovered as NotCovered
 from noria.client.job.warnings import ResultsCorrected as ResultsCorrected
 from noria.client.job.warnings import SimulatedEnclaves as SimulatedEnclaves
 from noria.client.job.warnings import UnitsWithoutWeight as UnitsWithoutWeight
+from noria.client.job.warnings import WorkersExceeded as WorkersExceeded
 from noria.client.local_executor import LocalExecutor as LocalExecutor
 from noria.client.network_executor import Executor as Executor
 from noria.client.network_futures import NetworkFuture as NetworkFuture

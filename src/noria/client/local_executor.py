@@ -34,6 +34,7 @@ from noria.client.dispatch.options import (
     check_options,
 )
 from noria.client.dispatch.sandbox import SandboxCalls
+from noria.client.dispatch.workers import local_workers
 from noria.client.estimates.comparison import Comparison, compare_calls, sample_call
 from noria.client.estimates.local import Estimate, Spread
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
@@ -68,6 +69,8 @@ class LocalExecutor(Executor):
     ----------
     max_workers
         Number of worker processes; defaults to the number of cores available to this process.
+    max_running
+        The most calls that run at once, as for `Executor`.
     fuel_limit
         Maximum fuel per call.
     progress
@@ -123,6 +126,7 @@ class LocalExecutor(Executor):
         self,
         max_workers: int | None = None,
         *,
+        max_running: int | None = None,
         fuel_limit: int = FUEL_LIMIT,
         progress: bool | None = None,
         logs: Logs = None,
@@ -149,6 +153,7 @@ class LocalExecutor(Executor):
         workers = total_cores() if max_workers is None else max_workers
         if workers <= 0:
             raise ValueError("max_workers must be greater than 0")
+        workers = local_workers(workers, max_running)
         if not 0 < fuel_limit <= FUEL_MAX:
             raise ValueError(f"fuel_limit must be 1 to {FUEL_MAX}, not {fuel_limit}")
         sandbox = SandboxCalls.from_options(

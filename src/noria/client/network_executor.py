@@ -83,7 +83,11 @@ class Executor(BudgetFirst, futures.Executor):
         Maximum total cost: ``"2 NOR"``, or wei as an integer. The unused part is refunded.
         By default it is 2 NOR, but in a group the job then tops itself up.
     max_workers
-        The size that libraries such as Dask see; 64 by default. The miners decide how many calls run at once.
+        The size that libraries such as Dask see; 64 by default. It limits nothing, and Noria says so once if
+        more calls run.
+    max_running
+        The most calls that run at once, also in the executor's views and pools. By default the miners decide
+        that. A call counts once, however many miners check it.
     node
         URL of a node or folder of a local network. For the default, see
         `noria.client.providers.local_network.find_networks`.
@@ -189,6 +193,7 @@ class Executor(BudgetFirst, futures.Executor):
         budget: str | int | None = None,
         *,
         max_workers: int | None = None,
+        max_running: int | None = None,
         node: str | None = None,
         replicas: int | None = None,
         confidence: float | None = None,
@@ -278,13 +283,14 @@ class Executor(BudgetFirst, futures.Executor):
             title=title,
             logs=logs,
             confidential=confidential,
+            max_running=max_running,
         )
         settings = settings_of(
             budget, options, runtime=runtime or sandbox.choice.name, warns_of_waits=console is None
         )
         if setup.env and settings.public:
             raise InvalidOption("env", PUBLIC_ENV)
-        settings = replace(settings, linger_seconds=linger_of(linger, settings))
+        settings = replace(settings, linger_seconds=linger_of(linger, settings), max_workers=max_workers)
         run = run_of(resume, changed, sandbox.files, sandbox.streams, settings.choice)
         self._runtime = runtime
         self._sandbox = sandbox

@@ -1,4 +1,4 @@
-"""A number of workers, as programs for `concurrent.futures` give it to an executor on a network."""
+"""A number of workers, as programs for `concurrent.futures` give it, and the limit ``max_running``."""
 
 from __future__ import annotations
 
@@ -20,6 +20,16 @@ def worker_count(max_workers: int | None) -> int:
     if max_workers is None:
         return CALLS_AT_ONCE
     return _positive("max_workers", max_workers)
+
+
+def running_limit(max_running: int | None) -> int | None:
+    """Return the most calls that may run at once, or None for any number. Raise `InvalidOption`."""
+    return None if max_running is None else _positive("max_running", max_running)
+
+
+def local_workers(workers: int, max_running: int | None) -> int:
+    """Return how many of this machine's `workers` to start. Each runs one call at a time."""
+    return min(workers, running_limit(max_running) or workers)
 
 
 def units_per_process(max_tasks_per_child: int | None) -> int:

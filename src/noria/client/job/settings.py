@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypedDict
 
 from noria.bindings.market.calls import MINERS_MAX
+from noria.client.dispatch.workers import running_limit
 from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.logs.publisher import check_logs
 from noria.client.logs.standard_output import Logs
@@ -59,6 +60,7 @@ class JobOptions(TypedDict, total=False):
     confidential: EnclaveRule | None
     seed: int | None
     logs: Logs
+    max_running: int | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -101,6 +103,9 @@ class JobThreadSettings:
     """Whether the user has set no budget. In a group, the job then tops itself up."""
     may_lower_budget: bool = False
     """Whether `budget` is only a default, which gives way if the wallet cannot get that much."""
+    max_running: int | None = None
+    max_workers: int | None = None
+    """The size that the user has given for libraries, and may take for a limit."""
 
 
 def settings_of(
@@ -183,6 +188,7 @@ def settings_of(
         fuel_limit=fuel_limit,
         program=program,
         patience_seconds=patience,
+        max_running=running_limit(options.get("max_running")),
         warns_of_waits=warns_of_waits,
     )
 

@@ -464,6 +464,7 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         court=court,
         may_grow=settings.may_grow,
         has_confidence=settings.has_confidence,
+        max_running=settings.max_running,
         tops_up=settings.has_default_budget and is_in_group(connected.access),
     )
 

@@ -23,6 +23,7 @@ from noria.bindings.access import ChainAccessError, TrailingAccess
 from noria.bindings.lost_branches import is_in_group
 from noria.bindings.market.job_on_chain import refund_seconds
 from noria.bindings.sending import confirmation_wait_seconds
+from noria.client.job.exceeded_workers import note_exceeded_workers
 from noria.client.job.guard import guarded
 from noria.client.job.loop import JobLoop
 from noria.client.job.miner_choice import with_choice
@@ -54,7 +55,9 @@ from noria.client.job.warnings import (
     NetworkTrouble,
     NotCovered,
     ResultsCorrected,
+    WorkersExceeded,
     warn_of_job,
+    warn_without_raising,
 )
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
@@ -306,6 +309,8 @@ class JobThread:
         tasks = BackgroundTasks("job-thread")
         tasks.spawn(watch_finality(self._connected.access, self._warn_network))
         tasks.spawn(learn_names(self._connected.access, self.wallet.key))
+        if self.settings.max_workers is not None and self.settings.max_running is None:
+            tasks.spawn(note_exceeded_workers(self.settings.max_workers, self.view, self._warn_workers))
         try:
             await self._run_job(tasks)
         finally:
@@ -487,6 +492,9 @@ class JobThread:
 
     def _warn_network(self, message: str) -> None:
         self._warn(message, NetworkTrouble)
+
+    def _warn_workers(self, message: str) -> None:
+        self._threads.deliver(lambda: warn_without_raising(message, WorkersExceeded))
 
     def _warn_waiting(self, message: str) -> None:
         LOGGER.info("nothing has happened for a while: %s", message)

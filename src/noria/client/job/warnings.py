@@ -31,6 +31,10 @@ class JobWaits(UserWarning):
     """Nothing has happened in a job for a while; the message says what it waits for."""
 
 
+class WorkersExceeded(UserWarning):
+    """More calls run at once than ``max_workers``, which limits nothing on a network."""
+
+
 class NetworkTrouble(UserWarning):
     """A miner is unreachable or missing, finality has stopped, or the choice of network may surprise."""
 

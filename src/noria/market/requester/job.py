@@ -110,6 +110,7 @@ class JobRunner:
             warn=notices.machine,
             warn_void=lambda label: notices.void(VOID.format(label)),
             is_paused=is_paused,
+            max_running=config.max_running,
             clock=clock,
         )
         self._rebalancer = Rebalancer(self.lifecycle, self.scheduler, notices)
@@ -299,6 +300,8 @@ class JobRunner:
             confidential=self._config.protection,
             choose=self._config.choose,
             waiting=self.scheduler.waiting,
+            max_running=self._config.max_running or 0,
+            held_back=self.scheduler.held_back,
             problem=self.lifecycle.problem or (PAUSED if self.scheduler.is_paused() else ""),
             **{name: value for name, value in counts.items() if name in JobView.__struct_fields__},
         )

@@ -60,6 +60,8 @@ class JobConfig:
         Whether the user has asked for a confidence, which miners without a runtime must not lower.
     tops_up
         Whether the plan's budget is only a beginning, to which the job adds what its calls need.
+    max_running
+        The most calls that run at once; None for any number.
     """
 
     plan: JobPlan
@@ -82,6 +84,7 @@ class JobConfig:
     draw: DrawRules | None = None
     has_confidence: bool = False
     tops_up: bool = False
+    max_running: int | None = None
 
     @property
     def replicas(self) -> int:

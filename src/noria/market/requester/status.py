@@ -169,6 +169,8 @@ class JobView(msgspec.Struct, frozen=True):
         counted cancelled units as failed.
     fuel
         Total fuel of the verified units.
+    max_running, held_back
+        The most calls that run at once, or 0 for any number; and the `waiting` units that this holds back.
     assignments
         The job's assignments; ``places`` in JSON.
     problem
@@ -257,6 +259,8 @@ class JobView(msgspec.Struct, frozen=True):
     upload: TransferView | None = None
     download: TransferView | None = None
     promised: str = "0"
+    max_running: int = 0
+    held_back: int = 0
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -445,6 +449,9 @@ def _while_running(view: JobView) -> Iterator[Reason]:
             f"{len(ready)} of {len(view.assignments)} miners are ready, but each unit needs {view.replicas}."
         )
         yield Reason("too-few-miners", message)
+    if view.held_back:
+        units = count_of(view.held_back, "unit")
+        yield Reason("limit", f"The limit max_running={view.max_running} (--jobs) holds back {units}.")
     if note := transfer_note(view):
         yield Reason("transfer", f"The job is {note}.")
     for assignment in view.assignments:

@@ -27,7 +27,13 @@ from noria.client.dispatch.options import (
     check_options,
     refuse_in_view,
 )
-from noria.client.dispatch.workers import CALLS_AT_ONCE, BudgetFirst, units_per_process, worker_count
+from noria.client.dispatch.workers import (
+    CALLS_AT_ONCE,
+    BudgetFirst,
+    local_workers,
+    units_per_process,
+    worker_count,
+)
 from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.files.outside import OutsideNames
 from noria.client.files.turns import DETACHED, TurnLine
@@ -49,6 +55,7 @@ from noria.native.client.connections.option import Entries, owner_list, require_
 from noria.native.client.detached.option import detach_seconds, refuse_prepaid
 from noria.native.client.future import NativeFuture
 from noria.native.client.image.origins import ModuleTransferPolicy
+from noria.native.client.job.limit import check_limit
 from noria.native.client.limits import NativeCallOptions, kept_paths
 from noria.native.client.local import LocalJob, calls_at_once, local_summary
 from noria.native.client.native_calls import NativeCalls
@@ -57,7 +64,7 @@ from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system import require_linux
-from noria.primitives.system.limits import total_memory_bytes
+from noria.primitives.system.limits import total_cores, total_memory_bytes
 from noria.primitives.types import Address
 from noria.work.files.source import FolderSource
 from noria.work.preludes.call_setup import call_setup
@@ -86,6 +93,9 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         Maximum total cost, by default 10,000 NOR. It must cover the whole time limit of each running call.
         The job locks it, but a detached job without a `budget` locks only what its calls reserve.
         In a group, a job without a `budget` tops itself up.
+    max_running
+        The most calls that run at once, such as the number of your licences. Each replica counts. So does a
+        call on a machine that is out of reach, until that answers or the call's time limit has passed.
     cores_per_call
         Cores that each call reserves and pays for; one by default.
     memory
@@ -169,6 +179,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         budget: str | int | None = None,
         *,
         max_workers: int | None = None,
+        max_running: int | None = None,
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
@@ -241,12 +252,14 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             wallet=wallet,
             public=False,
             title=title,
+            max_running=max_running,
             logs=logs,
         )
         console = console_for(progress)
         settings = settings_of(BUDGET if budget is None else budget, options, warns_of_waits=console is None)
         settings = replace(settings, may_grow=not miners, may_lower_budget=budget is None and not detach)
-        settings = replace(settings, has_default_budget=budget is None)
+        settings = replace(settings, has_default_budget=budget is None, max_workers=max_workers)
+        check_limit(settings.max_running, settings.choice.replicas, is_detached=detach is not None)
         seconds = detach_seconds(detach, resume, native.limits.seconds, replicas, deadline)
         run = run_of(resume, changed, native.files, native.streams, settings.choice)
         native.send_initargs(run.folder if run else None)
@@ -274,6 +287,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         cls,
         max_workers: int | None = None,
         *,
+        max_running: int | None = None,
         cores_per_call: int | None = None,
         memory: str | int | None = None,
         time_limit: str | float | None = None,
@@ -307,7 +321,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         """Return an executor that uses this machine's jail and this process's packages, and has no ``job``.
 
         It needs no node and costs nothing. It runs as many calls at once as the cores, memory and GPUs allow,
-        and at most `max_workers`. An entry of `connect` may have a pin, as in ``db.lab.example=10.0.0.5``.
+        and at most `max_workers` and `max_running`. An entry of `connect` may have a pin, as in
+        ``db.lab.example=10.0.0.5``.
 
         Raises
         ------
@@ -322,6 +337,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         check_options(ExecutorKind.LOCAL_NATIVE, refused)
         if max_workers is not None and (type(max_workers) is not int or max_workers < 1):
             raise InvalidOption("max_workers", f"must be an integer above 0, not {max_workers!r:.40}")
+        max_workers = local_workers(max_workers or total_cores(), max_running)
         allowed = owner_list(connect)
         per_call = NativeCallOptions(
             cores_per_call,

@@ -86,8 +86,10 @@ def native_config(
     # For each call that the largest miner runs at once, the cap starts with three limits. A held result and
     # the call that follows it each reserve one, and the third pays for finished calls.
     at_once = limits[-1] * max(offer.machine.cores // call.cores for offer in offers.values())
+    if config.max_running is not None:
+        at_once = min(at_once, limits[-1] * config.max_running)
     share = min(most, 3 * at_once)
-    if may_go_ahead(call):
+    if may_go_ahead(call) and config.max_running is None:
         # Calls that are ordered ahead reserve their limits too, but most of the budget stays free.
         share = max(share, min((3 + AHEAD_CALLS) * at_once, plan.budget // (AHEAD_PART * count)))
     return directed_config(config, tuple(offers), Wei(share if share >= limits[-1] and not unfit else 0))

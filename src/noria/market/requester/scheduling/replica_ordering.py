@@ -118,7 +118,7 @@ class ReplicaOrdering:
     ) -> None:
         backlog = self._table.backlog
         with_room = {each.index for each in free if each.room() > 0}
-        while not self._is_paused() and (state := backlog.pop_seated(with_room) or backlog.pop()) is not None:
+        while self._may_start() and (state := backlog.pop_seated(with_room) or backlog.pop()) is not None:
             # A blocked unit whose local run has failed may have got its replicas meanwhile.
             if state.ended or state.replicas or self._is_deferred(state, usable, now):
                 continue
@@ -141,6 +141,9 @@ class ReplicaOrdering:
             if is_drawn:
                 with_room -= {index for index in holders if self._table.assignments[index].room() <= 0}
         self.busy_since = None
+
+    def _may_start(self) -> bool:
+        return not (self._is_paused() or self._table.is_at_limit)
 
     def _is_deferred(self, state: UnitState, usable: list[AssignmentLink], now: float) -> bool:
         """Settle how many replicas a new unit needs, and set it aside if it cannot start yet."""
@@ -346,7 +349,7 @@ class ReplicaOrdering:
                     table.withdraw(state)
             return
         # While data moves, this machine's own line may be what keeps the miners idle.
-        if self._is_paused() or self._stragglers.is_line_busy:
+        if not self._may_start() or self._stragglers.is_line_busy:
             return
         usable = {each.index for each in table.usable()}
         oldest = next(table.backlog.blocked(usable), None)

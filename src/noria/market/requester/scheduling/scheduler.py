@@ -82,6 +82,8 @@ class Scheduler:
         Called once for each reason to replace audits.
     is_paused
         Returns whether units that have not started must wait, because this machine cannot store results.
+    max_running
+        See `UnitTable`.
     clock, source
         Monotonic time in seconds and the generator of the sample and the lot; tests replace them.
 
@@ -120,6 +122,7 @@ class Scheduler:
         warn_void: Callable[[str], None] = lambda _: None,
         warn_replicas: Callable[[str], None] = lambda _: None,
         is_paused: Callable[[], bool] = bool,
+        max_running: int | None = None,
         clock: Callable[[], float] = time.monotonic,
         source: random.Random | None = None,
     ) -> None:
@@ -136,7 +139,7 @@ class Scheduler:
             found=self._on_estimate,
             clock=clock,
         )
-        self._table = UnitTable(replicas, self._ended)
+        self._table = UnitTable(replicas, self._ended, max_running)
         self.assignments = self._table.assignments
         self.counts = self._table.counts
         self._reservations = Reservations(self._table, budget, self._estimates, self._probes, clock, top_ups)
@@ -189,6 +192,11 @@ class Scheduler:
     def waiting(self) -> int:
         """Number of units not yet sent to a miner."""
         return len(self._table.backlog)
+
+    @property
+    def held_back(self) -> int:
+        """Number of units that wait because of ``max_running``."""
+        return self.waiting if self._table.is_at_limit else 0
 
     @property
     def live(self) -> int:

@@ -23,6 +23,9 @@ class UnitTable:
         Number of claims that must agree.
     ended
         Called with each unit that ends or restarts.
+    max_running
+        The most `active` units; None for any number. A unit's further replicas do not count, because it
+        may need any number of them to end.
 
     Attributes
     ----------
@@ -42,8 +45,11 @@ class UnitTable:
         Assignments that get no units.
     """
 
-    def __init__(self, replicas: int, ended: Callable[[UnitState, WorkUnit], None]) -> None:
+    def __init__(
+        self, replicas: int, ended: Callable[[UnitState, WorkUnit], None], max_running: int | None = None
+    ) -> None:
         self.replicas = replicas
+        self._max_running = max_running
         self._ended = ended
         self.assignments: dict[int, AssignmentLink] = {}
         self.counts = UnitCounts()
@@ -56,6 +62,11 @@ class UnitTable:
 
     def __len__(self) -> int:
         return len(self._states)
+
+    @property
+    def is_at_limit(self) -> bool:
+        """Whether no further unit may start until another has ended."""
+        return self._max_running is not None and len(self.active) >= self._max_running
 
     def usable(self) -> list[AssignmentLink]:
         """Return the assignments that accept units now."""

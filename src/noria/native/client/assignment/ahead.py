@@ -64,6 +64,9 @@ def may_go_ahead(call: Call) -> bool:
 
 def takes_ahead(miner: NativeAssignment, unit: NativeUnit, *, may_upload: bool) -> bool:
     """Return whether a unit should wait at a miner without room. A heavy one needs `may_upload`."""
+    # Under a limit, a call that only waits would take the place of one that could run elsewhere.
+    if miner.limit.most is not None:
+        return False
     # A large miner gets more calls than it has cores anyway.
     if not miner.takes_recalls or miner.channel.large_workers:
         return False

@@ -115,6 +115,8 @@ class Attempt:
         The file that takes its chunks, and the sizes of those that it lacks.
     is_fetching
         Whether its files are on their way now.
+    cancelled_at
+        When the job has cancelled it, on its channel's clock.
     """
 
     unit: NativeUnit
@@ -135,6 +137,7 @@ class Attempt:
     spool: Path | None = None
     missing: dict[BlobId, int] = field(default_factory=dict)
     is_fetching: bool = False
+    cancelled_at: float = 0.0
 
     def reach(self, stage: OrderStage) -> None:
         """Record progress. Answers overtake each other, so an earlier stage changes nothing."""

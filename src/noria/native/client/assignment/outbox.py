@@ -76,10 +76,10 @@ class NativeOutbox:
         return lacks_blob or (attempt.inline_files is None and work.folder_id not in (None, self.folder))
 
     def next_order(self) -> Attempt | None:
-        """Return the oldest attempt that has not been sent, if the cap covers it and all older ones."""
+        """Return the oldest attempt that has not been sent, if the cap and the job's limit let it leave."""
         if self.channel.clock() < self._retry_at or self.cap_for_next_order() > self._budget.cap:
             return None
-        return self._unsent[0][0] if self._unsent else None
+        return self._unsent[0][0] if self._unsent and self.assignment.limit.may_order else None
 
     def cap_for_next_order(self) -> int:
         """Return the least cap with which the oldest unsent attempt can leave; 0 if there is none."""

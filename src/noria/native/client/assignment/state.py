@@ -41,6 +41,7 @@ from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.assignment.payment import NativePayment
 from noria.native.client.assignment.room import MinerReport, NativeRoom
 from noria.native.client.connections.repeats import LostCalls, count_interruption
+from noria.native.client.job.limit import NO_LIMIT, RunLimit
 from noria.native.client.mirror import LACKS_MIRROR, refuses_mirror
 from noria.native.client.search import lacks, upgrade_advice
 from noria.work.units.receipts import Receipt
@@ -75,6 +76,8 @@ class NativeAssignment:
         The miner's latest report, and the size of a call that could go there.
     left_at
         When a call last moved to another miner.
+    limit
+        The job's limit on the calls that run at once.
     """
 
     def __init__(
@@ -84,12 +87,14 @@ class NativeAssignment:
         machine: NativeOffer,
         spool_folder: Path | None,
         on_change: Callable[[NativeUnit | None], None],
+        limit: RunLimit = NO_LIMIT,
     ) -> None:
         channel.attach(self, (*FINAL_REFUSALS, NOT_MEMBER, "no-native"))
         self.channel: MinerChannel = channel
         self.claimant = channel.claimant
         self.budget: AssignmentBudget = channel.budget
         self.on_change = on_change
+        self.limit = limit
         self._writer = writer
         self.attempts: dict[int, Attempt] = {}
         self.started = 0
@@ -146,6 +151,11 @@ class NativeAssignment:
     def is_closing(self) -> bool:
         """Whether the miner starts no more calls. Its results can still be collected."""
         return bool(self._closing_reason)
+
+    @property
+    def has_stopped_cleanly(self) -> bool:
+        """Whether the miner has said that it stops, which ends its calls, and has not returned."""
+        return self._has_stopped_cleanly
 
     @property
     def is_open(self) -> bool:
@@ -244,6 +254,7 @@ class NativeAssignment:
             self._lost_calls.warn(attempt.unit)
         attempt.unit.attempts.remove(attempt)
         attempt.withdraw(OrderWithdrawal.CANCELLED)
+        attempt.cancelled_at = self.channel.clock()
         self.outbox.recount()
         if attempt.result is not None:
             self._writer.keep(dataclasses.replace(attempt.result, is_counted=False))

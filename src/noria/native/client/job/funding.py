@@ -108,7 +108,7 @@ class NativeFunding:
         if (least := sum(lacks[-count:]) - self._spare) <= 0:
             return False
         places = sum(max(0, each.room.left()[0]) // unit.call.cores for each in prices)
-        calls = min(places, count * self._units.unplaced)
+        calls = min(places, count * self._units.unplaced, self._units.limit.room)
         return self._lifecycle.top_ups.request(least, calls * max(prices.values()))
 
     def fund(self, assignment: NativeAssignment) -> None:

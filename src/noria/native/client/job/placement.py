@@ -82,6 +82,8 @@ class NativePlacement:
 
     def _place(self, unit: NativeUnit, promised: set[NativeAssignment]) -> None:
         """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
+        if not self._units.limit.admits(unit):
+            return
         count = self._lifecycle.config.replicas - len(unit.attempts)
         fitting, problems = candidates(unit, self._assignments)
         if len(fitting) < count:

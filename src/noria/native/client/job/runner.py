@@ -115,6 +115,7 @@ class NativeJob:
         """Return a snapshot of the job."""
         view = self.lifecycle.view()
         counts = self._units.counts
+        limit = self._units.limit
         return msgspec.structs.replace(
             view,
             is_native=True,
@@ -124,7 +125,9 @@ class NativeJob:
             failed=counts.failed,
             stopped=counts.stopped,
             waiting=self._units.unplaced,
-            problem=view.problem or self._watchdog.disk_problem or self._funding.problem,
+            max_running=limit.most or 0,
+            held_back=self._units.held_back,
+            problem=view.problem or self._watchdog.disk_problem or self._funding.problem or limit.problem,
         )
 
     async def top_up(self, amount: int) -> None:
@@ -142,7 +145,9 @@ class NativeJob:
         """Return the assignment of a new miner."""
         writer = self.lifecycle.writer
         machine = self.machines.get(channel.claimant.miner, NO_MACHINE)
-        return NativeAssignment(channel, writer, machine, self._spool_folder, self._units.on_change)
+        return NativeAssignment(
+            channel, writer, machine, self._spool_folder, self._units.on_change, self._units.limit
+        )
 
     async def serve(self, assignment: NativeAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages, once its miner has made an offer."""

@@ -18,6 +18,7 @@ from noria.native.client.assignment.ahead import CallTimes
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.details import GIVES_LINKS
+from noria.native.client.job.limit import RunLimit
 from noria.native.client.reports import CallReport, agreed_log
 from noria.native.client.result import NativeResult
 from noria.primitives.addresses import checksum_address
@@ -61,6 +62,9 @@ class NativeUnitTable:
         self.urgent: dict[NativeUnit, None] = {}
         self.counts = UnitCounts()
         self.times = CallTimes()
+        self.limit = RunLimit(
+            lifecycle.config.max_running, lifecycle.config.replicas, lifecycle.roster.current
+        )
         self.changed = asyncio.Event()
 
     @property
@@ -68,8 +72,16 @@ class NativeUnitTable:
         """The number of units that lack a miner."""
         return len(self.waiting) + len(self.urgent)
 
+    @property
+    def held_back(self) -> int:
+        """The number of units that wait because of ``max_running``."""
+        return self.unplaced if self.limit.is_reached else 0
+
     def first_in_line(self) -> list[NativeUnit]:
         """Return the units that may be placed next, in their order."""
+        if self.limit.is_reached:
+            # A unit that has lost only some of its replicas may still find room.
+            return [unit for unit in self.urgent if unit.attempts and self.limit.admits(unit)]
         return [*self.urgent, *islice(self.waiting, LOOKAHEAD_UNITS)]
 
     def dequeue(self, unit: NativeUnit) -> None:

@@ -31,8 +31,8 @@ BLOCK_SECONDS_MAX: Final = 30.0
 class JobWait:
     """The seconds since a job's last progress, by their cause. Each cause has its own limit.
 
-    The time is *queued* while calls wait for their turn, for a sleeping machine, a top-up or a lost
-    opening. It is *offline* while the job sees neither miners nor blocks, and otherwise *stalled*.
+    The time is *queued* while calls wait for their turn, a sleeping machine, a top-up, a lost opening or the
+    job's limit. It is *offline* while the job sees neither miners nor blocks, and otherwise *stalled*.
     """
 
     queued: float = 0.0
@@ -116,6 +116,7 @@ class NativeWatchdog:
         awaits_top_up = self._funding.lacks_money and self._lifecycle.config.tops_up
         awaits_chain = awaits_top_up or self._lifecycle.is_waiting
         is_queued = any(each.is_in_queue for each in assignments) or awaits_chain or self._awaits_sleeper()
+        is_queued = is_queued or bool(self._units.limit.problem)
         has_new_block = self._lifecycle.head != self._seen_head
         self._seen_head = self._lifecycle.head
         self._waited.add(seconds, is_queued=is_queued, is_online=is_online or has_new_block)
