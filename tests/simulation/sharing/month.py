@@ -12,7 +12,8 @@ import gc
 import itertools
 import math
 import time
-from dataclasses import replace
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, replace
 from random import Random
 
 from tests.native.fake_miners import GIB, now
@@ -20,14 +21,6 @@ from tests.simulation.sharing.figures import Figures
 from tests.simulation.sharing.lab import DAY, HOUR, QUICK, Pace, SharedLab, shared_lab
 from tests.virtual_time import run_virtually
 
-SERVERS = (16, 16, 8, 8, 6, 4, 4, 4, 2, 2)
-DESKTOPS = (8, 8, 6, 4, 4, 4, 4, 2, 2, 2)
-"""The cores of the machines that stay on, and of those that are off at night."""
-OWNERS = {2: "ada", 10: "ben", 12: "cleo"}
-COMMANDS = {"blast": range(0, 20, 2), "matlab": (5, 8, 11)}
-"""The machines that have a command, by their index. All have ``sleep``."""
-FAILING = 4
-"""The index of the machine that fails every call: a server that has ``blast``."""
 SOFTWARE = (
     ("sleep", ("sleep",)),
     ("matlab", ("sleep",)),
@@ -35,15 +28,46 @@ SOFTWARE = (
     ("blast", ("blast",)),
 )
 """The equally likely kinds of sweep: the first call's command, and those from which the others draw."""
-CALL_SECONDS = {
-    "ada": (1, DAY),
-    "ben": (20 * 60, 4 * HOUR),
-    "cleo": (HOUR, 8 * HOUR),
-    "dev": (6 * HOUR, DAY),
-    "eva": (60, 12 * HOUR),
-}
-"""The lengths of a user's calls are uniform on a logarithmic scale between these."""
-SWEEP_CORE_HOURS = (200, 1_200)
+
+
+@dataclass(frozen=True, slots=True)
+class Story:
+    """A lab and its work. Machines are known by their index, in which the servers come first.
+
+    Attributes
+    ----------
+    servers, desktops
+        The cores of the machines that stay on, and of those that are off at night.
+    commands, failing
+        The machines that have a command beside ``sleep``, and the one that fails every call.
+    call_seconds
+        The lengths of a user's calls are uniform on a logarithmic scale between these.
+    """
+
+    servers: tuple[int, ...]
+    desktops: tuple[int, ...]
+    owners: Mapping[int, str]
+    commands: Mapping[str, Container[int]]
+    failing: int
+    call_seconds: Mapping[str, tuple[float, float]]
+    sweep_core_hours: tuple[float, float]
+
+
+MONTH = Story(
+    servers=(16, 16, 8, 8, 6, 4, 4, 4, 2, 2),
+    desktops=(8, 8, 6, 4, 4, 4, 4, 2, 2, 2),
+    owners={2: "ada", 10: "ben", 12: "cleo"},
+    commands={"blast": range(0, 20, 2), "matlab": (5, 8, 11)},
+    failing=4,
+    call_seconds={
+        "ada": (1, DAY),
+        "ben": (20 * 60, 4 * HOUR),
+        "cleo": (HOUR, 8 * HOUR),
+        "dev": (6 * HOUR, DAY),
+        "eva": (60, 12 * HOUR),
+    },
+    sweep_core_hours=(200, 1_200),
+)
 
 
 async def nights(leave, come_back, dice: Random) -> None:
@@ -59,13 +83,13 @@ def limit_for(seconds: float, dice: Random) -> int:
     return math.ceil(seconds * dice.uniform(2, 10))
 
 
-async def sweeps(lab: SharedLab, user: str, dice: Random) -> None:
-    shortest, longest = CALL_SECONDS[user]
+async def sweeps(lab: SharedLab, story: Story, user: str, dice: Random) -> None:
+    shortest, longest = story.call_seconds[user]
     while True:
         await asyncio.sleep(dice.uniform(0, 16 * HOUR))
         job = lab.job(user, retries=1)
         command, later = dice.choice(SOFTWARE)
-        left = dice.uniform(*SWEEP_CORE_HOURS) * HOUR
+        left = dice.uniform(*story.sweep_core_hours) * HOUR
         while left > 0:
             seconds = math.exp(dice.uniform(math.log(shortest), math.log(longest)))
             job.submit(seconds, limit=limit_for(seconds, dice), command=command)
@@ -74,35 +98,42 @@ async def sweeps(lab: SharedLab, user: str, dice: Random) -> None:
         await job.finish()
 
 
-async def large_calls(lab: SharedLab, dice: Random) -> None:
+async def large_calls(lab: SharedLab, story: Story, dice: Random) -> None:
     while True:
         await asyncio.sleep(dice.uniform(0.5, 1.5) * DAY)
-        job = lab.job(dice.choice(list(CALL_SECONDS)), retries=1)
+        job = lab.job(dice.choice(list(story.call_seconds)), retries=1)
         seconds = dice.uniform(0.5, 3) * HOUR
-        job.submit(seconds, cores=max(SERVERS), limit=limit_for(seconds, dice))
+        job.submit(seconds, cores=max(story.servers), limit=limit_for(seconds, dice))
         await job.finish()
+
+
+async def begin(lab: SharedLab, story: Story, seed: int) -> Figures:
+    """Start the machines and the users, who go on until the lab closes."""
+    for index, cores in enumerate(story.servers + story.desktops):
+        dice = Random(f"{seed} {index}")
+        machine = await lab.machine(
+            cores,
+            memory=cores * dice.choice((2, 4, 8)) * GIB,
+            owner=story.owners.get(index),
+            commands={name for name, places in story.commands.items() if index in places},
+            fails=index == story.failing,
+        )
+        habits = (
+            (machine.stop, machine.start),
+            (machine.suspend, machine.resume),
+            (machine.rest, machine.work),
+        )
+        if index >= len(story.servers):
+            lab.spawn(nights(*habits[index % len(habits)], dice))
+    for user in story.call_seconds:
+        lab.spawn(sweeps(lab, story, user, Random(f"{seed} {user}")))
+    lab.spawn(large_calls(lab, story, Random(seed)))
+    return Figures(lab)
 
 
 async def simulate(days: float, seed: int, pace: Pace = QUICK) -> list[str]:
     async with shared_lab(pace, days * DAY + HOUR) as lab:
-        for index, cores in enumerate(SERVERS + DESKTOPS):
-            dice = Random(f"{seed} {index}")
-            memory = cores * dice.choice((2, 4, 8)) * GIB
-            commands = {name for name, places in COMMANDS.items() if index in places}
-            machine = await lab.machine(
-                cores, memory=memory, owner=OWNERS.get(index), commands=commands, fails=index == FAILING
-            )
-            habits = (
-                (machine.stop, machine.start),
-                (machine.suspend, machine.resume),
-                (machine.rest, machine.work),
-            )
-            if index >= len(SERVERS):
-                lab.spawn(nights(*habits[index % len(habits)], dice))
-        for user in CALL_SECONDS:
-            lab.spawn(sweeps(lab, user, Random(f"{seed} {user}")))
-        lab.spawn(large_calls(lab, Random(seed)))
-        figures = Figures(lab)
+        figures = await begin(lab, MONTH, seed)
         await asyncio.sleep(days * DAY)
         return figures.lines()
 
