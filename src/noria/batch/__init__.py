@@ -11,6 +11,7 @@ line, and a *record* is its result as JSON. The package is unrelated to batches 
 - `map` runs a script's lines through a `MapRunner`, and writes their records to `results`. Its own runner
   uses this machine, and that of `job` uses miners.
 - `native` runs an installed command instead, and keeps a record of its own.
+- `halt` ends a run at its first failure, if the user wants that.
 - Remarks and progress go to a `reporting.BatchReporter`.
 
 A record holds its unit's id, so a later run reuses it only for the same code, input, files and fuel limit.

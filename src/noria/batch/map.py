@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from noria.batch.edits import log_beside
 from noria.batch.folder import UnitFolder
+from noria.batch.halt import Halt, When
 from noria.batch.inputs.errors import InputError, MalformedLine
 from noria.batch.inputs.json_values import Arguments
 from noria.batch.inputs.parameters import read_parameters
@@ -81,6 +82,8 @@ class ScriptMap:
         The input file, ``-`` for standard input, or None for one call without arguments.
     results
         A results file, from which the same map resumes, or a function that receives each record.
+    halt
+        Whether and how the first failure ends the map. One that an earlier run has recorded does not.
     """
 
     script: Path
@@ -88,11 +91,17 @@ class ScriptMap:
     results: Path | OnRecord
     function: str = "main"
     input_format: InputFormat = field(default_factory=InputFormat)
+    halt: When | None = None
 
     @property
     def output(self) -> Path | None:
         """The results file, if there is one."""
         return self.results if isinstance(self.results, Path) else None
+
+    @property
+    def may_read_ahead(self) -> bool:
+        """Whether reading the rest of the input is sure to end, which a pipe is not."""
+        return self.lines is None or (self.lines != STDIO and Path(self.lines).is_file())
 
 
 def run_map(
@@ -128,7 +137,7 @@ def run_map(
                 pool, runtime, folder, limits, IN_FLIGHT_PER_WORKER * count, logs, called.versions
             )
 
-    return map_lines(request, called, local_runner(), reporter)
+    return map_lines(request, called, local_runner(), reporter, jobs=count)
 
 
 class MapRunner(ABC):
@@ -244,6 +253,8 @@ def map_lines(
     opened: AbstractContextManager[MapRunner],
     reporter: BatchReporter,
     supervise: Callable[[LineMap, Inputs], None] | None = None,
+    *,
+    jobs: int | None = None,
 ) -> MapCounts:
     """Call a function once per input on any runner, and write one record per call.
 
@@ -255,6 +266,8 @@ def map_lines(
         Context manager for the runner, entered only after the input and output files are open.
     supervise
         Runs the map and may take results back, so a callback gets them only at the end.
+    jobs
+        The most calls that the runner runs at once, if it has such a limit.
 
     Raises
     ------
@@ -265,6 +278,7 @@ def map_lines(
     output = request.output
     parameters = read_parameters(request.script, request.function)
     counts = MapCounts()
+    halt = Halt(request.halt, jobs)
     if output is not None and lines not in (None, STDIO) and output.exists() and output.samefile(lines):
         raise BadArgument(f"--map and --output are both {output}: choose another file for the results")
     log = None if output is None else log_beside(output)
@@ -281,7 +295,7 @@ def map_lines(
             ):
                 if log is not None:
                     runner.folder.log_edits(log)
-                line_map = LineMap(called, runner, results, counts, progress, reporter)
+                line_map = LineMap(called, runner, results, counts, progress, reporter, halt)
                 after_runner.callback(runner.folder.close)
                 # A result can become void until the job has closed.
                 after_runner.callback(line_map.drop_void)
@@ -291,8 +305,15 @@ def map_lines(
             again = "; run the same command again to resume" if output is not None else ""
             reporter.note(f"interrupted: {counts}{again}")
             raise
-        results.finish()
+        is_rest_unknown = bool(halt.cause) and not (request.may_read_ahead and line_map.count_rest(inputs))
+        if not is_rest_unknown:
+            results.finish()
     reporter.note(str(counts))
+    if halt.has_cut_short or is_rest_unknown:
+        unread = ["any further lines were not read"] if is_rest_unknown else []
+        resuming = [] if output is None else ["the same command resumes after the failed lines"]
+        failed = counts.failed + counts.not_run
+        raise halt.error(counts.finished - counts.failed, failed, *unread, *resuming)
     if counts.not_run:
         raise OperationError(f"{counts.not_run} lines could not be run: run the same command again")
     if counts.failed:
@@ -311,7 +332,9 @@ class LineMap:
         counts: MapCounts,
         progress: BatchProgress,
         reporter: BatchReporter,
+        halt: Halt,
     ) -> None:
+        self._halt = halt
         self.called = called
         self.runner = runner
         self.results = results
@@ -327,16 +350,18 @@ class LineMap:
 
     def run(self, inputs: Inputs) -> None:
         """Start calls up to the in-flight limits, and write results as calls finish."""
+        window = min(self.runner.in_flight_max, self._halt.window)
         try:
             try:
                 for line, arguments in inputs.calls:
                     self.counts.lines += 1
                     self.start(line, arguments)
-                    while (
-                        len(self.in_flight) >= self.runner.in_flight_max
-                        or self.bytes_in_flight > IN_FLIGHT_BYTES
-                    ):
+                    if self._halt.when:
+                        self.write_finished()
+                    while len(self.in_flight) >= window or self.bytes_in_flight > IN_FLIGHT_BYTES:
                         self.collect()
+                    if self._halt.cause:
+                        break
             except InputError:
                 # The calls before the unreadable part of the input are still valid.
                 self.collect_all()
@@ -345,6 +370,25 @@ class LineMap:
         except KeyboardInterrupt:
             self.write_finished()
             raise
+
+    def count_rest(self, inputs: Inputs) -> bool:
+        """Count the lines that a halt has left unread. Return False if the input has an unreadable part."""
+        try:
+            for line, _ in inputs.calls:
+                unit = self.results.unit_of(line) if isinstance(self.results, FileResults) else None
+                if unit is None:
+                    self._halt.unbegun += 1
+                else:
+                    self._count_earlier(self.results.lookup(line, unit))
+        except InputError:
+            return False
+        return True
+
+    def _count_earlier(self, ending: str | None) -> None:
+        self.counts.finished += 1
+        self.counts.earlier += 1
+        if ending == "error":
+            self.counts.failed += 1
 
     def start(self, line: int, arguments: Arguments | MalformedLine) -> None:
         """Start a line's call, unless an earlier run recorded its result."""
@@ -359,6 +403,7 @@ class LineMap:
             else:
                 failure = {"type": type(error).__name__, "message": one_line(str(error))}
                 self.results.add({"line": line, "error": failure})
+                self._halt.on_failure(f"line {line}", self.in_flight)
             self.counts.finished += 1
             self.counts.failed += 1
             return
@@ -376,10 +421,7 @@ class LineMap:
             self._warn("lines run again if their files are missing in --output-dir or --writes")
             self._recorded.add(line)
         elif earlier is not None:
-            self.counts.finished += 1
-            self.counts.earlier += 1
-            if earlier == "error":
-                self.counts.failed += 1
+            self._count_earlier(earlier)
             return
         self.runner.folder.begin_line(key)
         future = self.runner.start(archive, f"line {line}: {call_label(self.called.name, *arguments)}")
@@ -450,12 +492,15 @@ class LineMap:
             # Remove the call first, so that an interrupt cannot cause its result to be written twice.
             line, size = self.in_flight.pop(future)
             self.bytes_in_flight -= size
+            if self._halt.has_ended(future):
+                continue
             try:
                 answer = future.result()
             except self.runner.failures as error:
                 # Record nothing, so that the next run retries the line.
                 self.counts.not_run += 1
                 self._reporter.note(f"line {line} was not run: {one_line(str(error.args[-1]))}")
+                self._halt.on_failure(f"line {line}", self.in_flight)
                 continue
             report = self.record_of(answer, future)
             if line not in self._recorded:
@@ -466,6 +511,7 @@ class LineMap:
             self.counts.finished += 1
             if "error" in report:
                 self.counts.failed += 1
+                self._halt.on_failure(f"line {line}", self.in_flight)
             self.counts.fuel += report["fuel"]
 
     def record_of(self, answer: CallResult, future: Future[CallResult]) -> dict[str, Any]:

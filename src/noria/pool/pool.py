@@ -61,8 +61,8 @@ class Pool(multiprocessing.pool.Pool):
     Parameters
     ----------
     processes
-        With `local`, the most calls at once. On a network the miners decide that, and this is only the size
-        that libraries see.
+        With `local`, the most calls at once. On a network it is only the size that libraries see, and the
+        option ``max_running`` limits the calls.
     initializer, initargs
         As for the executor.
     maxtasksperchild

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import wait
+from concurrent.futures import FIRST_COMPLETED, wait
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from noria.batch.folder import UnitFolder
+from noria.batch.halt import Halt, When
 from noria.batch.job.batch_job import BatchJob, stage_of
 from noria.batch.job.outputs import OutputNotes
 from noria.batch.reporting import REFRESH_SECONDS, BatchProgress, BatchReporter
@@ -59,6 +60,8 @@ class ProgramMap:
         An existing folder for receipt files, or None to save none.
     developer
         The address that gets the program's royalty.
+    halt
+        Whether and how the first failure ends the run.
     """
 
     program: Path
@@ -68,6 +71,7 @@ class ProgramMap:
     results: Path | None = None
     receipts: Path | None = None
     developer: str | None = None
+    halt: When | None = None
 
 
 def run_inputs(job: BatchJob, request: ProgramMap, folder: UnitFolder) -> None:
@@ -90,7 +94,8 @@ def run_inputs(job: BatchJob, request: ProgramMap, folder: UnitFolder) -> None:
         job.executor(connect, folder) as executor,
         closing(OutputNotes(executor.job, request.results, job.reporter)) as notes,
     ):
-        _run_tasks(executor, request, notes, folder, job.reporter)
+        halt = Halt(request.halt, job.options.get("max_running"))
+        _run_tasks(executor, request, notes, folder, job.reporter, halt)
 
 
 def _run_tasks(
@@ -99,40 +104,59 @@ def _run_tasks(
     notes: OutputNotes,
     folder: UnitFolder,
     reporter: BatchReporter,
+    halt: Halt,
 ) -> None:
     tasks = request.tasks
     failed: list[OperationError] = []
     with reporter.progress("units", len(tasks)) as progress:
-        futures = _audited(executor, tasks, progress) if executor.choice.audit else _futures(executor, tasks)
-        for done, (task, future) in enumerate(futures):
-            while not wait([future], REFRESH_SECONDS).done:
-                progress.update(done, f"{done:,} of {len(tasks):,}", stage_of(executor.job))
+        is_audited = bool(executor.choice.audit)
+        ended = _audited(executor, tasks, progress) if is_audited else _ended(executor, tasks, progress, halt)
+        for task, future in ended:
+            if halt.has_ended(future):
+                continue
             problem = _write_result(task, future, request, folder)
             if problem is None:
                 notes.note(future.receipt.unit_id, task.output)
             else:
                 failed.append(problem)
+                halt.on_failure(task.name)
                 if len(tasks) > 1:
                     reporter.note(one_line(str(problem)))
+    if halt.has_cut_short:
+        raise halt.error(len(tasks) - len(failed) - halt.stopped - halt.unbegun, len(failed))
     if failed and len(tasks) == 1:
         raise failed[0]
     if failed:
         raise OperationError(f"{len(failed)} of {len(tasks)} inputs failed: see above")
 
 
-def _futures(
-    executor: ProgramExecutor, tasks: Sequence[ProgramTask]
+def _ended(
+    executor: ProgramExecutor, tasks: Sequence[ProgramTask], progress: BatchProgress, halt: Halt
 ) -> Iterator[tuple[ProgramTask, NetworkFuture[bytes]]]:
-    """Submit the inputs, at most `IN_FLIGHT_MAX` ahead, and yield their futures in order."""
+    """Submit the inputs, at most `IN_FLIGHT_MAX` ahead, and yield their futures in order as they end."""
+    due = deque(tasks)
     ahead: deque[tuple[ProgramTask, NetworkFuture[bytes]]] = deque()
-    for task in tasks:
-        with bad_argument(TooFewStreams, prefix="--fuel: "):
-            data = read_input(task.input, BLOB_BYTES_MAX)
-            ahead.append((task, executor.submit_input(data, label=task.name)))
-        if len(ahead) >= IN_FLIGHT_MAX:
+    while ahead or (due and not halt.cause):
+        # This list comes first, so that a unit cannot make room before its failure is seen.
+        unfinished = [future for _, future in ahead if not future.done()]
+        for task, future in ahead if halt.when else ():
+            if future.done() and not future.cancelled() and future.exception() is not None:
+                halt.on_failure(task.name)
+        # The caller may have found the failure, when it saved a unit's files.
+        if halt.cause:
+            halt.end_calls(unfinished)
+        if due and not halt.cause and len(ahead) < IN_FLIGHT_MAX and len(unfinished) < halt.window:
+            task = due.popleft()
+            with bad_argument(TooFewStreams, prefix="--fuel: "):
+                data = read_input(task.input, BLOB_BYTES_MAX)
+                ahead.append((task, executor.submit_input(data, label=task.name)))
+        elif ahead[0][1].done():
             yield ahead.popleft()
-    while ahead:
-        yield ahead.popleft()
+        else:
+            wait(unfinished, REFRESH_SECONDS, FIRST_COMPLETED)
+            done = len(tasks) - len(due) - len(ahead)
+            progress.update(done, f"{done:,} of {len(tasks):,}", stage_of(executor.job))
+    halt.unbegun += len(due)
 
 
 def _audited(
@@ -141,11 +165,7 @@ def _audited(
     """Run all inputs and their corrections, then yield the final futures. Those without a result are last."""
     reruns: list[NetworkFuture[bytes]] = []
     executor.job.watch_reruns(reruns.append)
-    futures: list[NetworkFuture[bytes]] = []
-    for _, future in _futures(executor, tasks):
-        while not wait([future], REFRESH_SECONDS).done:
-            progress.update(len(futures), f"{len(futures):,} of {len(tasks):,}", stage_of(executor.job))
-        futures.append(future)
+    futures = [future for _, future in _ended(executor, tasks, progress, Halt())]
     while not executor.job.wait(REFRESH_SECONDS):
         progress.update(len(tasks), "checking earlier results", executor.job.state)
     latest = {each.submission: each for each in reruns if each.settled}

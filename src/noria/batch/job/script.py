@@ -84,4 +84,4 @@ def map_on_miners(
 
     with protected_results(output, protection_of(rule)):
         audited = run_audited if options.get("audit") else None
-        return map_lines(request, called, opened(), job.reporter, audited)
+        return map_lines(request, called, opened(), job.reporter, audited, jobs=options.get("max_running"))

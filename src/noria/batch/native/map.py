@@ -12,6 +12,7 @@ from queue import Empty, SimpleQueue
 from typing import Final
 
 from noria.batch.folder import UnitFolder
+from noria.batch.halt import Halt
 from noria.batch.job.batch_job import stage_of
 from noria.batch.native.lines import Line
 from noria.batch.native.record import Ending, RunRecord
@@ -53,7 +54,10 @@ class CommandMap:
         folder: UnitFolder,
         on_ending: Callable[[Line, Ending], None],
         reporter: BatchReporter = QUIET,
+        halt: Halt | None = None,
     ) -> None:
+        self._halt = halt or Halt()
+        self._in_flight: dict[Line, Future[bytes]] = {}
         self._template = template
         self._record = record
         self._folder = folder
@@ -76,12 +80,10 @@ class CommandMap:
 
     def run(self, executor: NativeExecutor, *, is_resumable: bool, keeps_attempts: bool = False) -> None:
         """Run the due lines. After an error that is not a line's result, only wait for the ordered ones."""
-        in_flight = 0
+        window = min(IN_FLIGHT_MAX, self._halt.window)
         with self._reporter.progress(one_line(self._template[0]), self._total) as progress:
-            while in_flight or (self.due and not self._fatal_error):
-                while (
-                    self.due and not self._fatal_error and in_flight < IN_FLIGHT_MAX and self._ended.empty()
-                ):
+            while self._in_flight or self._may_order:
+                while self._may_order and len(self._in_flight) < window and self._ended.empty():
                     line, attempt = self.due.popleft()
                     command = line.command(self._template)
                     nonce = self._record.nonce(line, attempt) if is_resumable else None
@@ -90,16 +92,21 @@ class CommandMap:
                     self._folder.begin_line(line.key)
                     future = executor.submit_command(command, nonce=nonce, label=label, record=attempts)
                     future.add_done_callback(partial(self._store, line, attempt))
-                    in_flight += 1
+                    self._in_flight[line] = future
                 with suppress(Empty):
                     ended = self._ended.get(timeout=REFRESH_SECONDS)
-                    in_flight -= 1
                     with progress.paused():
                         self._count(*ended)
                         self.deliver_ready()
                 finished = self._total - len(self._open)
                 stage = stage_of(executor.job) if hasattr(executor, "job") else "this machine"
                 progress.update(finished, f"{finished:,} of {self._total:,}", stage)
+        if self._halt.cause:
+            self._halt.unbegun += len(self.due)
+
+    @property
+    def _may_order(self) -> bool:
+        return bool(self.due) and not (self._fatal_error or self._halt.cause)
 
     def deliver_ready(self, *, skips_open: bool = False) -> None:
         """Deliver the endings up to the first line that has not ended, also those of earlier runs."""
@@ -116,12 +123,15 @@ class CommandMap:
             self._count(*self._ended.get())
         self.deliver_ready(skips_open=not is_resumable)
 
-    def check(self) -> None:
+    def check(self, *, is_resumable: bool = False) -> None:
         """Raise the error that has stopped the run, or `OperationError` if a line has failed."""
         if isinstance(self._fatal_error, MalformedResult):
             raise OperationError(str(self._fatal_error))
         if self._fatal_error is not None:
             raise self._fatal_error
+        if self._halt.has_cut_short:
+            resuming = ["the same command resumes, and tries the failed lines again"] if is_resumable else []
+            raise self._halt.error(self._done + self._earlier, self._failed, *resuming)
         if self._failure is not None:
             if self._total == 1 and isinstance(self._failure, UnitFailed):
                 raise UnitNotOk(self._failure.status, "the only call failed: see above")
@@ -129,8 +139,10 @@ class CommandMap:
 
     def __str__(self) -> str:
         parts = [f"{self._done:,} {'line' if self._done == 1 else 'lines'} done", f"{self._failed:,} failed"]
-        others = {"done before": self._earlier, "not run": len(self._open)}
-        return ", ".join([*parts, *(f"{count:,} {what}" for what, count in others.items() if count)])
+        halt = self._halt
+        others = {"done before": self._earlier, "not run": len(self._open) - halt.stopped - halt.unbegun}
+        parts += [f"{count:,} {what}" for what, count in others.items() if count]
+        return ", ".join([*parts, *halt.counts()])
 
     def _store(self, line: Line, attempt: int, future: Future[bytes]) -> None:
         """Record a call's ending. The miner gets its acknowledgement only after this callback."""
@@ -155,6 +167,11 @@ class CommandMap:
             self._ended.put((line, failure, True))
 
     def _count(self, line: Line, error: Exception | None, is_recorded: bool) -> None:
+        future = self._in_flight.pop(line, None)
+        if future is not None and self._halt.has_ended(future):
+            return
+        if error is not None:
+            self._halt.on_failure(str(line), self._in_flight.values())
         if not is_recorded:
             self._fatal_error = self._fatal_error or error
             return

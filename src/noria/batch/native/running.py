@@ -11,9 +11,10 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.halt import Halt, When
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.native.lines import Line
-from noria.batch.native.map import CommandMap
+from noria.batch.native.map import IN_FLIGHT_MAX, CommandMap
 from noria.batch.native.record import NAME, Ending, opened_record
 from noria.client.dispatch.options import (
     ExecutorKind,
@@ -55,6 +56,8 @@ class NativeCommand:
         The limits, retries and destinations of each call.
     is_local
         Whether the calls run in this machine's jail, so that the job never begins.
+    halt
+        Whether and how the first failure ends the run.
     """
 
     template: Sequence[str]
@@ -66,6 +69,7 @@ class NativeCommand:
     packages: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
+    halt: When | None = field(default=None, kw_only=True)
 
 
 def run_lines(
@@ -125,7 +129,9 @@ def run_lines(
         )
         if folder.places is not None:
             folder.give_folders(record.steady_folders(folder.places.folders()))
-        calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter)
+        jobs = job.options.get("max_running")
+        halt = Halt(command.halt, jobs and jobs // _replicas(job, command))
+        calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter, halt)
         try:
             calls.deliver_ready()
             if calls.due:
@@ -136,7 +142,7 @@ def run_lines(
                     if folder.line is not None:
                         executor._use_line(folder.line)
                     calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
-            calls.check()
+            calls.check(is_resumable=is_resumable)
         except KeyboardInterrupt:
             again = "; run the same command again to resume" if is_resumable else ""
             job.reporter.note(f"interrupted{again}")
@@ -150,7 +156,13 @@ def run_lines(
             on_finished(calls)
 
 
+def _replicas(job: BatchJob, command: NativeCommand) -> int:
+    return 1 if command.is_local else job.options.get("replicas") or 1
+
+
 def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
+    # Without a limit, a job orders short calls ahead. A halt could then not tell which of them have begun.
+    least_limit = IN_FLIGHT_MAX * _replicas(job, command) if command.halt else None
     of_calls: dict[str, Any] = {
         **command.options.keywords(),
         "files": list(filter(is_model, command.files)) or None,
@@ -159,6 +171,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         "writes": [] if command.writes else None,
         "mirror": command.mirror,
         "packages": command.packages,
+        "max_running": job.options.get("max_running") or least_limit,
         "progress": False,
         "logs": job.options.get("logs", False),
     }

@@ -6,6 +6,7 @@ import warnings
 from dataclasses import asdict
 
 from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.halt import Halt, When
 from noria.batch.inputs.reading import InputFormat
 from noria.batch.map import ScriptMap, run_map
 from noria.batch.tasks import plan_tasks
@@ -16,10 +17,12 @@ from noria.cli.run.display import TERMINAL, print_record
 from noria.cli.run.program import run_program
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.output import note
+from noria.client.dispatch.workers import local_workers
 from noria.client.job.settings import JobOptions
 from noria.client.logs.publisher import LogPublisher
 from noria.client.random_streams import RandomStreams, TooFewStreams
 from noria.primitives.errors import BadArgument, OperationError, bad_argument
+from noria.primitives.system.limits import total_cores
 from noria.primitives.text import one_line
 from noria.primitives.types import FUEL_MAX
 
@@ -39,7 +42,13 @@ def check_local(files: Files, terms: JobTermOptions, **others: object) -> None:
 
 
 def run_here(
-    files: Files, options: JobOptions, input_format: InputFormat, *, for_programs: bool, as_json: bool
+    files: Files,
+    options: JobOptions,
+    input_format: InputFormat,
+    *,
+    halt: When | None = None,
+    for_programs: bool,
+    as_json: bool,
 ) -> None:
     """Run a script or a program in this machine's sandbox."""
     warnings.showwarning = show_warning
@@ -57,15 +66,22 @@ def run_here(
             reporter=TERMINAL,
         )
         if for_programs:
-            _run_inputs(files, folder, limits, logs, as_json=as_json)
+            _run_inputs(files, folder, limits, logs, Halt(halt), as_json=as_json)
         else:
             results = files.output or print_record
-            request = ScriptMap(files.path, files.map_file, results, files.function, input_format)
-            run_map(request, folder, limits, reporter=TERMINAL, logs=logs)
+            request = ScriptMap(files.path, files.map_file, results, files.function, input_format, halt)
+            workers = local_workers(total_cores(), options.get("max_running"))
+            run_map(request, folder, limits, workers, reporter=TERMINAL, logs=logs)
 
 
 def _run_inputs(
-    files: Files, folder: UnitFolder, limits: UnitLimits, logs: LogPublisher | None, *, as_json: bool
+    files: Files,
+    folder: UnitFolder,
+    limits: UnitLimits,
+    logs: LogPublisher | None,
+    halt: Halt,
+    *,
+    as_json: bool,
 ) -> None:
     tasks = plan_tasks(
         files.inputs or [], files.output, files.output_dir, has_files=bool(files.names or files.writes)
@@ -73,6 +89,9 @@ def _run_inputs(
     streams = RandomStreams(limits.seed)
     failed = 0
     for task in tasks:
+        if halt.cause:
+            halt.unbegun += 1
+            continue
         try:
             with bad_argument(TooFewStreams, prefix="--fuel: "):
                 run_program(files.path, task, folder, limits, as_json=as_json, streams=streams, logs=logs)
@@ -81,5 +100,8 @@ def _run_inputs(
                 raise
             note(one_line(f"{task.name}: {error}"))
             failed += 1
+            halt.on_failure(task.name)
+    if halt.has_cut_short:
+        raise halt.error(len(tasks) - failed - halt.unbegun, failed)
     if failed:
         raise OperationError(f"{failed} of {len(tasks)} inputs failed: see above")

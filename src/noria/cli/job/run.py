@@ -7,6 +7,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.job.files import Files
+from noria.cli.job.sweep import SweepOptions
 from noria.cli.job.terms import JobTermOptions
 from noria.cli.native.options import NATIVE_BUDGET, CallOptions, refuse_sandbox_options
 from noria.cli.run.file_options import FormatOptions
@@ -24,6 +25,7 @@ app = typer.Typer()
     examples=[
         "noria job run script.py --map inputs.jsonl",
         "noria job run script.py --map inputs.jsonl --local",
+        "noria job run script.py --map inputs.jsonl --jobs 4 --halt soon",
         "noria job run script.py --function simulate --map inputs.jsonl --output results.jsonl "
         "--budget '5 NOR'",
         "noria job run script.py --map - --confidence 0.999 --max-price '0.01 gwei' --receipts ./receipts",
@@ -46,6 +48,7 @@ def run(
             show_default=f"{BUDGET}; {NATIVE_BUDGET} with --native; none in a group",
         ),
     ] = None,
+    sweep: SweepOptions,
     terms: JobTermOptions,
     json_output: Annotated[
         bool,
@@ -103,20 +106,34 @@ def run(
         refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
     if local:
         check_local(files, terms, budget=budget, developer=developer)
+    sweep.check(terms, counts_replicas=native.native and not local)
     wei = None if budget is None else amount_option(budget, "--budget")
     options = terms.options(seed=seed, private=private, logs=logs)
+    options["max_running"] = sweep.jobs
+    halt = sweep.halt
     input_format = formats.parse(files.map_file)
     if native.native:
         from noria.cli.native.running import run_command
 
-        run_command(files, native, wei, options, formats.encoding, is_local=local, as_json=json_output)
+        run_command(
+            files, native, wei, options, formats.encoding, halt=halt, is_local=local, as_json=json_output
+        )
         return
     for_programs = files.check(has_rule=terms.confidential is not None, has_developer=developer is not None)
     if local:
-        run_here(files, options, input_format, for_programs=for_programs, as_json=json_output)
+        run_here(files, options, input_format, halt=halt, for_programs=for_programs, as_json=json_output)
         return
     try:
-        run_job(files, wei, options, input_format, developer, for_programs=for_programs, as_json=json_output)
+        run_job(
+            files,
+            wei,
+            options,
+            input_format,
+            developer,
+            halt=halt,
+            for_programs=for_programs,
+            as_json=json_output,
+        )
     except TopUpRefused:
         raise
     except BudgetSpent:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from noria.batch.folder import UnitFolder, file_errors
+from noria.batch.halt import When
 from noria.batch.inputs.reading import InputFormat
 from noria.batch.job.batch_job import BatchJob
 from noria.batch.job.program import ProgramMap, ProgramResult, run_inputs
@@ -44,6 +45,7 @@ def run_job(
     input_format: InputFormat,
     developer: str | None,
     *,
+    halt: When | None = None,
     for_programs: bool,
     as_json: bool,
 ) -> None:
@@ -60,9 +62,9 @@ def run_job(
     try:
         with file_errors():
             if for_programs:
-                _run_program(job, files, developer, as_json=as_json)
+                _run_program(job, files, developer, halt, as_json=as_json)
             else:
-                _run_script(job, files, input_format)
+                _run_script(job, files, input_format, halt)
     finally:
         if job.handle is not None:
             view = job.handle.view()
@@ -89,11 +91,11 @@ def advise_saving(option: str) -> None:
         TERMINAL.note(f"without {option}, this job cannot be resumed: a second run pays for every line again")
 
 
-def _run_script(job: BatchJob, files: Files, input_format: InputFormat) -> None:
+def _run_script(job: BatchJob, files: Files, input_format: InputFormat, halt: When | None) -> None:
     if files.map_file is not None and files.output is None:
         advise_saving("--output")
     request = ScriptMap(
-        files.path, files.map_file, files.output or print_record, files.function, input_format
+        files.path, files.map_file, files.output or print_record, files.function, input_format, halt
     )
     map_on_miners(
         job,
@@ -105,7 +107,9 @@ def _run_script(job: BatchJob, files: Files, input_format: InputFormat) -> None:
     )
 
 
-def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json: bool) -> None:
+def _run_program(
+    job: BatchJob, files: Files, developer: str | None, halt: When | None, *, as_json: bool
+) -> None:
     folder = UnitFolder(
         files.names or (),
         files.output_dir,
@@ -124,6 +128,7 @@ def _run_program(job: BatchJob, files: Files, developer: str | None, *, as_json:
         results=files.output_dir or files.output,
         receipts=files.receipts,
         developer=developer,
+        halt=halt,
     )
     run_inputs(job, request, folder)
 

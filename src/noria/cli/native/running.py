@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from noria.batch.folder import with_writes_flags
+from noria.batch.halt import When
 from noria.batch.native.lines import Line, plan_lines
 from noria.batch.native.map import CommandMap
 from noria.batch.native.record import Ending
@@ -39,6 +40,7 @@ def run_command(
     options: JobOptions,
     encoding: str | None,
     *,
+    halt: When | None = None,
     is_local: bool = False,
     as_json: bool,
 ) -> None:
@@ -72,6 +74,7 @@ def run_command(
             keep_on_failure=kept,
         ),
         is_local=is_local,
+        halt=halt,
     )
     job = terminal_job(budget, options)
     if files.map_file is not None and files.output_dir is None and not is_local:
