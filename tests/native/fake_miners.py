@@ -301,7 +301,14 @@ def config_of(
 
 @asynccontextmanager
 async def native_job(
-    *miners: Miner, journal=None, spool=None, warn=print, queue=QUEUE_SECONDS, **options
+    *miners: Miner,
+    journal=None,
+    spool=None,
+    warn=print,
+    warn_of_miners=print,
+    queue=QUEUE_SECONDS,
+    hiring=None,
+    **options,
 ) -> AsyncIterator[World]:
     """Run a job. At its end, check that no miner may charge more than its receipts and a small advance."""
     config = config_of(miners, **options)
@@ -315,10 +322,12 @@ async def native_job(
         spool_folder=spool,
         notices=JobNotices(
             machine=warn,
+            miners=warn_of_miners,
             waiting=lambda message: warn(message),
             budget=lambda message: warn(message),
         ),
         queue_seconds=queue,
+        hiring=hiring,
     )
     running = asyncio.create_task(job.run())
     await asyncio.sleep(chain.block_seconds + 0.1)

@@ -72,6 +72,9 @@ def takes_ahead(miner: NativeAssignment, unit: NativeUnit, *, may_upload: bool) 
         return False
     if not miner.room.takes_orders or miner.outbox.lacks_room:
         return False
+    # Calls that fail at once look short, and would fill the queue of a machine that can run none of them.
+    if unit.failures is not None and unit.failures.table.has_only_failed(miner.claimant.miner):
+        return False
     # Money in a cap cannot move, so no cap rises for a call that another miner may run in the end.
     payment = miner.payment
     if payment.slack < unit.work.fuel_limit * miner.budget.price or miner.is_busy or payment.has_presumed:

@@ -18,6 +18,7 @@ from noria.work.units.ids import BlobId
 
 if TYPE_CHECKING:
     from noria.native.client.assignment.state import NativeAssignment
+    from noria.native.client.job.failures import FunctionFailures
 
 MOVE_SECONDS: Final = 2.0
 """How long a call waits at a busy miner before it tries another."""
@@ -46,6 +47,8 @@ class NativeUnit:
         The time of a short call, as of its first order; infinite for any other.
     next_miner
         The idle miner for which it was last recalled.
+    failures
+        Where the calls of its function have failed; None in a detached job.
     began_at, is_announced
         When it was first ordered, and whether its future is running. Until then, the user can cancel it.
     """
@@ -62,6 +65,7 @@ class NativeUnit:
     is_announced: bool = False
     expected_seconds: float = math.inf
     next_miner: NativeAssignment | None = None
+    failures: FunctionFailures | None = None
 
     @property
     def is_short(self) -> bool:

@@ -6,6 +6,7 @@
 - `placement` gives the waiting calls to miners, from those that `candidates` finds. It runs one *pass* after
   each change, and `moves` takes the calls that would be better off elsewhere.
 - `limit` keeps the calls that run at once within ``max_running``.
+- `failures` keeps retries and further calls from failing machines, which `streaks` finds.
 - `funding` says which miners can be paid, raises their caps, and asks for top-ups.
 - `watchdog` lets time pass, and ends a job that makes no progress.
 - `recruiting` hires the machines that come later.

@@ -12,15 +12,19 @@ from noria.primitives.types import Address
 def candidates(
     unit: NativeUnit, miners: list[NativeAssignment]
 ) -> tuple[list[NativeAssignment], dict[Address, str]]:
-    """Return the miners that could run one more replica of a unit, and why the others cannot."""
+    """Return the miners that should run one more replica of a unit, and why the unfit ones cannot."""
     problems = {}
     for each in miners:
         miner = each.claimant.miner
         if miner not in unit.problems and (problem := each.objection(unit)):
             problems[miner] = problem
     problems |= unit.problems
-    taken = problems.keys() | {each.assignment.claimant.miner for each in unit.attempts}
-    return [each for each in miners if each.claimant.miner not in taken], problems
+    fitting = [each for each in miners if each.claimant.miner not in problems]
+    # The miners that have the unit count too. Otherwise a waiting retry could move back to where it failed.
+    if unit.failures is not None:
+        fitting = unit.failures.preferred(unit, fitting)
+    taken = {each.assignment.claimant.miner for each in unit.attempts}
+    return [each for each in fitting if each.claimant.miner not in taken], problems
 
 
 def by_preference(unit: NativeUnit, miners: list[NativeAssignment]) -> list[NativeAssignment]:

@@ -24,6 +24,7 @@ from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
 from noria.native.client.assignment.session import NativeSession
 from noria.native.client.assignment.state import NO_MACHINE, NativeAssignment
+from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.placement import NativePlacement
 from noria.native.client.job.recruiting import LateHiring, Recruiter
@@ -70,7 +71,8 @@ class NativeJob:
         self.machines = dict(machines)
         self._spool_folder = spool_folder
         kept = {unit for machine in machines.values() for unit in machine.kept}
-        self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept)
+        self._failures = JobFailures(self.lifecycle, notices.miners)
+        self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept, self._failures)
         self._funding = NativeFunding(self.lifecycle, self._units, notices.budget)
         recruiter = None if hiring is None else Recruiter(self.lifecycle, self.machines, hiring)
         self._placement = NativePlacement(self.lifecycle, self._units, self._funding, recruiter, is_paused)
@@ -157,6 +159,7 @@ class NativeJob:
     def tick(self) -> float:
         """Check the time limits, and look for room."""
         self._watchdog.advance()
+        self._failures.tick()
         self._units.changed.set()
         self._placement.seek_room()
         return TICK_SECONDS

@@ -12,16 +12,17 @@ from typing import Final
 
 from noria.market.requester.errors import JobClosed, NoAgreement
 from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import UnitCounts, WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.assignment.ahead import CallTimes
 from noria.native.client.assignment.attempts import Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.details import GIVES_LINKS
+from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.limit import RunLimit
 from noria.native.client.reports import CallReport, agreed_log
 from noria.native.client.result import NativeResult
-from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Wei
 from noria.work.units.receipts import Status
 
@@ -53,9 +54,12 @@ class NativeUnitTable:
         Tells the job that a unit may find a place now.
     """
 
-    def __init__(self, lifecycle: JobLifecycle[NativeAssignment], kept: set[bytes]) -> None:
+    def __init__(
+        self, lifecycle: JobLifecycle[NativeAssignment], kept: set[bytes], failures: JobFailures
+    ) -> None:
         self._lifecycle = lifecycle
         self._kept = kept
+        self._failures = failures
         self._loop = asyncio.get_running_loop()
         self.open: dict[WorkUnit, NativeUnit] = {}
         self.waiting: dict[NativeUnit, None] = {}
@@ -94,6 +98,7 @@ class NativeUnitTable:
         """Schedule a unit whose first part is its header."""
         work.match_kept(self._kept)
         unit = self.open[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
+        unit.failures = self._failures.of(work.kind, unit.call)
         self.counts.units += 1
         self._lifecycle.writer.note_retry(work.retry_of)
         (self.urgent if work.is_next or work.unit_id in self._kept else self.waiting)[unit] = None
@@ -162,6 +167,8 @@ class NativeUnitTable:
         attempts = list(unit.attempts)
         results = [each.result for each in attempts if each.result is not None]
         self.times.note(unit, max(each.fuel for each in results))
+        if unit.failures is not None:
+            unit.failures.note(unit, results)
         if len({(each.status, each.output) for each in results}) == 1:
             result = replace(
                 results[0],
@@ -178,7 +185,7 @@ class NativeUnitTable:
             self._lifecycle.writer.keep(replace(result, is_counted=False))
             attempt.assignment.inbox.acknowledge(attempt)
         self.counts.failed += 1
-        miners = " and ".join(checksum_address(each.assignment.claimant.miner) for each in attempts)
+        miners = " and ".join(machine_name(each.assignment.claimant.miner) for each in attempts)
         message = (
             f"{miners} returned different results, and both are paid. Honest machines differ too, "
             "as in rounding or in a file's dates: compare the error's `results`, or use replicas=1"
