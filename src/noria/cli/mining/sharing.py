@@ -11,7 +11,9 @@ import typer
 from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import Size, parse_memory
-from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX
+from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX, check_naming
+from noria.node.errors import InvalidSetting
+from noria.primitives.errors import BadArgument
 from noria.primitives.addresses import checksum_address
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.keep_awake import inhibitor_problem
@@ -78,6 +80,24 @@ class SharingOptions:
             show_default="yes for a new miner",
         ),
     ] = None
+    machine_name: Annotated[
+        str | None,
+        _option(
+            metavar="NAME",
+            help="The name by which a group sees and chooses this machine.",
+            show_default="its host name",
+        ),
+    ] = None
+    labels: Annotated[
+        list[str] | None,
+        _option(
+            "--labels",
+            "--label",
+            metavar="WORDS",
+            help="Words for which native calls can ask, such as avx512,ssd. They replace the former ones.",
+            show_default="none",
+        ),
+    ] = None
 
     def settings(self) -> dict[str, Any]:
         """Return the settings that these options give, or raise `BadArgument` or `IdleUnknown`."""
@@ -91,6 +111,7 @@ class SharingOptions:
         }
         if self.owners:
             given["owners"] = [checksum_address(address_option(each, "--owner")) for each in self.owners]
+        given |= self._naming()
         memory_bytes = None if self.memory in (None, "auto") else parse_memory(str(self.memory))
         if self.memory is not None:
             given["job_memory_mb"] = (memory_bytes or 0) >> 20
@@ -103,3 +124,12 @@ class SharingOptions:
             if problem := inhibitor_problem():
                 warn(problem)
         return {name: value for name, value in given.items() if value is not None}
+
+    def _naming(self) -> dict[str, Any]:
+        """Return the name and the labels. An empty text removes them."""
+        labels = list(dict.fromkeys(comma_separated(self.labels)))
+        try:
+            check_naming(self.machine_name, labels)
+        except InvalidSetting as error:
+            raise BadArgument(error.for_flag()) from None
+        return {"machine_name": self.machine_name, "labels": labels if self.labels else None}

@@ -16,6 +16,7 @@ from noria.client.dispatch.workers import running_limit
 from noria.client.job.programs import RUNTIME, GivenProgram
 from noria.client.logs.publisher import check_logs
 from noria.client.logs.standard_output import Logs
+from noria.client.machines.choosing import InvalidMachines, listed_miners
 from noria.client.wallet import Wallet
 from noria.market.enclaves.rule import RULES, EnclaveRule, InvalidRule
 from noria.market.requester.scheduling.timeouts import PATIENCE_SECONDS
@@ -106,6 +107,10 @@ class JobThreadSettings:
     max_running: int | None = None
     max_workers: int | None = None
     """The size that the user has given for libraries, and may take for a limit."""
+    listed: tuple[Address | str, ...] = ()
+    """The option ``miners`` if it has names or short addresses. `JobThread` then fills `named` from it."""
+    labels: frozenset[str] = frozenset()
+    """The labels that native calls ask for, unless a view has others."""
 
 
 def settings_of(
@@ -137,7 +142,13 @@ def settings_of(
         options.get("sample"),
         options.get("liars", policy.LIARS),
     )
-    named = () if miners is None or isinstance(miners, int) else addresses_of("miners", miners)
+    named = () if miners is None or isinstance(miners, int) else listed_miners(miners)
+    addresses = tuple(each for each in named if not isinstance(each, str))
+    has_names = len(addresses) < len(named)
+    if has_names and len(named) < choice.replicas:
+        raise InvalidMachines(
+            "miners", f"lists too few machines for {choice.replicas} replicas: add some, or lower replicas"
+        )
     count = miners if isinstance(miners, int) else len(named) or max(MINERS_MIN, choice.replicas + 1)
     if not choice.replicas <= count <= MINERS_MAX:
         raise InvalidOption(
@@ -171,7 +182,8 @@ def settings_of(
         dispute=options.get("dispute"),
         max_price=None if max_price is None else amount_of("max_price", max_price),
         miners=count,
-        named=named,
+        named=() if has_names else addresses,
+        listed=named if has_names else (),
         deadline_seconds=deadline,
         runtime=runtime,
         wallet=options.get("wallet"),

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import CancelledError
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -62,6 +62,7 @@ from noria.client.job.warnings import (
 from noria.client.linger.option import seconds_on
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
+from noria.client.machines.directory import MachineDirectory
 from noria.client.machines.known import learn_names
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.providers.network_access import watch_finality
@@ -79,6 +80,7 @@ from noria.market.requester.journal import JobJournal, JournalError
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.resting import rest_without_job
+from noria.market.requester.machine_wish import MachineWish
 from noria.market.requester.program_download import download_program
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
@@ -88,7 +90,7 @@ from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
-from noria.primitives.types import Wei
+from noria.primitives.types import Address, Wei
 from noria.work.runtimes import SCIENCE, Progress, Runtime, pinned
 from noria.work.units.ids import ProgramId
 from noria.work.units.sealing import JobKey
@@ -155,6 +157,8 @@ class JobThread:
     ------
     NoNode, WalletError, ChainAccessError
         If the node or the wallet is unavailable.
+    InvalidOption
+        If a name in ``miners`` is unknown or in doubt, or no machine has the labels.
     """
 
     def __init__(self, settings: JobThreadSettings, is_paused: Callable[[], bool] = bool) -> None:
@@ -191,6 +195,12 @@ class JobThread:
             self.facts = self._connected.access.facts
             self._threads.ask(self._prepare_light_client(), CONNECT_SECONDS)
             self.has_wages = self._threads.ask(self._connected.has_wages(), CONNECT_SECONDS)
+            self._directory = MachineDirectory(self._connected.access, self.wallet.key)
+            if bound := self.bind(settings.listed):
+                self.settings = replace(settings, named=bound)
+            # A detached job may be adopted with other miners, so the calls themselves know the bound names.
+            self.wish = self.wish_for(bound, settings.labels)
+            """The machines of the native calls that choose none themselves."""
             self.program = self._find_program()
         except BaseException:
             self._end_threads()
@@ -206,6 +216,18 @@ class JobThread:
             access.watch(self.wallet.address)
             access.run_until_closed(rest_without_job(access, has_no_job))
             self._connected = await read_ahead(access, self.wallet.address)
+
+    def bind(self, listed: Sequence[Address | str]) -> tuple[Address, ...]:
+        """Return the addresses of machines, or raise `InvalidOption`. See `MachineDirectory`."""
+        # Each request of the directory has its own time limit.
+        return self._threads.ask(self._directory.addresses(listed), None) if listed else ()
+
+    def wish_for(self, miners: Collection[Address], labels: frozenset[str]) -> MachineWish:
+        """Return the wish for these machines, or raise `InvalidOption` if none of them has the labels."""
+        if labels:
+            wanted = MachineWish(frozenset(miners or self.settings.named), labels)
+            self._threads.ask(self._directory.check_labels(wanted), None)
+        return MachineWish(frozenset(miners), labels)
 
     def _new_logs(self, writer: LogWriter) -> LogPublisher:
         return LogPublisher(self.settings.logs, writer)

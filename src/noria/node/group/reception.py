@@ -32,7 +32,7 @@ class Reception:
         self._keys = keys
         self._issued = issued
         self._native = native
-        self._machine = Machine(machine_name(), node.transport.peer_id, port)
+        self._machine = Machine(node.config.machine_name or machine_name(), node.transport.peer_id, port)
         self._spec = node.spec.to_json()
 
     async def answer(self, message: bytes) -> bytes:

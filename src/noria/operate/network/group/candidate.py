@@ -62,7 +62,8 @@ class Candidate:
             self.rpc_listener = stack.enter_context(listen(member.host, member.rpc_port, "--rpc-port"))
             port = peers.getsockname()[1]
             self.member = replace(member, port=port, rpc_port=self.rpc_listener.getsockname()[1])
-            machine = Machine(machine_name(), self._peer_id, port)
+            name = member.settings.get("machine_name") or machine_name()
+            machine = Machine(name, self._peer_id, port)
             self.seat = Enter(b"", machine, identity.account.address, identity.key.public_key)
             stack.callback((await start_beacon(peers, self._peer_id)).close)
             self._stack = stack.pop_all()
