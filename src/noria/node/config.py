@@ -276,7 +276,7 @@ class NodeConfig:
     keep_awake: bool = field(default=False, kw_only=True)
     cores_per_member: int = 0
     owners: tuple[str, ...] = field(default=(), kw_only=True)
-    machine_name: str | None = field(default=None, kw_only=True)
+    machine_name: str = field(default="", kw_only=True)
     labels: tuple[str, ...] = field(default=(), kw_only=True)
     seeds: tuple[str, ...] = ()
     network: str | None = None

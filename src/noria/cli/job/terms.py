@@ -4,17 +4,30 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
 from noria.batch.job.confidential import rule_option
-from noria.cli.shared.node_access import MaxPriceOption, NodeOption, amount_option
+from noria.cli.shared.node_access import MaxPriceOption, NodeOption, amount_option, comma_separated
 from noria.cli.shared.quantities import Duration, parse_audit, parse_fuel
 from noria.primitives.errors import BadArgument
 
 if TYPE_CHECKING:
     from noria.client.job.settings import JobOptions
+
+MINERS_MAX: Final = 16
+
+
+def _parse_miners(text: str) -> int:
+    """Read ``--miners``. It is always a number, because a machine's name could be one too."""
+    try:
+        count = int(text)
+    except ValueError:
+        raise typer.BadParameter(f"{text!r:.80} is not a number: to name machines, use --on") from None
+    if not 1 <= count <= MINERS_MAX:
+        raise typer.BadParameter(f"{count} is not in the range 1 to {MINERS_MAX}")
+    return count
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +68,18 @@ class JobTermOptions:
     miners: Annotated[
         int | None,
         typer.Option(
-            min=1,
-            max=16,
-            help="Number of miners to draw for the job.",
+            parser=_parse_miners,
+            metavar="N",
+            help="Number of miners to draw for the job, 1 to 16.",
             show_default="4, or replicas + 1 if greater; up to 16 by lot or in a long job",
+        ),
+    ] = None
+    on: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="MACHINES",
+            help="Use only these machines: addresses, or names from `noria network status`, such as ws1,ws3.",
+            show_default="any",
         ),
     ] = None
     choose: Annotated[
@@ -98,6 +119,12 @@ class JobTermOptions:
         """Return the executor's options, or raise `BadArgument`."""
         if self.confidence is not None and self.replicas is not None:
             raise BadArgument("--confidence sets the number of replicas: remove --replicas")
+        if self.on and self.miners is not None:
+            raise BadArgument("--on sets the number of miners: remove --miners")
+        machines = comma_separated(self.on)
+        # An unset variable of a shell must not send the work to anybody.
+        if self.on and not machines:
+            raise BadArgument("--on names no machine: name one, or remove the option")
         return {
             "node": self.node,
             "replicas": self.replicas,
@@ -105,7 +132,7 @@ class JobTermOptions:
             "audit": None if self.audit is None else parse_audit(self.audit),
             "dispute": self.dispute,
             "max_price": None if self.max_price is None else amount_option(self.max_price, "--max-price"),
-            "miners": self.miners,
+            "miners": machines or self.miners,
             "choose": self.choose,
             "deadline": self.deadline,
             "fuel_limit": None if self.fuel is None else parse_fuel(self.fuel),

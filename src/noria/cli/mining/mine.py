@@ -98,7 +98,10 @@ class TermOptions:
             capacity=None if self.capacity is None else parse_fuel(self.capacity, "--capacity", CAPACITY_MAX),
             bond=None if self.bond is None else amount_option(self.bond, "--bond"),
             no_bond=self.no_bond,
-            settings={name: value for name, value in given.items() if not is_unset(value)},
+            # An empty list of labels removes the saved ones.
+            settings={
+                name: value for name, value in given.items() if not is_unset(value) or name == "labels"
+            },
         )
 
 

@@ -8,13 +8,13 @@ from typing import Annotated, Any, Final
 
 import typer
 
-from noria.cli.shared.node_access import address_option
+from noria.cli.shared.node_access import address_option, comma_separated
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import Size, parse_memory
 from noria.node.config import READ_MB_PER_SECOND_MAX, WORKERS_MAX, check_naming
 from noria.node.errors import InvalidSetting
-from noria.primitives.errors import BadArgument
 from noria.primitives.addresses import checksum_address
+from noria.primitives.errors import BadArgument
 from noria.primitives.machine.availability import is_idle
 from noria.primitives.machine.keep_awake import inhibitor_problem
 from noria.primitives.machine.share import check_share

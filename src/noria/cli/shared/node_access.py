@@ -190,3 +190,9 @@ def address_option(text: str, option: str) -> Address:
     """Parse an option's value as an address. Raise `BadArgument` if it is invalid."""
     with bad_argument(ValueError, prefix=f"{option}: "):
         return parse_address(text)
+
+
+def comma_separated(texts: list[str] | None) -> list[str]:
+    """Return the words of an option that may be repeated, and whose values may have commas."""
+    words = (word.strip() for text in texts or () for word in text.split(","))
+    return [word for word in words if word]

@@ -15,6 +15,7 @@ from noria.client.machines.asking import ASK_SECONDS, NAMES_SECONDS, ask_machine
 from noria.client.machines.choosing import InvalidMachines, find_machine, full_name, require_labels
 from noria.client.machines.known import GroupNames
 from noria.client.sponsors import seek_admission
+from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.machine_wish import MachineWish
 from noria.primitives.errors import InvalidOption
@@ -31,7 +32,7 @@ class MachineDirectory:
     """The machines that one executor has chosen. `key` is its wallet's.
 
     A name keeps its first address, whatever the machines call themselves later. The methods raise
-    `InvalidOption`, or `ChainAccessError` if the members cannot be read.
+    `InvalidOption`, `NoMachine` if the wallet is no member, and `ChainAccessError`.
     """
 
     def __init__(self, access: ChainAccess, key: PrivateKey) -> None:
@@ -103,7 +104,7 @@ class MachineDirectory:
         if not await is_member(access, self._key.address) and (
             reason := await seek_admission(access, self._key)
         ):
-            raise InvalidMachines("miners", f"can use names and labels only for members, but {reason}")
+            raise NoMachine(f"only members can choose machines by name or label, and {reason}")
         members = await read_members(access) or ()
         names = GroupNames(access.genesis_root, await ask_machines(access, self._key, seconds), members)
         self._asked_at = time.monotonic()

@@ -15,6 +15,7 @@ from noria.client.files.executor_files import AnyPath, ExecutorFiles
 from noria.client.random_streams import RandomStreams
 from noria.client.survey import CodeWatch
 from noria.client.trust import checked_trust
+from noria.market.requester.machine_wish import MachineWish
 from noria.native.bootstrap.calls import call_isolated, call_seeded
 from noria.native.bootstrap.chunks import call_some
 from noria.native.calls import FOLDER_BYTES_MAX, check_env
@@ -67,6 +68,10 @@ class NativeCalls:
             self.limits = msgspec.structs.replace(
                 self.limits, folder=mirrored_folder(self.files.current.path)
             )
+        self.wish = MachineWish()
+        """The machines on which the calls may run."""
+        self.executor_wish = self.wish
+        """That of the executor itself, from which a view's may differ."""
         self.units_per_process = 0
         """The most units that one process of a jail runs; 0 for no limit."""
         self.returns_prints = False

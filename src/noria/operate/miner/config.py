@@ -136,6 +136,8 @@ def keep_limits(folder: Path, options: Mapping[str, Any], warn: Callable[[str], 
     saved = saved_options(folder)
     changes = changes_to(saved, options)
     lasting = {*LIMITS, "install_runtimes"}  # The node itself remembers that one.
+    # Other people's scripts rely on these.
+    lasting.update(("machine_name", "labels"))
     # A consent in the file must not return after an option has withdrawn it.
     lasting.update(
         name for name in saved if options.get(name) is False or options.get(name) in ("none", ["none"])

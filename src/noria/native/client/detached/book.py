@@ -21,6 +21,7 @@ from noria.market.messages import NativeOffer
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.errors import JobError
 from noria.market.requester.lifecycle.parking import ParkedChannel, ParkedJob
+from noria.market.requester.machine_wish import MachineWish
 from noria.market.requester.units import Part, WorkUnit
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.native.bootstrap import segments
@@ -114,6 +115,8 @@ class _StoredOrderInput(msgspec.Struct, frozen=True):
     label: str
     secrets: tuple[str, ...] = ()
     """Those of the header's values that a process without the script must mask too."""
+    wish: MachineWish = msgspec.field(default_factory=MachineWish)
+    """The machines that may get the call if its miner loses it."""
 
 
 class _StoredInputFolder(msgspec.Struct, frozen=True):
@@ -291,6 +294,7 @@ class OrderBook:
                 on_error=lambda _: None,
                 label=stored.label,
                 secrets=stored.secrets,
+                wish=stored.wish,
                 folder=folders[stored.folder],
             )
             found.append(OpenOrder(NativeUnit(work, call), *place))
@@ -326,9 +330,8 @@ class OrderBook:
             if folder not in self._stored_inputs:
                 inputs[folder] = _pack_folder(self._with_saved_values(work.folder))
         parts = [(b"" if part.blob else part.data, part.blob) for part in work.parts]
-        unit = pack(
-            _StoredOrderInput(parts, folder, work.label.encode(errors="replace").decode(), work.secrets)
-        )
+        label = work.label.encode(errors="replace").decode()
+        unit = pack(_StoredOrderInput(parts, folder, label, work.secrets, work.wish))
         with self._database.transaction() as database:
             database.executemany("replace into inputs values (?, ?)", inputs.items())
             database.execute(

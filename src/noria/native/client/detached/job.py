@@ -210,6 +210,7 @@ class DetachedJob:
         self._waiters.begin(nonce)
         # The order keeps the values that its secrets had, and one of release 0.6.0 does not list them.
         unit.work.secrets = tuple({*unit.work.secrets, *work.secrets})
+        unit.work.wish = work.wish
         unit.work.log = masking(work.log, unit.work.secrets)
         if work.folder is not None and unit.work.folder is not None:
             unit.work.folder = relocated(unit.work.folder, work.folder)

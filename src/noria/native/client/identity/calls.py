@@ -269,8 +269,17 @@ def _environment_fingerprint(native: NativeCalls) -> Fingerprint:
         "connect": native.limits.connect,
         # A result may hold the name of the working folder.
         "the folder of mirror": native.limits.folder,
+        # Equal calls on different machines may measure these, so their results must not change places.
+        "the machines of options()": _view_machines(native),
     }
     return Fingerprint({name: digest_of(value) for name, value in options.items() if value})
+
+
+def _view_machines(native: NativeCalls) -> tuple[tuple[str, ...], ...]:
+    """Return the machines and labels that a view has chosen. Those of the whole executor never count."""
+    if native.wish == native.executor_wish:
+        return ()
+    return tuple(sorted(miner.hex() for miner in native.wish.miners)), tuple(sorted(native.wish.labels))
 
 
 def _builder_for(purpose: PicklePurpose, builder: ImageBuilder) -> ImageBuilder:
