@@ -110,8 +110,10 @@ class Executor(BudgetFirst, futures.Executor):
     max_price
         Highest price per fuel: ``"0.01 gwei"``, or wei as an integer. Defaults to 8 times the floor price.
     miners
-        Number of miners to draw, or addresses of miners to hire directly. By default the job begins with
-        four, and a long one uses up to 16. An empty list draws miners too, with a warning.
+        Number of miners to draw, or a list of miners to hire directly. By default the job begins with
+        four, and a long one uses up to 16. An empty list draws miners too, with a warning. The list has
+        addresses, or in a group the names and short addresses that `noria network status` prints. A name that
+        is unknown or in doubt raises `ValueError`, and any other keeps its machine for this executor.
     choose
         ``"lot"`` gives each call to miners at random, so that colluders cannot seek each other. ``"best"``
         prefers miners with room, which is faster among unequal machines. The default is ``"lot"`` on open

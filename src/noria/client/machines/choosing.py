@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from noria.market.messages import WORD
@@ -57,7 +57,7 @@ def listed_labels(given: object) -> frozenset[str]:
     for label in labels:
         if not isinstance(label, str) or not re.fullmatch(WORD, label):
             raise InvalidOption("labels", f"must list single words, such as avx512, not {label!r:.80}")
-    return frozenset(labels)
+    return frozenset(map(str, labels))
 
 
 def full_name(miner: Address, known: KnownMachine) -> str:
@@ -80,11 +80,12 @@ def find_machine(text: str, members: Mapping[Address, KnownMachine]) -> Address:
     found = list(dict.fromkeys([*by_address, *by_name]))
     if len(found) > 1:
         # Short addresses that are equal, or that are another machine's name, would be refused again.
-        spell = checksum_address if by_address or len(set(map(short_address, found))) == 1 else short_address
+        needs_whole = by_address or len(set(map(short_address, found))) < len(found)
+        choices = _joined(map(checksum_address if needs_whole else short_address, found), " or ")
         raise InvalidMachines(
             "miners",
-            f"lists {text!r:.80}, which fits {len(found)} machines: write {_joined(map(spell, found), ' or ')} "
-            "in its place. An owner can rename a machine with `noria network up --machine-name NAME`",
+            f"lists {text!r:.80}, which fits {len(found)} machines: write {choices} in its place. "
+            "An owner can rename a machine with `noria network up --machine-name NAME`",
         )
     if by_address:
         return by_address[0]
@@ -104,9 +105,10 @@ def _require_holder(text: str, miner: Address, members: Mapping[Address, KnownMa
         doubt = f"that was the name of the machine that is now {machine_name(former[0])}"
     else:
         doubt = f"{_unheard(members)}, and may have the same name"
+    short = short_address(miner)
     raise InvalidMachines(
         "miners",
-        f"lists {text!r}, the name of {short_address(miner)}, but {doubt}: if you mean {short_address(miner)}, "
+        f"lists {text!r}, the name of {short}, but {doubt}: if you mean {short}, "
         f"write {full_name(miner, members[miner])!r} once. After that, the name alone will do",
     )
 
@@ -134,9 +136,10 @@ def require_labels(labels: frozenset[str], machines: Mapping[Address, KnownMachi
         if known.labels
     )
     wanted = "that label" if len(labels) == 1 else "all of them"
+    asked = _joined(sorted(labels))
+    existing = _joined(labelled, "; ") or "none has a label"
     parts = [
-        f"asks for {_joined(sorted(labels))}, but no machine that the calls may use is known to have {wanted}: "
-        + (_joined(labelled, "; ") or "none has a label"),
+        f"asks for {asked}, but no machine that the calls may use is known to have {wanted}: {existing}",
         _unheard(machines),
         "An owner sets labels with `noria network up --labels NAME`",
     ]
@@ -145,7 +148,7 @@ def require_labels(labels: frozenset[str], machines: Mapping[Address, KnownMachi
 
 def _unheard(members: Mapping[Address, KnownMachine]) -> str:
     """Say which machines are unknown; empty if there are none."""
-    silent: Collection[str] = [short_address(miner) for miner, known in members.items() if not known.machine]
+    silent = [short_address(miner) for miner, known in members.items() if not known.machine]
     verb = "has" if len(silent) == 1 else "have"
     return f"{_joined(silent)} {verb} never answered this computer" if silent else ""
 

@@ -30,7 +30,6 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
 
-
 HELD_MAX: Final = 8
 """The most names that are remembered for one machine, so that renaming cannot fill the file."""
 
@@ -128,7 +127,8 @@ def _updated(known: KnownMachine, answer: MachineActivity | str) -> KnownMachine
     if isinstance(answer, str):
         # Release 0.7.0 has stored names as they came.
         return msgspec.structs.replace(known, machine=one_line(known.machine))
-    labels = known.labels if answer.labels is None else answer.labels
+    labels = getattr(answer, "labels", None)
+    labels = known.labels if labels is None else labels
     # An empty name would make the machine count as unknown, and so put all other names in doubt.
     return KnownMachine(one_line(answer.machine) or "?", answer.names, labels, known.held)
 

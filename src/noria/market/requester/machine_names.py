@@ -7,11 +7,9 @@ no call is ever placed by it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
-from noria.market.messages import WORD
 from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
@@ -42,7 +40,7 @@ def show_names(names: Mapping[Address, str]) -> None:
     for miner, name in names.items():
         if not name:
             _shown[miner] = short_address(miner)
-        elif folded.count(name.casefold()) > 1 or name.casefold().startswith("0x") or not re.fullmatch(WORD, name):
+        elif folded.count(name.casefold()) > 1 or name.casefold().startswith("0x"):
             _shown[miner] = f"{name} ({short_address(miner)})"
         else:
             _shown[miner] = name

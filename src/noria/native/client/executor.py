@@ -44,6 +44,7 @@ from noria.client.job.handle import JobHandle
 from noria.client.job.lifetime import JobLifetime
 from noria.client.job.settings import JobOptions, JobThreadSettings, amount_of, settings_of
 from noria.client.logs.standard_output import STDOUT, Logs
+from noria.client.machines.choosing import listed_labels
 from noria.client.progress import console_for
 from noria.client.resume.option import Changed, run_of
 from noria.client.wallet import Wallet
@@ -62,6 +63,7 @@ from noria.native.client.native_calls import NativeCalls
 from noria.native.client.private_folder import PrivateFolder
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.thread import NativeJobThread
+from noria.native.client.view_wish import view_wish
 from noria.primitives.errors import InvalidOption
 from noria.primitives.system import require_linux
 from noria.primitives.system.limits import total_cores, total_memory_bytes
@@ -120,7 +122,10 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     replicas
         Number of miners that run each call; one by default. Results that differ raise `NoAgreement`.
     miners
-        Highest number of members to hire, or their addresses. By default that is 16, and 64 in a group.
+        Highest number of members to hire, by default 16, and 64 in a group. A list chooses machines, as for
+        `Executor`: ``["ws1", "ws3"]``.
+    labels
+        Calls run only on machines whose owners have given them all these labels, such as ``["avx512"]``.
     patience
         Seconds without a running call after which the waiting ones raise `JobStalled`. By default that is
         300, but calls wait a week for their turn at busy miners, and for a group's sleeping machines.
@@ -194,6 +199,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         replicas: int | None = None,
         max_price: str | int | None = None,
         miners: int | Sequence[Address | str] | None = None,
+        labels: Iterable[str] | None = None,
         deadline: float | None = None,
         detach: str | float | None = None,
         patience: float | None = None,
@@ -260,6 +266,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         settings = replace(settings, may_grow=not miners, may_lower_budget=budget is None and not detach)
         settings = replace(settings, has_default_budget=budget is None, max_workers=max_workers)
         check_limit(settings.max_running, settings.choice.replicas, is_detached=detach is not None)
+        settings = replace(settings, labels=listed_labels(labels))
         seconds = detach_seconds(detach, resume, native.limits.seconds, replicas, deadline)
         run = run_of(resume, changed, native.files, native.streams, settings.choice)
         native.send_initargs(run.folder if run else None)
@@ -273,6 +280,8 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         else:
             refuse_prepaid(run)
         job = self._detached or _job_thread(settings, native.files, patience, per_call.connect)
+        native.wish = job.wish
+        native.executor_wish = job.wish
         self._open(native, job, JobLifetime(job, native.files, console, closing_lines), CALLS_AT_ONCE, run)
         if self._detached is not None:
             self._detached.graph = self._backend.calls.graph
@@ -471,18 +480,21 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         env: Mapping[str, str] | None = None,
         connect: Entries | None = None,
         secrets: Mapping[str, str] | None = None,
+        miners: Sequence[Address | str] | None = None,
+        labels: Iterable[str] | None = None,
         **refused: object,
     ) -> Self:
         """Return a view: an executor with the same job and budget, whose calls have other options.
 
         An option that is left out keeps its value. `env` and `secrets` add to the variables, and ``""``
         removes the checkpoint, the signal or the destinations. The view's `shutdown`, and so its ``with``
-        block, ends only its own calls.
+        block, ends only its own calls. `miners` chooses among the executor's machines, and `labels` replaces
+        its labels. A resume folder tells results apart by these two, as it does by `env`.
 
         Raises
         ------
         ValueError
-            If an option is out of range, or cannot differ between calls.
+            If an option is out of range, or cannot differ between calls, or if a name or a label is unknown.
         """
         given: dict[str, Any] = {
             "cores_per_call": cores_per_call,
@@ -497,17 +509,24 @@ class NativeExecutor(BudgetFirst, futures.Executor):
             "signal": signal,
             "connect": None if connect is None else user_entries(connect),
         }
-        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets"])
+        refuse_in_view(self._backend.kind, refused, [*given, "env", "secrets", "miners", "labels"])
         changes = {name: value for name, value in given.items() if value is not None}
         if gpus == 0:
             changes = {"gpu_memory": None, "gpu_price": None} | changes
+        wish = self._backend.native.wish
         if isinstance(self._job, LocalJob):
-            check_options(ExecutorKind.LOCAL_NATIVE, {"gpu_price": gpu_price})
+            for_miners = {"gpu_price": gpu_price, "miners": miners, "labels": labels}
+            check_options(ExecutorKind.LOCAL_NATIVE, for_miners)
         else:
             require_narrower(changes.get("connect", ()), self._hired_for)
+            if miners is not None or labels is not None:
+                # The names are looked up in the job's thread.
+                self._lifetime.check_open()
+                wish = view_wish(self._job, wish, miners, labels)
         view = copy(self)
         options = replace(self._backend.native.options, **changes)
         view._backend = self._backend.with_options(options, env, secrets)
+        view._backend.native.wish = wish
         view._dispatcher = self._dispatcher.for_view(view._backend)
         return view
 
