@@ -14,8 +14,8 @@ from noria.market.messages import GPU_CORES_MAX, LABELS_MAX, WORD
 from noria.market.protocol import WORK_LIMITS
 from noria.network.config import Budget, TransportLimits
 from noria.node.errors import InvalidSetting
-from noria.node.logs import LEVELS
 from noria.primitives.amounts import InvalidAmount, parse_amount
+from noria.primitives.lazy_log import LEVELS
 from noria.primitives.machine.hours import ALWAYS, InvalidHours, parse_hours
 from noria.primitives.machine.share import MachineShare, check_share
 from noria.primitives.proxies import check_proxies

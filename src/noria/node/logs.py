@@ -16,9 +16,9 @@ import structlog
 
 from noria._core import StoreError
 from noria.primitives.disk.storage_faults import StorageFault, is_disk_full
+from noria.primitives.lazy_log import LEVELS
 from noria.primitives.text import mask_unprintable
 
-LEVELS: Final = ("debug", "info", "warning", "error")
 CRASH_LOG: Final = "crash.log"
 CRASH_LOG_BYTES_MAX: Final = 1 << 20
 """Room for about a hundred crashes. A service manager may restart a crashing node for ever."""

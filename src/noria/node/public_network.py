@@ -17,8 +17,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import structlog
-
 from noria.consensus.slots import slot_start_seconds
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.execution.spec.upgrades import first_difference, upgrades_of
@@ -46,6 +44,7 @@ from noria.node.storage.stored_chain import StoredChain
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
+from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.times import format_time
 from noria.primitives.types import Hash32
 
@@ -59,7 +58,7 @@ POLL_SECONDS: Final = 30.0
 SERIAL_BYTES: Final = 4
 
 _T = TypeVar("_T")
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 class UpgradeNeeded(NodeError):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import sys
-from typing import Any
+from typing import Any, Final
 
 from noria.primitives.global_generators import prepare_rich
+
+LEVELS: Final = ("debug", "info", "warning", "error")
 
 
 class LazyLogger:

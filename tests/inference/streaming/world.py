@@ -12,7 +12,7 @@ from noria.bindings.access import MinerContact
 from noria.bindings.market.views import read_assignments, read_rules
 from noria.bindings.sending import TransactionSender
 from noria.chain.work_archive import WorkArchive
-from noria.client.job.setup import Connected, requester_transport
+from noria.client.job.setup import Connected
 from noria.client.wallet import Wallet
 from noria.inference.engine.answer import Answer
 from noria.inference.engine.formats import RECORD
@@ -36,6 +36,7 @@ from noria.market.protocol import WORK_LIMITS, work_protocol
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.transport import requester_transport
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer

@@ -7,7 +7,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_assignments, read_job, read_rules
 from noria.bindings.sending import TransactionSender, send_transaction
-from noria.client.job.setup import requester_transport
 from noria.inference.models.store import ModelStore
 from noria.inference.streaming.job import StreamingJob
 from noria.inference.streaming.unit_stream import StreamOrder
@@ -18,6 +17,7 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract, JobPlan
 from noria.market.requester.journal import JobJournal
+from noria.market.requester.transport import requester_transport
 from noria.market.requester.units import WorkUnit, make_part
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.native.calls import PROGRAM, Call, pack_header

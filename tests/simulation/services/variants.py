@@ -14,8 +14,9 @@ from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.host.replica import Replica
 from noria.hosting.services import messages
 from noria.hosting.services.client import hosted_service, hosts, starting
-from noria.hosting.services.client.hosted_service import HostedService, is_service
+from noria.hosting.services.client.hosted_service import HostedService
 from noria.hosting.services.client.hosts import ServiceHosts
+from noria.hosting.services.client.kinds import is_service
 from noria.hosting.services.client.set_aside import SetAsideSaver, former_leaders
 from noria.hosting.services.client.stopping import StopSession
 from noria.hosting.services.host import copies, proxy

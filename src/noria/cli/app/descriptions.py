@@ -5,8 +5,7 @@ from __future__ import annotations
 import time
 from typing import TextIO
 
-from noria.hosting.hub.views import App
-from noria.hosting.services.client.terms import honest_use
+from noria.hosting.hub.views import App, honest_use
 from noria.primitives.amounts import short_amount
 from noria.primitives.times import DAY_SECONDS, format_duration, format_time
 from noria.work.results.decode import printable

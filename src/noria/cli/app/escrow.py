@@ -21,9 +21,9 @@ from noria.hosting.services.client.hosted_service import (
     HostedService,
     by_kind,
     close_any,
-    is_service,
     open_hosted,
 )
+from noria.hosting.services.client.kinds import is_service
 from noria.primitives.addresses import parse_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, bad_argument

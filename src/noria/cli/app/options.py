@@ -26,7 +26,7 @@ def _own_names() -> list[str]:
     """Return the wallet's applications for a shell's completion, which has no place for an error."""
     from noria.client.providers.network_access import open_access
     from noria.client.wallet import wallet_address
-    from noria.hosting.client.visiting import apps_of
+    from noria.hosting.hub.views import apps_of
 
     async def read() -> list[str]:
         if (owner := wallet_address()) is None:

@@ -30,7 +30,6 @@ from noria.hosting.client.rescuing import RescueClient
 from noria.hosting.client.visiting import (
     AppStatus,
     HostStatus,
-    apps_of,
     open_links,
     read_status,
 )
@@ -38,7 +37,7 @@ from noria.hosting.gateway.sites import Gateway
 from noria.hosting.hosts import UNCHECKED
 from noria.hosting.http_messages import Headers, HttpRequest
 from noria.hosting.hub import money
-from noria.hosting.hub.views import App, State
+from noria.hosting.hub.views import App, State, apps_of, honest_use
 from noria.hosting.links import Links
 from noria.hosting.services.client.fetching import fetch
 from noria.hosting.services.client.hosted_service import LOSS, by_kind, open_hosted
@@ -46,7 +45,7 @@ from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.client.logs import LogFollower
 from noria.hosting.services.client.paid_time import with_kinds
 from noria.hosting.services.client.reaching import reaching
-from noria.hosting.services.client.terms import honest_use, promise
+from noria.hosting.services.client.terms import promise
 from noria.hosting.services.protocol import service_protocol
 from noria.node.logs import configure_logging
 from noria.primitives.addresses import checksum_address

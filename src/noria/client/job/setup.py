@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 import time
 from collections.abc import Callable, Container
 from contextlib import suppress
@@ -33,7 +32,7 @@ from noria.client.wallet import (
 from noria.execution.spec.chain_spec import DEV_CHAIN_ID
 from noria.market.enclaves.rule import EnclaveRule
 from noria.market.messages import CONFIDENTIAL_DETAILS
-from noria.market.protocol import WORK_LIMITS, work_protocol
+from noria.market.protocol import work_protocol
 from noria.market.requester.budget import first_share
 from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.confidential.key_custody import KeyCustody
@@ -41,10 +40,10 @@ from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
 from noria.market.requester.lifecycle.patience import Patience, unless_refused
+from noria.market.requester.transport import requester_transport as requester_transport
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover, read_cover
 from noria.market.requester.verification.local_execution import PoolExecution
-from noria.network.config import ProtocolSpec, TransportConfig
 from noria.network.transport import Transport
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
@@ -61,8 +60,6 @@ if TYPE_CHECKING:
     from noria.client.job.settings import JobThreadSettings
     from noria.client.providers.light.access import LightAccess
 
-DIALS_MAX: Final = 256
-"""Most concurrent dials: several addresses for each miner that `noria price` asks."""
 TERMS_SECONDS: Final = 15.0
 """A light client reads the market's terms at one block for this long, which covers a job's preparation."""
 GAS_WEI: Final = Wei(NOR)
@@ -187,20 +184,6 @@ class Connected:
                 "developer that `noria program list` shows, or none"
             )
         return 0 if found is None or (developer is None and await self.has_wages()) else found.royalty
-
-
-async def requester_transport(access: ChainAccess, *protocols: ProtocolSpec) -> Transport:
-    """Start a peer that does not listen, with the work protocol and any further ones."""
-    protocol = work_protocol(access.genesis_root)
-    config = TransportConfig(
-        network=access.genesis_root.hex(),
-        agent="noria-requester",
-        protocols=(protocol, *protocols),
-        listen=(),
-        peers_wanted=0,
-        limits=replace(WORK_LIMITS, pending_connections=DIALS_MAX, connections=DIALS_MAX),
-    )
-    return await Transport.start(secrets.token_bytes(32), config)
 
 
 async def connect(node: str | None, warn: Callable[[str], None] = lambda _: None) -> Connected:

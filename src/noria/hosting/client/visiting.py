@@ -8,12 +8,14 @@ from dataclasses import dataclass
 from typing import Literal
 
 from noria.bindings.access import ChainAccess
-from noria.client.job.setup import requester_transport
+from noria.client.machines.known import recall_names
 from noria.hosting.client.owner import Owner
-from noria.hosting.hub.views import PAGE, App, NoHosting, State, read_app, read_name_count, read_named
+from noria.hosting.hub.views import App
+from noria.hosting.hub.views import open_apps as open_apps
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
 from noria.hosting.version import Update
+from noria.market.requester.transport import requester_transport
 from noria.network.config import ProtocolSpec
 from noria.primitives.types import Address
 
@@ -43,23 +45,9 @@ class AppStatus:
 @asynccontextmanager
 async def open_links(access: ChainAccess, *protocols: ProtocolSpec) -> AsyncIterator[Links]:
     """Start a peer that can call hosts, also by further `protocols`."""
+    recall_names(access.genesis_root)
     async with await requester_transport(access, app_protocol(access.genesis_root), *protocols) as transport:
         yield Links(access, transport)
-
-
-async def apps_of(access: ChainAccess, owner: Address) -> list[App]:
-    """Return an account's applications, including the closed ones."""
-    pages = range(0, await read_name_count(access, owner), PAGE)
-    ids = [each for first in pages for each in await read_named(access, owner, first)]
-    return [found for each in ids if (found := await read_app(access, each))]
-
-
-async def open_apps(access: ChainAccess, owner: Address) -> list[App]:
-    """Return an account's open applications. The zero address stands for all accounts."""
-    try:
-        return [app for app in await apps_of(access, owner) if app.state == State.OPEN]
-    except NoHosting:
-        return []
 
 
 async def read_status(links: Links, app: App) -> AppStatus:

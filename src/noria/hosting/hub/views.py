@@ -241,3 +241,23 @@ def _missing(chain_id: int) -> NoHosting:
         "applications need the fork `hosting`, which this chain has not activated: use the main chain, "
         "and upgrade its network with `noria network upgrade`"
     )
+
+
+async def apps_of(access: ChainAccess, owner: Address) -> list[App]:
+    """Return an account's applications, including the closed ones."""
+    pages = range(0, await read_name_count(access, owner), PAGE)
+    ids = [each for first in pages for each in await read_named(access, owner, first)]
+    return [found for each in ids if (found := await read_app(access, each))]
+
+
+async def open_apps(access: ChainAccess, owner: Address) -> list[App]:
+    """Return an account's open applications. The zero address stands for all accounts."""
+    try:
+        return [app for app in await apps_of(access, owner) if app.state == State.OPEN]
+    except NoHosting:
+        return []
+
+
+def honest_use(app: App) -> int:
+    """Return what honest hosts charge a service at most, on an average day."""
+    return app.use // SEATS

@@ -11,7 +11,7 @@ from noria.bindings.access import ChainAccess
 from noria.client.job.guard import guarded
 from noria.client.job.recovery import close_orphaned_jobs
 from noria.client.job.settings import addresses_of
-from noria.client.job.setup import Connected, claim_rules, fund, requester_transport
+from noria.client.job.setup import Connected, claim_rules, fund
 from noria.client.wallet import Wallet
 from noria.inference.engine.fuel import step_fuel
 from noria.inference.models.errors import DownloadFailed
@@ -25,6 +25,7 @@ from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.transport import requester_transport
 from noria.network.blobs import PROTOCOL as BLOBS
 from noria.network.blobs import BlobServer
 from noria.primitives.amounts import exact_amount

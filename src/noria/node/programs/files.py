@@ -11,8 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
-import structlog
-
 from noria.execution.spec.chain_spec import ChainSpec
 from noria.network.blob_transfer import IDLE_SECONDS, BlobTooLong, BlobUnavailable, fetch
 from noria.network.blobs import BlobKind, BlobName
@@ -21,6 +19,7 @@ from noria.network.transport import TransportProtocol
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.errors import NodeError
 from noria.primitives.hexes import format_data
+from noria.primitives.lazy_log import LazyLogger
 from noria.primitives.types import Hash32
 from noria.work.folders import runtimes_folder
 from noria.work.runtimes.catalogue import NAMES, SCIENCE, pinned
@@ -34,7 +33,7 @@ FILES_MAX: Final = 256
 PAUSE_SECONDS: Final = 1.0
 """Delay between download attempts."""
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 class ProgramsMissing(NodeError):

@@ -7,9 +7,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
-import structlog
-
 from noria.primitives.errors import NodeError
+from noria.primitives.lazy_log import LazyLogger
 from noria.work.pool.fresh_worker import CANNOT_RUN, compile_program
 from noria.work.runtimes.catalogue import pinned
 from noria.work.units.ids import ProgramId
@@ -17,7 +16,7 @@ from noria.work.workers import ProgramSource
 
 PROGRESS_SECONDS: Final = 20.0
 
-_log = structlog.get_logger(__name__)
+_log = LazyLogger(__name__)
 
 
 class RuntimeNotCompiled(NodeError):

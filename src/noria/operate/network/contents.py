@@ -7,7 +7,7 @@ from typing import Final
 
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.chain_spec import ChainSpec
-from noria.hosting.client.visiting import open_apps
+from noria.hosting.hub.views import open_apps
 from noria.light.genesis import genesis_root_of
 from noria.node.devnet.layout import Network
 from noria.primitives.errors import Error

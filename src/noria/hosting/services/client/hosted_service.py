@@ -24,7 +24,6 @@ from noria.hosting.client.kept_terms import (
     named_miners,
     plan_on_kept_miners,
 )
-from noria.hosting.client.owner import Owner
 from noria.hosting.client.surveys import BaseVersion, Survey
 from noria.hosting.client.terms import Terms
 from noria.hosting.heads import SEATS
@@ -37,6 +36,7 @@ from noria.hosting.services.client.fleeting import warn_of_fleeting
 from noria.hosting.services.client.hidden import hidden_files
 from noria.hosting.services.client.history import choose_earlier, has_failed, noting_failure
 from noria.hosting.services.client.hosts import ServiceHosts
+from noria.hosting.services.client.kinds import may_be_service
 from noria.hosting.services.client.logs import lines_of
 from noria.hosting.services.client.packing import PackedService, warn_of_omissions
 from noria.hosting.services.client.scripts import check_script
@@ -55,7 +55,7 @@ from noria.hosting.services.messages import Progress
 from noria.hosting.services.protocol import service_protocol
 from noria.hosting.services.settings import ServiceSettings
 from noria.hosting.version import Update
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument, Error, OperationError
 from noria.primitives.keys import PrivateKey
@@ -90,17 +90,9 @@ async def open_hosted(
         yield hosted
 
 
-async def is_service(owner: Owner) -> bool:
-    """Return whether a host shows an open application to be a service.
-
-    Silence also gives False, so this only serves descriptions. Commands that act use `by_kind`.
-    """
-    return _may_be_service(owner.app) and (await owner.survey()).is_native
-
-
 async def by_kind(hosted: HostedApp) -> HostedApp | HostedService:
     """Return the operations for an application's kind. Raises `HostsFailed` if no host reports that."""
-    if not _may_be_service(app := await hosted.lease.read()):
+    if not may_be_service(app := await hosted.lease.read()):
         return hosted
     survey = await hosted.known_survey(app, needs_only_kind=True)
     return HostedService(hosted) if survey.is_native else hosted
@@ -118,11 +110,6 @@ async def close_any(hosted: HostedApp, *, force: bool = False) -> Closing:
     elif force and app.allowed and not (await hosted.survey(app, needs_only_kind=True)).tells_kind:
         return await hosted.close(force=True)
     return await (await by_kind(hosted)).close(force=force)
-
-
-def _may_be_service(app: App) -> bool:
-    """Return whether an application is open and has named miners. Hosts refuse a service on any other."""
-    return app.state == State.OPEN and bool(app.allowed)
 
 
 class HostedService:
@@ -314,7 +301,7 @@ class HostedService:
         if not answers:
             raise OperationError(f"no host gives its log: see `noria app status {self.name}`")
         for host, fault in faults.items():
-            self._report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
+            self._report(f"warning: the log of {machine_name(host)} is missing: {fault}")
         return lines_of(answers.values())
 
     async def execute(self, words: Sequence[str], show: Callable[[int, bytes], None]) -> Progress:
@@ -566,7 +553,7 @@ class HostedService:
             leaders = began.term.members[:1]
             if leaders and now.lease == began.lease and now.term.members[:1] != leaders:
                 self._report(
-                    f"warning: another host has taken over from {checksum_address(leaders[0])}, "
+                    f"warning: another host has taken over from {machine_name(leaders[0])}, "
                     f"so the writes since its last copy may be missing. When it is back, "
                     f"`noria app status {self.name}` shows how to save them"
                 )

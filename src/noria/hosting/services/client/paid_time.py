@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from typing import Final
 
 from noria.bindings.access import ChainAccess
-from noria.hosting.client.owner import Owner
-from noria.hosting.client.visiting import open_links
 from noria.hosting.hub import money
-from noria.hosting.hub.views import App
-from noria.hosting.services.client.hosted_service import is_service
-from noria.hosting.services.client.terms import honest_use
+from noria.hosting.hub.views import App, honest_use
 from noria.primitives.times import format_time
 from noria.primitives.types import NOR
 
@@ -38,9 +33,10 @@ async def with_kinds(access: ChainAccess, apps: list[App]) -> list[tuple[App, bo
     """Return each application with the answer of `is_service`."""
     if not any(each.allowed for each in apps):
         return [(each, False) for each in apps]
-    async with open_links(access) as links:
-        kinds = await asyncio.gather(*(is_service(Owner(links, each)) for each in apps))
-    return list(zip(apps, kinds, strict=True))
+    # This import loads the client of hosts, which the status of most users does not need.
+    from noria.hosting.services.client.kinds import are_services
+
+    return list(zip(apps, await are_services(access, apps), strict=True))
 
 
 def paid_time(app: App, now: int, *, is_native: bool) -> PaidTime:

@@ -10,17 +10,12 @@ from noria.hosting.client.lease import Lease, LeaseError
 from noria.hosting.client.terms import Terms
 from noria.hosting.heads import SEATS
 from noria.hosting.hub import money
-from noria.hosting.hub.views import App, read_offers
+from noria.hosting.hub.views import read_offers
 from noria.primitives.amounts import exact_amount
 from noria.primitives.types import NOR, Address
 
 DEFAULT_USE: Final = 20 * NOR
 """About half an hour of one core a day, at the floor price."""
-
-
-def honest_use(app: App) -> int:
-    """Return what honest hosts charge a service at most, on an average day."""
-    return app.use // SEATS
 
 
 def promise(use: int) -> str:
