@@ -35,7 +35,8 @@ def describe_saved(folder: Path, values: Mapping[str, Any], warn: Callable[[str]
     if kept.pop("workers", None) is not None:
         warn(f"`workers` in {folder / CONFIG} has no effect: to limit the cores, rename it to `job_workers`")
     saved = describe_settings(kept)
-    return saved and f"{folder / CONFIG} keeps {saved}; to change that, edit the file and restart"
+    remedy = "this command's options change that, and the file takes the settings that have no option"
+    return saved and f"{folder / CONFIG} keeps {saved}; {remedy}"
 
 
 def miner_config(
