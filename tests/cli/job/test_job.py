@@ -12,8 +12,10 @@ import msgspec
 import pytest
 
 from noria.cli.job.running import summary
+from noria.client.machines import known
 from noria.client.providers.light.folder import genesis_root_of
 from noria.execution.spec.chain_spec import ChainSpec
+from noria.market.messages import AccountName, MachineActivity
 from noria.market.requester.job_summary import Failure, JobSummary
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
@@ -26,6 +28,7 @@ from noria.work.units.ids import BlobId, ProgramId, unit_id
 from noria.work.units.receipts import Receipt, Status
 from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria_here
 from tests.cli.job.job_views import MINER, OWNER, view
+from tests.market.shown_names import forget_names
 from tests.node.networks import make_quick_network
 from tests.work.modules import ECHO
 
@@ -133,6 +136,31 @@ def test_stopped_calls_are_not_failed_ones(
     monkeypatch.delenv("NORIA_NODE")
     add(journal, 7, "closing", view(**ends))
     assert f"units:      {line}\n" in run("show").stdout
+
+
+def test_a_groups_job_is_shown_with_the_remembered_names(
+    journal: JobJournal, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("NORIA_NODE")
+    monkeypatch.setattr(known, "network_file", lambda: tmp_path / "network.json")
+    forget_names(monkeypatch)
+    people = [AccountName(OWNER.address, "Ada\x1b[2J")]
+    known.GroupNames(CHAIN, {MINER.address: MachineActivity("ws3", 4, "", 0, [], people)})
+    running = view()
+    silent = msgspec.structs.replace(running.assignments[0], state="silent")
+    add(journal, 7, "running", msgspec.structs.replace(running, assignments=(silent,)), pid=os.getpid())
+
+    forget_names(monkeypatch)
+    shown = run("show").stdout
+    assert "ws3 3 units" in shown
+    assert "by Ada" in shown
+    assert "0x" not in shown
+    assert "\x1b" not in shown
+    forget_names(monkeypatch)
+    assert "ws3 does not answer" in run("explain").stdout
+    values = json.loads(run("show", "--json").stdout)
+    assert values["places"][0]["miner"] == checksum_address(MINER.address)
+    assert values["requester"] == checksum_address(OWNER.address)
 
 
 def test_a_job_that_an_earlier_release_has_noted_is_shown(

@@ -16,6 +16,7 @@ from noria.cli.job.report import describe_job, job_table, refund_notes
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
 from noria.cli.shared.output import CliOutput, note, warn
+from noria.client.machines.known import recall_names
 from noria.client.providers.local_network import NoNode
 from noria.client.stored_jobs.chain import (
     listed_jobs,
@@ -62,6 +63,8 @@ async def list_jobs(
     """
     with opened_journal() as journal:
         jobs, chain = await listed_jobs(journal, node, 1_000_000 if everything else LIST_LIMIT, warn)
+        for genesis_root in {each.chain for each in jobs}:
+            recall_names(genesis_root)
         rows = [
             job_values(each)
             | failure_values(journal, each, warn)
@@ -85,6 +88,7 @@ async def show(number: JobArgument = None, node: NodeOption = None, json_output:
     """Show a job's spending, progress, miners and disputes."""
     with opened_journal() as journal:
         stored = await locate(journal, node, number, warn)
+        recall_names(stored.chain)
         disputed = await read_dispute_values(node, journal, [stored], requester_access)
         found, problem = await look_up_on_chain(node, stored, requester_access)
         stored = settle(journal, stored, found)
@@ -104,6 +108,7 @@ async def explain(number: JobArgument = None, node: NodeOption = None) -> CliOut
     """
     with opened_journal() as journal:
         stored = await locate(journal, node, number, warn)
+        recall_names(stored.chain)
         failures = failure_values(journal, stored, warn)
     found = None
     with suppress(NoNode, ChainAccessError):

@@ -12,9 +12,11 @@ from noria.cli.shared.output import CliOutput, note
 from noria.client.logs.following import follow_entries
 from noria.client.logs.publisher import labelled
 from noria.client.logs.store import LogEntry, read_entries
+from noria.client.machines.known import recall_names
 from noria.client.stored_jobs.receipts import unit_logs, verified_receipt_values
 from noria.client.stored_jobs.store import detached_words, find_job, is_adopted, job_values, opened_journal
 from noria.market.requester.journal import StoredReceipt
+from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import confidentiality
 from noria.primitives.amounts import exact_amount
 from noria.primitives.errors import BadArgument
@@ -93,8 +95,9 @@ def receipts(number: JobArgument = None, unit: UnitOption = None, json_output: J
     """
     found, _ = _receipts(number, unit)
     for row in map(verified_receipt_values, found):
+        miner = machine_of(row["miner"])
         text = (
-            f"{row['unit'][2:10]}  {row['miner']} {row['k']}/{row['index']:<6} {row['status']:<12} "
+            f"{row['unit'][2:10]}  {miner} {row['k']}/{row['index']:<6} {row['status']:<12} "
             f"{row['fuel']:>15,} fuel  {exact_amount(int(row['price_wei']))}"
         )
         CliOutput(text, row).print(as_json=json_output)
@@ -112,6 +115,7 @@ def _receipts(number: int | None, unit: str | None) -> tuple[list[StoredReceipt]
     prefix = _prefix(unit)
     with opened_journal() as journal:
         stored = find_job(journal, number)
+        recall_names(stored.chain)
         rows = (
             [stored]
             if number is None

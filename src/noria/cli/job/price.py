@@ -14,8 +14,10 @@ from noria.cli.shared.output import CliOutput, note
 from noria.cli.shared.quantities import parse_fuel
 from noria.cli.shared.render import TextTableColumn, prose_fields, table
 from noria.client.estimates.quotes import Offer, read_prices
+from noria.client.machines.known import recall_names
 from noria.client.wasm.inspection import read_module
 from noria.market.requester.job_contract import PRICE_FACTOR
+from noria.market.requester.machine_names import machine_of
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount
 from noria.primitives.errors import BadArgument
@@ -70,6 +72,7 @@ async def price(
     name = None if program is None else program_id(read_module(program))
     async with requester_access(node) as access:
         prices = await read_prices(access, name, named, ask=ask)
+        recall_names(access.genesis_root)
     answer: dict[str, Any] = {"floor": _prices(prices.floor), "miners": list(map(_row, prices.offers))}
     if prices.offers:
         answer["median"] = _prices(prices.median)
@@ -118,7 +121,9 @@ def _lines(answer: dict[str, Any], *, with_quotes: bool) -> Iterator[str]:
     yield table(columns, (_cells(row)[: len(columns)] for row in rows))
     for row in rows:
         if with_quotes and row["workers"] is None:
-            yield prose_fields([(f"{row['miner'][:10]}…", printable(row["problem"]))])
+            name = machine_of(row["miner"])
+            label = f"{name[:10]}…" if name == row["miner"] else name
+            yield prose_fields([(label, printable(row["problem"]))])
     median = answer["median"]
     nor = median["nor_per_billion_fuel"]
     yield f"median price: {median['wei_per_fuel']} wei per fuel, or {nor} NOR per 10⁹ fuel"
@@ -138,4 +143,4 @@ def _lines(answer: dict[str, Any], *, with_quotes: bool) -> Iterator[str]:
 
 def _cells(row: dict[str, Any]) -> list[object]:
     load = ["-", "-"] if row["workers"] is None else [f"{row['running']}/{row['workers']}", row["queued"]]
-    return [row["miner"], row["nor_per_core_hour"], *load]
+    return [machine_of(row["miner"]), row["nor_per_core_hour"], *load]

@@ -8,7 +8,9 @@ from typing import Any, Final
 from noria.cli.shared.render import TextTableColumn, hanging_lines, prose_fields, table
 from noria.client.stored_jobs.store import ELSEWHERE
 from noria.market.requester.journal import DELETED
+from noria.market.requester.machine_names import machine_of, person_name
 from noria.market.requester.status import confidentiality
+from noria.primitives.addresses import parse_address
 from noria.primitives.formatting import count_of, memory_size, short_amount
 from noria.work.results.decode import printable
 
@@ -88,7 +90,7 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if answer.get("choose"):
         yield "choose", answer["choose"]
     about = "about " if "created" in answer["unverified"] else ""
-    yield "opened", f"{about}{answer['created']} by {answer['requester']}"
+    yield "opened", f"{about}{answer['created']} by {person_name(parse_address(answer['requester']))}"
     budget = short_amount(int(answer["budget_wei"]))
     if "budget_wei" in answer["unverified"]:
         budget = f"at least {budget}"
@@ -133,9 +135,10 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
         if charged := on_chain.pop(assignment["k"], None):
             line += f", {short_amount(int(charged['committed_wei']))} on chain"
         line += f"; {assignment['state']}" + (f", {assignment['reason']}" if assignment["reason"] else "")
-        yield f"miner {assignment['k']}", f"{assignment['miner']} {line}"
+        yield f"miner {assignment['k']}", f"{machine_of(assignment['miner'])} {line}"
     for k, charged in on_chain.items():
-        yield f"miner {k}", f"{charged['miner']} {short_amount(int(charged['committed_wei']))} on chain"
+        committed = short_amount(int(charged["committed_wei"]))
+        yield f"miner {k}", f"{machine_of(charged['miner'])} {committed} on chain"
     if answer["audits"]:
         yield "checks", "; ".join(answer["audits"])
     for each in answer["disputes"]:

@@ -9,6 +9,7 @@ import typer
 
 from noria.cli.network.output import note
 from noria.client.providers.local_network import HERE, pointed_folder
+from noria.client.providers.saved_network import GroupNetwork, load_network
 from noria.node.devnet.layout import has_network
 from noria.operate.network.group.folder import Member, find_member
 
@@ -26,6 +27,11 @@ def find_folder(given: Path | None) -> tuple[Path, Member | None]:
     """Return the folder that a command means, and its settings if it belongs to a member of a group."""
     folder, member = find_member(given or (DEFAULT_FOLDER if has_network(DEFAULT_FOLDER) else None))
     return (given or DEFAULT_FOLDER, None) if member is None else (folder, member)
+
+
+def used_group(given: Path | None) -> GroupNetwork | None:
+    """Return the group that this user sends jobs to, unless the command means a local network."""
+    return None if given is not None or has_network(DEFAULT_FOLDER) else load_network()
 
 
 def local_folder(given: Path | None) -> Path:

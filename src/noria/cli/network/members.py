@@ -7,11 +7,11 @@ from typing import Annotated, Final
 
 import typer
 
-from noria.cli.network.folder import AnyDirOption, find_folder, local_folder
+from noria.cli.network.folder import AnyDirOption, find_folder, local_folder, used_group
 from noria.cli.network.output import printer
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import confirm
-from noria.cli.shared.node_access import address_option
+from noria.cli.shared.node_access import address_option, any_access
 from noria.cli.shared.output import CliOutput, warn
 from noria.cli.shared.render import table
 from noria.client.providers.rpc_access import RpcAccess
@@ -26,10 +26,10 @@ from noria.operate.network.founders import (
 )
 from noria.operate.network.group.lost import LossDeclaration
 from noria.operate.network.group.public import NO_MEMBERS, refuse_if_public
+from noria.operate.network.roster import read_own_roster, read_roster
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
-from noria.primitives.text import one_line
 from noria.primitives.types import Address
 
 app = typer.Typer()
@@ -41,21 +41,23 @@ AccountsArgument = Annotated[list[str], typer.Argument(help="Addresses of wallet
 @command(app, examples=["noria network members"])
 async def members(given: AnyDirOption = None) -> CliOutput:
     """List the accounts that can run native code, with their names and this member's invitations."""
-    machine = _find_machine(given)
-    found = await machine.list_members()
-    invitations = machine.invitations()
-    names = await machine.names()
-    rows = []
-    for account, role in found.roles.items():
-        name = one_line(names.get(account, ""))
-        row = {"account": checksum_address(account), "role": role, "invitation": "", "note": name}
-        if issued := invitations.get(account):
-            row |= {"invitation": issued.id, "note": name or one_line(issued.note)}
-        rows.append(row)
-    if found.gap:
-        warn(found.gap)
-    text = table(["ACCOUNT", "ROLE", "INVITATION", "NOTE"], (list(row.values()) for row in rows))
-    return CliOutput(text, {"members": rows, "complete": not found.gap})
+    if find_folder(given)[1] is None and (used := used_group(given)) is not None:
+        if used.public is not None:
+            raise OperationError(f"{used.name} is a public network: {NO_MEMBERS}")
+        async with any_access(None) as access:
+            roster = await read_roster(access)
+    else:
+        roster = await read_own_roster(_find_machine(given))
+    if roster.gap:
+        warn(roster.gap)
+    text = table(["NAME", "ROLE", "INVITATION", "ACCOUNT"], map(_member_cells, roster.rows))
+    return CliOutput(text, {"members": roster.rows, "complete": not roster.gap})
+
+
+def _member_cells(row: dict[str, str]) -> list[str]:
+    # A machine's note repeats its name, unless its invitation has named a person.
+    name = ", ".join(dict.fromkeys(filter(None, [row["machine"], row["note"]])))
+    return [name or "-", row["role"], row["invitation"], row["account"]]
 
 
 @command(app, examples=[f"noria network admit {_ACCOUNT}"])

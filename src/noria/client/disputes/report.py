@@ -8,6 +8,7 @@ from noria.bindings.court.run_time import run_seconds_max
 from noria.bindings.court.values import MAJORITY, SEATS, Case, Stage
 from noria.client.disputes.coverage import bond_problem
 from noria.client.disputes.values import Dispute, OwnCase, Stakes, State
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.verification import evidence as basis
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
@@ -28,7 +29,7 @@ def story(dispute: Dispute) -> list[str]:
     case = dispute.case
     finding = _FINDINGS.get(dispute.evidence.basis, "differs from another miner's")
     lines = [
-        f"Miner {checksum_address(receipt.miner)} signed a result for unit {receipt.unit_id.hex()[:8]} "
+        f"Miner {machine_name(receipt.miner)} signed a result for unit {receipt.unit_id.hex()[:8]} "
         f"that {finding}."
     ]
     if dispute.state is State.UNKNOWN:

@@ -28,6 +28,7 @@ from noria.market.requester.job import JobRunner
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob
+from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import ADOPTED, LINGERING, JobView
 
 LOGGER: Final = logging.getLogger("noria.jobs")
@@ -171,8 +172,9 @@ class LingerHandover:
         with suppress(JournalError):
             earlier = self._journal.with_key(runner.lifecycle.config.session_key.secret)[:-1]
             names = ", ".join(dict.fromkeys(each.title for each in earlier))
+        miner = machine_of(caught[0].view().miner)
         self._warn(
-            f"the banned miner {caught[0].view().miner} also worked for the earlier programs of job "
+            f"the banned miner {miner} also worked for the earlier programs of job "
             f"{runner.lifecycle.number} ({names}). Their results passed their checks, and are not checked "
             "again: run them again if you doubt them"
         )

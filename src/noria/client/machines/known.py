@@ -23,7 +23,7 @@ from noria.market.messages import (
     Labels,
     MachineActivity,
 )
-from noria.market.requester.machine_names import show_names
+from noria.market.requester.machine_names import show_names, show_people
 from noria.network.errors import TransportError
 from noria.primitives.disk.files import PRIVATE, write_atomically
 from noria.primitives.keys import PrivateKey
@@ -77,9 +77,7 @@ class GroupNames:
         self._hand_out_names()
         if self._known != before:
             self._save()
-        # If two machines name one account, the first in the registry wins. That is normally a founder.
-        machines = reversed(self._known.values())
-        self.people = {each.account: each.name for known in machines for each in known.names}
+        self.people = _people(self._known)
         _show(self._known)
 
     @property
@@ -150,9 +148,15 @@ async def learn_names(access: ChainAccess, key: PrivateKey) -> None:
 
 
 def _show(known: Mapping[str, KnownMachine]) -> None:
+    show_people({Address(account): one_line(name) for account, name in _people(known).items()})
     # A damaged file may hold a key that is no address.
     with suppress(ValueError):
         show_names({Address(bytes.fromhex(miner)): one_line(each.machine) for miner, each in known.items()})
+
+
+def _people(known: Mapping[str, KnownMachine]) -> dict[bytes, str]:
+    # If two machines name one account, the first in the registry wins. That is normally a founder.
+    return {each.account: each.name for machine in reversed(list(known.values())) for each in machine.names}
 
 
 def _names_file(genesis_root: bytes) -> Path:

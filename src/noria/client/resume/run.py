@@ -31,8 +31,8 @@ from noria.client.resume.report import AGAIN, ReuseReport
 from noria.client.resume.reuse import StoredValues
 from noria.client.resume.samples import RepeatDetector
 from noria.client.resume.tables import CallRow, KeyedCall, ResumeTables, call_key
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.verification.policy import VerificationPolicy
-from noria.primitives.addresses import checksum_address
 from noria.primitives.hashes import blake3
 
 if TYPE_CHECKING:
@@ -257,7 +257,7 @@ class ResumeSession:
             self.report.say()
         if banned:
             warn_of_job(
-                f"this run has reused results of {checksum_address(banned[0])}, which is now banned: run the "
+                f"this run has reused results of {machine_name(banned[0])}, which is now banned: run the "
                 "script again to replace them",
                 ResultsCorrected,
             )

@@ -16,6 +16,7 @@ from noria.bindings.market.job_on_chain import JobOnChain, block_seconds, read_j
 from noria.bindings.market.job_search import IncompleteSearch
 from noria.bindings.market.values import JobState
 from noria.bindings.market.views import read_job
+from noria.client.machines.known import recall_names
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import RequesterAccess, open_requester_access
 from noria.client.stored_jobs.charges import with_chain
@@ -25,7 +26,7 @@ from noria.client.wallet_jobs import AccountJobs, find_jobs
 from noria.execution.system_contracts import JOB_MARKET
 from noria.market.requester.journal import DELETED, JobJournal, JournalError, StoredJob
 from noria.market.requester.lifecycle.ending import find_stored_job
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import person_name
 from noria.primitives.errors import BadArgument
 from noria.primitives.keys import PrivateKey
 from noria.primitives.times import format_time
@@ -168,8 +169,9 @@ async def locate(
                 if found is not None and found.job.requester == owner:
                     return _own_row(journal, access, found) or await _from_chain(access, found)
                 if found is not None and stored is None:
+                    recall_names(access.genesis_root)
                     raise BadArgument(
-                        f"you have no job {number}: it belongs to {checksum_address(found.job.requester)}. "
+                        f"you have no job {number}: it belongs to {person_name(found.job.requester)}. "
                         f"To end its calls on a machine of yours, run `noria miner end-job {number}` there"
                     )
     return stored or find_job(journal, number)

@@ -41,6 +41,7 @@ from noria.hosting.hub import money
 from noria.hosting.hub.views import App, State
 from noria.hosting.links import HostNotReached, Links
 from noria.hosting.version import OPTIONS, SETTINGS, Read, Settings, Update
+from noria.market.requester.machine_names import machine_name
 from noria.network.config import ProtocolSpec
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
@@ -383,7 +384,7 @@ class HostedApp:
         if len(faults) == len(record.hosts):
             raise OperationError(f"no host gives its log: see `noria app status {self.name}`")
         for host, fault in faults.items():
-            self.report(f"warning: the log of {checksum_address(host)} is missing: {fault}")
+            self.report(f"warning: the log of {machine_name(host)} is missing: {fault}")
         return entries
 
     async def execute(self, command: AppCommand, terminal: OwnerTerminal) -> int:

@@ -29,6 +29,7 @@ from noria.hosting.messages import (
     decode,
 )
 from noria.hosting.version import InvalidVersion, Update
+from noria.market.requester.machine_names import machine_name
 from noria.network.errors import TransportError
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
@@ -72,7 +73,7 @@ class RescueClient:
                 try:
                     files.append(write(await self._fetch(host, state)))
                 except (HostsFailed, InvalidFolder) as error:
-                    report(f"warning: {checksum_address(host)} does not give {data}: {error!s:.300}")
+                    report(f"warning: {machine_name(host)} does not give {data}: {error!s:.300}")
                 else:
                     report(f"saved {data} in {files[-1]}, on the word of {_names(hosts)}")
                     break

@@ -10,7 +10,7 @@ from typing import Final
 
 from noria.hosting.messages import Status
 from noria.hosting.start_ups import START_SECONDS, UPDATE_SECONDS
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
 
@@ -74,7 +74,7 @@ class UpdateProgress:
 
 def about_refusal(code: int, leader: Address, status: Status | None, *, has_start_up: bool) -> str:
     """Explain a refusal that may pass. `status` is what the leader has said of itself afterwards."""
-    host = f"the leading host {checksum_address(leader)}"
+    host = f"the leading host {machine_name(leader)}"
     problem = status.problem if status and code == 503 else ""
     if has_start_up and problem.endswith(_OLD_TIMEOUT):
         return f"the start-up took more than 30 s on {host}, whose earlier release allows no more"
@@ -85,7 +85,7 @@ def about_refusal(code: int, leader: Address, status: Status | None, *, has_star
 def about_slow_start(leader: Address, name: str) -> str:
     """Explain the refusal `TOO_SLOW`."""
     return (
-        f"the start-up took more than {START_SECONDS:.0f} s on the leading host {checksum_address(leader)}, "
+        f"the start-up took more than {START_SECONDS:.0f} s on the leading host {machine_name(leader)}, "
         "which has therefore refused the version. Repeat the command when that machine is less busy, or do "
         f"less during the imports. The rent runs until `noria app close {name}`"
     )

@@ -17,10 +17,10 @@ from noria.market.requester.assignment.channel import (
 from noria.market.requester.assignment.receipt_ledger import ProofFinder
 from noria.market.requester.errors import MinerLost, UnitCancelled, plain_text
 from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.verification.claim_checks import InvalidClaim, check_result
 from noria.market.requester.verification.verified_result import VerifiedResult
-from noria.primitives.addresses import checksum_address
 from noria.work.units.ids import blob_id, unit_id
 from noria.work.units.receipts import Status
 
@@ -149,9 +149,7 @@ class StreamingAssignment:
 
     def _lost(self, reason: str) -> MinerLost:
         self._avoided_until = self._clock() + AVOID_SECONDS
-        return MinerLost(
-            f"miner {checksum_address(self.claimant.miner)} did not finish: {plain_text(reason)}"
-        )
+        return MinerLost(f"miner {machine_name(self.claimant.miner)} did not finish: {plain_text(reason)}")
 
     # ------------------------------------------------------------ connection state
 

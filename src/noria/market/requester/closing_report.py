@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from noria.market.requester.errors import OPENING_MAY_COME
+from noria.market.requester.machine_names import machine_of
 from noria.market.requester.status import (
     LINGERING,
     AssignmentView,
@@ -37,7 +38,7 @@ def closing_lines(view: JobView) -> list[str]:
         *shortfalls(view),
         *audit_lines(view),
         *void_lines(view),
-        *(f"{assignment.miner} was banned: {assignment.reason}" for assignment in banned),
+        *(f"{machine_of(assignment.miner)} was banned: {assignment.reason}" for assignment in banned),
         *([f"the job {linger_note(view.job, view.linger_seconds)}"] if view.state == LINGERING else []),
     ]
 
@@ -96,8 +97,8 @@ def charge_lines(view: JobView) -> list[str]:
         ):
             rest = short_amount(int(each.allowed) - int(each.earned))
             lines.append(
-                f"{each.miner} has demanded more than its receipts, and can charge another {rest} until the "
-                f"refund: `noria job show {view.job}` then gives the final cost"
+                f"{machine_of(each.miner)} has demanded more than its receipts, and can charge another "
+                f"{rest} until the refund: `noria job show {view.job}` then gives the final cost"
             )
     return lines
 
@@ -107,7 +108,8 @@ def describe_charge(assignment: AssignmentView) -> str:
     assert assignment.received is not None
     excess = int(assignment.earned) - int(assignment.received)
     difference = f"{short_amount(abs(excess))} {'more' if excess > 0 else 'less'}"
-    return f"{assignment.miner} has charged {difference} than the receipts that this machine has counted"
+    miner = machine_of(assignment.miner)
+    return f"{miner} has charged {difference} than the receipts that this machine has counted"
 
 
 def refund_lines(view: JobView) -> list[str]:

@@ -23,11 +23,11 @@ from noria.market.requester.journal import (
     JournalError,
     StoredBan,
 )
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import NotedResult, UnitListing, exception_of, noted
 from noria.market.requester.verification.evidence import Evidence
 from noria.market.requester.verification.verified_result import SignedReceipt, VerifiedResult
-from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 from noria.work.files.output import stdout_of
 from noria.work.units.receipts import Receipt, ReceiptError, decode_receipt
@@ -276,7 +276,7 @@ class JournalWriter:
         try:
             self._journal.ban(self._config.domain.genesis_root, miner, reason)
         except JournalError as error:
-            LOGGER.warning("miner %s is banned in this job only: %s", checksum_address(miner), error)
+            LOGGER.warning("miner %s is banned in this job only: %s", machine_name(miner), error)
 
     def bans(self) -> Mapping[Address, StoredBan]:
         """Return the bans in force."""

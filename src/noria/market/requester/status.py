@@ -16,6 +16,7 @@ from noria.market.requester.detached_view import (
     describe_calls_and_prepayment,
     describe_how_to_collect,
 )
+from noria.market.requester.machine_names import machine_of
 from noria.primitives.amounts import format_amount, short_amount
 from noria.primitives.formatting import count_of
 from noria.primitives.types import Wei
@@ -479,7 +480,7 @@ def _last_units(view: JobView) -> list[Reason]:
     return [
         Reason(
             "holds-units",
-            f"Miner {each.miner} (assignment {each.index}) has {each.ordered} of the last units: "
+            f"{_subject(each)} has {each.ordered} of the last units: "
             f"{each.running} running, {each.queued} queued, {each.held} waiting for payment.",
         )
         for each in view.assignments
@@ -487,12 +488,19 @@ def _last_units(view: JobView) -> list[Reason]:
     ]
 
 
+def _subject(assignment: AssignmentView) -> str:
+    """Return the words with which a sentence about an assignment begins."""
+    if (name := machine_of(assignment.miner)) != assignment.miner:
+        return f"Machine {name}"
+    return f"Miner {assignment.miner} (assignment {assignment.index})"
+
+
 def _is_at_cap(assignment: AssignmentView) -> bool:
     return assignment.held > 0 and int(assignment.allowed) >= int(assignment.cap)
 
 
 def _of_assignment(view: JobView, assignment: AssignmentView) -> Iterator[Reason]:
-    miner = f"Miner {assignment.miner} (assignment {assignment.index})"
+    miner = _subject(assignment)
     if assignment.state in _NOT_READY:
         name, words = _NOT_READY[assignment.state]
         if view.detached:

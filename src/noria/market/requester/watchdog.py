@@ -20,6 +20,7 @@ from noria.market.requester.errors import (
     first_of,
 )
 from noria.market.requester.lifecycle.notices import JobNotices
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.scheduling.placement import INSTALL_WAIT_SECONDS
 from noria.market.requester.scheduling.scheduler import Scheduler
 from noria.market.requester.scheduling.timeouts import (
@@ -29,7 +30,6 @@ from noria.market.requester.scheduling.timeouts import (
     stalled_message,
 )
 from noria.market.requester.status import JobView, explain
-from noria.primitives.addresses import checksum_address
 
 REPORT_SECONDS: Final = 3.0
 """A miner that has been unreachable for this long causes a warning."""
@@ -166,8 +166,8 @@ class Watchdog:
                     absent += 1
                 is_due = seconds >= REPORT_SECONDS and (channel.workers or absent <= ABSENT_REPORTS_MAX)
                 if is_due and not is_usual and self._may_name(channel, channel.down_since):
-                    miner = checksum_address(assignment.claimant.miner)
-                    self._report(miner, f"miner {miner} gets no calls: {reason}")
+                    miner = assignment.claimant.miner
+                    self._report(miner.hex(), f"miner {machine_name(miner)} gets no calls: {reason}")
         if not (self._fails_early and self._scheduler.live and longest >= UNREACHABLE_SECONDS):
             return
         # Once a miner has answered, an outage is probably temporary and the full patience applies.
@@ -213,8 +213,8 @@ class Watchdog:
             scheduler.fail_all(NoMachine(f"the job's miners {problem}: {remedy}"))
             return
         for each in lacking:
-            miner = checksum_address(each.claimant.miner)
-            self._report(miner, f"miner {miner} gets no calls: it {problem}")
+            miner = each.claimant.miner
+            self._report(miner.hex(), f"miner {machine_name(miner)} gets no calls: it {problem}")
 
     def _check_progress(self, signs: Hashable) -> None:
         scheduler = self._scheduler

@@ -91,23 +91,6 @@ class FounderMachine:
         store = IssuedInvitations(self.folder)
         return {account: issued for issued in store.all() for account in store.accounts(issued.id)}
 
-    async def names(self) -> dict[bytes, str]:
-        """Return the names that a group's machines give to accounts."""
-        # This import loads the client of jobs, which a vote does not need.
-        from noria.operate.network.group.activity import read_names
-
-        if self.network is not None:
-            return {}
-        async with RpcAccess(self.url) as access:
-            return await read_names(access, read_account(self.folder), self.folder)
-
-    async def list_members(self) -> MemberList:
-        """Return the chain's members, or raise `OperationError` if it can have none."""
-        async with RpcAccess(self.url) as access:
-            if await members.read_founders(access) is None:
-                raise OperationError(_LACKS_FORK.format(NATIVE))
-            return await find_members(access, self.known_accounts())
-
     async def vote(self, accounts: list[Address], *, yes: bool) -> None:
         """Admit or expel accounts, or raise `OperationError` if this founder cannot."""
         if yes and self.network is None:
@@ -128,6 +111,13 @@ class FounderMachine:
         votes = len({voter, *await members.read_retire_votes(access, target)})
         needed = votes_needed(len(await members.read_founders(access) or ()))
         return RetirementPreview(effect, RetirementTally(votes, needed), voter == target or votes >= needed)
+
+
+async def list_members(access: ChainAccess, known: list[Address]) -> MemberList:
+    """Return the members among `known` and the chain's accounts. Raises `OperationError` without the fork."""
+    if await members.read_founders(access) is None:
+        raise OperationError(_LACKS_FORK.format(NATIVE))
+    return await find_members(access, known)
 
 
 def local_machine(network: Network) -> FounderMachine:

@@ -14,10 +14,12 @@ from noria.client.providers.network_access import USUAL_STALL_SECONDS, finality_
 from noria.execution.spec.chain_spec import PUBLIC_KIND
 from noria.execution.spec.forks import FORKS, HANDOVER
 from noria.light import headers
+from noria.market.requester.machine_names import show_names
 from noria.network.errors import Refusal
 from noria.network.steps import steps_protocol
 from noria.node.group.messages import Hello
 from noria.node.group.reception import Reception
+from tests.market.shown_names import forget_names
 from tests.node.virtual_group import HOUR, play
 
 SHORT = {"epoch_slots": 8}
@@ -294,6 +296,29 @@ def test_a_laptop_learns_the_members_nodes_from_the_final_state(tmp_path):
             assert await group.job(laptop) == "opened"
 
     play(tmp_path, story, 3, **SHORT)
+
+
+def test_a_laptop_names_the_member_that_it_believes_by_what_it_remembers(tmp_path, monkeypatch, caplog):
+    caplog.set_level("INFO")
+
+    async def story(group):
+        first, second = group.spec.miners
+        second = replace(second, peer_id=group.nodes[1].light_id.encode())
+        group.spec = replace(group.spec, miners=(first, second))
+        await group.on(0, 1)
+        await group.finality(8)
+        memory = Memory(group.folder / "laptop")
+        async with await laptop_of(group, [0], heard_of=[1]):
+            await group.run_until(memory.miners)
+        assert memory.miners()[second.address] == group.nodes[1].light_id
+        await group.all_off(64 * HOUR)
+        await group.on(1)
+        forget_names(monkeypatch)
+        show_names({second.address: "ws2"})
+        async with await laptop_of(group, [0], heard_of=[1]):
+            assert "believes member ws2 without proof" in caplog.text
+
+    play(tmp_path, story, 2, **SHORT)
 
 
 def test_a_laptop_works_after_the_fork_has_been_moved(tmp_path):

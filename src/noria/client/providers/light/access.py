@@ -19,6 +19,7 @@ from noria.bindings.access import ChainAccessError, EventLog, Head, MinerContact
 from noria.bindings.attestation_registry import read_enclave
 from noria.bindings.market.views import read_miner_terms
 from noria.bindings.members import read_members
+from noria.client.machines.known import recall_names
 from noria.client.providers.light.contacts import find_contact
 from noria.client.providers.light.folder import (
     PEERS_MAX,
@@ -38,6 +39,7 @@ from noria.consensus.parameters import weight_rules
 from noria.execution.fees import DEFAULT_TIP, capped_tip
 from noria.execution.spec.forks import SCIENCE
 from noria.light.messages import GetLogs, Logs
+from noria.market.requester.machine_names import show_peers
 from noria.network.config import TransportConfig
 from noria.network.light import CLIENT_AGENT, light_protocol
 from noria.network.peers import PeerId
@@ -131,6 +133,12 @@ class LightAccess:
 
     async def start(self) -> Self:
         """Reach the chain's head, or close and raise `ChainAccessError`."""
+        if self._rules.is_group:
+            # The first warnings come before any proof, so they need the names of an earlier run.
+            recall_names(self.genesis_root)
+            founders = self._network.spec.miners
+            show_peers({each.address: each.peer_id.decode(errors="replace") for each in founders})
+            show_peers(self._memory.miners())
         try:
             await self._tracker.start()
         except BaseException:
@@ -146,20 +154,23 @@ class LightAccess:
         while True:
             if self._tracker.has_newest_anchor and set(map(peer_of, self.nodes.worth_saving())) - listed:
                 with suppress(ChainAccessError):
-                    self.nodes.members = await self._final_members()
+                    peers = await self._final_members()
+                    self.nodes.members = list(peers.values())
                     self._memory.save_members(self.nodes.members)
+                    self._memory.save_miners(peers)
+                    show_peers(peers)
             await asyncio.sleep(RENEW_SECONDS)
             # After a rest, the nodes may have pruned the state of the checkpoint that this client knows.
             await self._tracker.next_chain(self._tracker.chain)
 
-    async def _final_members(self) -> list[PeerId]:
+    async def _final_members(self) -> dict[Address, PeerId]:
         """Return the members' nodes in the final state. Before the fork ``native``, only founders count."""
         final = self._view(await self._reads.header(self._tracker.chain.base.payload_hash), math.inf)
         miners = await read_members(final)
         if miners is None:
             miners = [founder.address for founder in self._network.spec.miners]
         terms = [await read_miner_terms(final, miner) for miner in miners[:PEERS_MAX]]
-        return [PeerId(each.peer) for each in terms if each is not None and each.peer.isalnum()]
+        return {each.miner: PeerId(each.peer) for each in terms if each is not None and each.peer.isalnum()}
 
     def run_until_closed(self, work: Coroutine[Any, Any, None]) -> None:
         """Start a task that `close` cancels."""

@@ -16,8 +16,8 @@ from noria.hosting.services.binaries import CONTINUES_ANYWAY, Binary
 from noria.hosting.services.client.hosts import ServiceHosts
 from noria.hosting.services.messages import AskConsent, Consent
 from noria.hosting.services.settings import ServiceSettings
+from noria.market.requester.machine_names import machine_name
 from noria.native.connections.destinations import AllowList
-from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 Commands = Sequence[tuple[str, ...]]
@@ -149,4 +149,4 @@ def _warn_of_unfit(reasons: Mapping[Address, str], report: Say) -> None:
 def listed(reasons: Mapping[Address, str]) -> str:
     """Give each miner's address and its untrusted reason."""
     first = sorted(reasons.items())[: 2 * ALLOWED_MAX]
-    return ";\n  ".join(f"{checksum_address(miner)}: {reason:.600}" for miner, reason in first)
+    return ";\n  ".join(f"{machine_name(miner)}: {reason:.600}" for miner, reason in first)

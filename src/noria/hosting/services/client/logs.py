@@ -12,7 +12,7 @@ from noria.hosting.client.hosted_app import HostedApp
 from noria.hosting.client.owner import PAUSE_SECONDS, HostsFailed, Owner
 from noria.hosting.hub.views import State
 from noria.hosting.messages import Logs
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.types import Address
 
@@ -72,7 +72,7 @@ class LogFollower:
             page = await owner.log_after(host, self._ends.get(log, 0))
         except HostsFailed as error:
             if host not in self._silent:
-                self._hosted.report(f"warning: the log of {checksum_address(host)} is missing: {error}")
+                self._hosted.report(f"warning: the log of {machine_name(host)} is missing: {error}")
             self._silent.add(host)
             return []
         self._silent.discard(host)

@@ -18,7 +18,7 @@ from noria.hosting.hub.views import App, read_tenure
 from noria.hosting.services.client.hosts import FAULTS, ServiceHosts, ServiceState, describe
 from noria.hosting.services.messages import Aside, GetLeft, Left
 from noria.hosting.version import InvalidVersion, Update
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.times import format_untrusted_time
 from noria.primitives.types import Address
 from noria.work.files.manifest import InvalidFolder
@@ -69,7 +69,7 @@ class SetAsideSaver:
         for host in missing:
             reason = standing.faults.get(host, "it has not set its data aside yet")
             self._hosted.report(
-                f"warning: {checksum_address(host)} may have run the server before a takeover, and gives no "
+                f"warning: {machine_name(host)} may have run the server before a takeover, and gives no "
                 f"data now ({reason:.200}). It alone would have the last writes of that time, and keeps them "
                 f"for a week: when it is back, `noria app status {standing.app.name}` shows how to save them"
             )
@@ -96,7 +96,7 @@ class SetAsideSaver:
 def describe_oversized(host: Address, moved_at: int) -> str:
     """Say how to get data that a host has set aside at a Unix time, and that no backup can hold."""
     return (
-        f"{checksum_address(host)} has data of {format_untrusted_time(moved_at)} that is too large for a "
+        f"{machine_name(host)} has data of {format_untrusted_time(moved_at)} that is too large for a "
         "copy, so no backup has it. For a week, that machine's owner finds it in a folder `oversized` below "
         "the node's folder"
     )
@@ -124,7 +124,7 @@ async def save_here(hosted: HostedApp, app: App, host: Address, folders: Sequenc
     """Save these folders of a host in the current folder, or raise `HostsFailed`."""
     for each in folders:
         path = hosted.save_here(await fetch_set_aside(hosted.owner(app), host, each, hosted.report))
-        hosted.report(f"saved the data that {checksum_address(host)} had set aside in {path}")
+        hosted.report(f"saved the data that {machine_name(host)} had set aside in {path}")
 
 
 async def list_set_aside(hosts: ServiceHosts, host: Address) -> list[Aside]:
@@ -155,4 +155,4 @@ async def fetch_set_aside(owner: Owner, host: Address, left: Aside, report: Say)
 
 
 def _none_given(host: Address, error: Exception) -> HostsFailed:
-    return HostsFailed(f"{checksum_address(host)} gives no set-aside data: {describe(error):.300}")
+    return HostsFailed(f"{machine_name(host)} gives no set-aside data: {describe(error):.300}")

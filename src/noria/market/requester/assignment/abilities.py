@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from noria.market.messages import WELCOME_VERSION, Welcome
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 
@@ -50,4 +50,4 @@ def name_old_miner(miner: Address) -> None:
     """Tell the user that a miner is too old, once, because searches and jobs meet it again and again."""
     if miner not in _named and len(_named) < NAMED_MAX:
         _named.add(miner)
-        LOGGER.warning("miner %s gets no calls, because it %s", checksum_address(miner), PEER_TOO_OLD)
+        LOGGER.warning("miner %s gets no calls, because it %s", machine_name(miner), PEER_TOO_OLD)

@@ -23,6 +23,7 @@ from noria.market.requester.assignment.receipt_ledger import ReceiptLedger
 from noria.market.requester.budget import AssignmentBudget
 from noria.market.requester.errors import plain_text
 from noria.market.requester.job_config import JobTerms
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import AssignmentView
 from noria.market.requester.transfer.assembly import Assembly
 from noria.market.requester.transfer.flow import TransferFlow
@@ -240,7 +241,7 @@ class MinerChannel:
         """Start a session, unless the miner is too old; raise `InvalidClaim` for an impostor."""
         self.answered_at = self.clock()
         if welcome.miner != self.claimant.miner:
-            raise InvalidClaim(f"another miner answers instead of {checksum_address(self.claimant.miner)}")
+            raise InvalidClaim(f"another miner answers instead of {machine_name(self.claimant.miner)}")
         if self.is_over:
             return
         self.abilities = MinerAbilities.of(welcome)
@@ -289,7 +290,7 @@ class MinerChannel:
         """End the channel and report the ban. The miner gets no further voucher or approval."""
         if self.state is ChannelState.BANNED:
             return
-        miner = checksum_address(self.claimant.miner)
+        miner = machine_name(self.claimant.miner)
         index = self.claimant.index
         LOGGER.warning(
             "miner %s, assignment %s of job %s, is banned: %s", miner, index, self.terms.job, reason
@@ -390,7 +391,7 @@ class MinerChannel:
             if failure.reason == OWNER_ENDED and not self._has_owners_words:
                 self._has_owners_words = True
                 words = plain_text(failure.message, REASON_LENGTH)
-                miner = checksum_address(self.claimant.miner)
+                miner = machine_name(self.claimant.miner)
                 LOGGER.warning("job %s has lost its calls on miner %s: %s", self.terms.job, miner, words)
 
     def consider_offers(self, answer: Collected) -> None:

@@ -20,10 +20,10 @@ from noria.market.messages import (
 )
 from noria.market.requester.assignment.abilities import name_old_miner
 from noria.market.requester.errors import closed_port, plain_text
+from noria.market.requester.machine_names import machine_name
 from noria.network.errors import TURNED_AWAY, PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
-from noria.primitives.addresses import checksum_address
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
 from noria.primitives.releases import PEER_TOO_OLD, is_too_old
@@ -85,7 +85,7 @@ class MinerTooOld(NotReachable):
     """A miner is more than one release behind, so no job may hire it."""
 
     def __init__(self, miner: Address) -> None:
-        super().__init__(f"miner {checksum_address(miner)} {PEER_TOO_OLD}")
+        super().__init__(f"miner {machine_name(miner)} {PEER_TOO_OLD}")
 
 
 async def dial_miner(

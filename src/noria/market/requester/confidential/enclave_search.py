@@ -26,7 +26,7 @@ from noria.market.requester.assignment.connection import (
     WorkTransport,
 )
 from noria.market.requester.errors import NoEnclave, plain_text
-from noria.primitives.addresses import checksum_address
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
 from noria.work.runtimes import SCIENCE, pinned
@@ -162,7 +162,7 @@ class EnclaveSearch:
             if not has_warned:
                 miner = queue[0].miner
                 has_warned = True
-                self._warn(f"waiting for the enclave of {checksum_address(miner)}: {choice.rejected[miner]}")
+                self._warn(f"waiting for the enclave of {machine_name(miner)}: {choice.rejected[miner]}")
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _consider(self, queue: list[Candidate], choice: _EnclaveSelection) -> None:
@@ -252,5 +252,5 @@ class _EnclaveSelection:
             )
         if examples:
             miner, rejection = min(examples, key=lambda each: (each[1].objection in WITHOUT_OFFER, each[0]))
-            text += f" ({checksum_address(miner)}: {rejection})"
+            text += f" ({machine_name(miner)}: {rejection})"
         return f"{text}. No money is locked; `noria enclave list` shows the offers"

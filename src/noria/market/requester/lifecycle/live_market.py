@@ -13,9 +13,9 @@ from noria.market.requester.assignment.connection import Connection, MinerRefuse
 from noria.market.requester.errors import plain_text
 from noria.market.requester.lifecycle.named_miners import hiring_terms
 from noria.market.requester.lifecycle.tickets import ASK_SECONDS
+from noria.market.requester.machine_names import machine_name
 from noria.network.errors import TransportError
 from noria.network.peers import PeerId
-from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 
@@ -71,9 +71,9 @@ class LiveMarket:
             quote = await connection.ask_offer(miner, Ask(), Quote, timeout_seconds=ASK_SECONDS)
         except (MinerRefused, MalformedWorkMessage) as error:
             reason = plain_text(str(error))
-            raise NotReachable(f"miner {checksum_address(miner)} gave no quote ({reason})") from error
+            raise NotReachable(f"miner {machine_name(miner)} gave no quote ({reason})") from error
         if quote.miner != miner:
-            raise NotReachable(f"another miner answers instead of {checksum_address(miner)}")
+            raise NotReachable(f"another miner answers instead of {machine_name(miner)}")
         return quote.workers
 
     def disconnect_others(self, hired: Iterable[Address]) -> None:

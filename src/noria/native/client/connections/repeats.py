@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from noria.client.job.warnings import CallRetried, warn_without_raising
+from noria.market.requester.machine_names import machine_name
 from noria.native.calls import Call
 from noria.native.client.assignment.attempts import NativeUnit
-from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 NAMED_MAX: Final = 16
@@ -52,7 +52,7 @@ class LostCalls:
         if not call.connect:
             return
         self._count += 1
-        miner = checksum_address(self._miner)
+        miner = machine_name(self._miner)
         if self._count <= NAMED_MAX:
             warn_of_repeat(call, f"miner {miner} may have begun {label}, which may run again")
         elif self._count == NAMED_MAX + 1:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from noria.market.messages import NATIVE_WINDOW, Collect, Collected, NativeOffer, Result, Welcome
 from noria.market.requester.assignment.channel import MinerChannel
 from noria.market.requester.journal_writer import JournalWriter
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import AssignmentView
 from noria.native.client.assignment.attempts import Attempt, NativeUnit, OrderStage
 from noria.native.client.assignment.inbox import NativeInbox
@@ -17,7 +18,6 @@ from noria.native.client.assignment.outbox import RETRY_SECONDS
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.detached.book import OpenOrder, OrderBook, channel_id
 from noria.native.client.detached.payment import PrepaidPayment
-from noria.primitives.addresses import checksum_address
 from noria.work.units.receipts import Receipt
 
 KEPT_SECONDS: Final = 10.0
@@ -227,6 +227,6 @@ class PrepaidAssignment(NativeAssignment):
     def on_result_lost(self, attempt: Attempt, receipt: Receipt) -> None:
         """Store the receipt of a paid result that the miner has lost, and let the call run elsewhere."""
         self._book.save_loss(attempt, receipt)
-        miner = checksum_address(self.claimant.miner)
+        miner = machine_name(self.claimant.miner)
         self._warn(f"miner {miner} has lost a paid result: its call runs on another miner, and is paid again")
         super().give_up(attempt, "has lost the call's result")

@@ -25,6 +25,7 @@ from noria.market.requester.job_contract import OpenedJob
 from noria.market.requester.journal import DETACHED
 from noria.market.requester.lifecycle.parking import ParkedJob
 from noria.market.requester.lifecycle.patience import Patience
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import split_input
 from noria.native.client.assignment.payment import TOKEN_WEI
@@ -128,7 +129,7 @@ class DetachedOpener:
             if await read_eligible_price(self.context.chain.access, miner) is not None:
                 continue
             self.context.notices.miners(
-                f"the group's present branch cannot hire {checksum_address(miner)}, so the script orders its "
+                f"the group's present branch cannot hire {machine_name(miner)}, so the script orders its "
                 f"{count:,} calls anew"
             )
             lost_calls = LostCalls(miner)
@@ -223,7 +224,7 @@ class DetachedOpener:
             # Open orders would explain the difference, because their receipts are not collected.
             if charge.committed > known and charge.miner not in uncollected:
                 self.context.notices.miners(
-                    f"miner {checksum_address(charge.miner)} has charged "
+                    f"miner {machine_name(charge.miner)} has charged "
                     f"{exact_amount(charge.committed - known)} more than the collected receipts. If it has "
                     "taken that without working, a founder can expel it"
                 )

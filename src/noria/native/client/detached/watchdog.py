@@ -7,6 +7,7 @@ from typing import Final
 
 from noria.bindings.lost_branches import is_in_group
 from noria.market.requester.lifecycle.job import JobLifecycle
+from noria.market.requester.machine_names import machine_name
 from noria.native.client.detached.assignment import PrepaidAssignment
 from noria.native.client.detached.context import DetachedContext
 from noria.native.client.job.watchdog import (
@@ -106,10 +107,11 @@ class DetachedWatchdog:
 
 def absence(miner: Address, calls: int, problem: str, folder: str) -> str:
     """Describe a miner that may have charged for calls whose results are out of reach."""
-    name = checksum_address(miner)
+    address = checksum_address(miner)
     return (
-        f"miner {name} has {calls:,} prepaid calls, but {problem}. Try again when it is back. To pay other "
-        f"miners for these calls, end the script and run `noria job collect {folder} --forget {name}`"
+        f"miner {machine_name(miner)} has {calls:,} prepaid calls, but {problem}. Try again when it is back. "
+        "To pay other miners for these calls, end the script and run "
+        f"`noria job collect {folder} --forget {address}`"
     )
 
 

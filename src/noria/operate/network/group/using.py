@@ -26,6 +26,7 @@ from noria.client.providers.saved_network import (
 )
 from noria.client.sponsors import seek_admission
 from noria.client.wallet import FAUCET_WEI, GroupDeclines, WalletError, faucet, open_wallet
+from noria.market.requester.machine_names import machine_name
 from noria.market.sponsorship import Sponsor
 from noria.native.client.search import NativeSearch
 from noria.node.group.errors import GroupError, NoAnswer, StoreUnusable
@@ -38,7 +39,6 @@ from noria.operate.miner.folder import NODE, read_account
 from noria.operate.network.group.folder import Member
 from noria.operate.network.group.python_fit import PythonFit, count_fitting
 from noria.operate.reports import Progress, Report
-from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import Wei
@@ -198,7 +198,7 @@ async def use_network(invitation: Invitation, wait_seconds: float, report: Repor
         report("warning", refusal)
     for offer in offers[:ASKED_MAX]:
         if offer.quote is None:
-            report("warning", f"miner {checksum_address(offer.terms.miner)} does not answer: {offer.problem}")
+            report("warning", f"miner {machine_name(offer.terms.miner)} does not answer: {offer.problem}")
     cores = [offer.quote.workers for offer in offers if offer.quote is not None]
     python = fit if inviter.welcome.native or fit.fitting or fit.lacking else None
     if admission is None or refusal is not None:
