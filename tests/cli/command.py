@@ -78,6 +78,11 @@ def noria_here(
     return subprocess.CompletedProcess(["noria", *map(str, arguments)], code, out, err)
 
 
+def unwrapped(text: str) -> str:
+    """Return a report without the line breaks that keep it within 80 columns."""
+    return " ".join(text.split())
+
+
 def assert_one_line_error(outcome: subprocess.CompletedProcess[str], code: int, *words: str) -> None:
     """Assert the exit code, and that a single final ``error: …`` line contains the words."""
     assert outcome.returncode == code, outcome

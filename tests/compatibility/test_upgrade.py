@@ -19,7 +19,7 @@ from noria.execution.spec.forks import FORKS
 from noria.light.anchors import anchor_epoch
 from noria.node.devnet.layout import Network, load_network
 from noria.node.devnet.processes import stop_nodes
-from tests.cli.command import NORIA, file_with, noria
+from tests.cli.command import NORIA, file_with, noria, unwrapped
 from tests.cli.market_network import User
 from tests.client.runtime import python_runtime
 from tests.compatibility.released_code import COMMIT_5, unpack_release
@@ -53,7 +53,7 @@ def run(network: Network, *words: str | Path) -> str:
 
 def start_upgraded(network: Network) -> None:
     """Schedule the forks for the middle of a coming epoch, and start the nodes."""
-    assert "lacks the fork" in run(network, "network", "status", "--dir", network.folder)
+    assert "lacks the fork" in unwrapped(run(network, "network", "status", "--dir", network.folder))
     released = ChainSpec.load(network.spec)
     epoch = released.parameters.epoch_slots * released.parameters.slot_seconds
     seconds = released.timestamp + (int(time.time() - released.timestamp) // epoch + 2) * epoch + epoch // 2
@@ -85,7 +85,7 @@ def await_final_forks(network: Network) -> None:
         return all(int(block["timestamp"], 16) >= seconds for block in blocks)
 
     wait_for("a final block with the forks", is_final, WAIT_SECONDS, pause=1)
-    assert "lacks the fork" not in run(network, "network", "status", "--dir", network.folder)
+    assert "lacks the fork" not in unwrapped(run(network, "network", "status", "--dir", network.folder))
 
 
 @pytest.fixture(params=["0.2.0", pytest.param("0.1.0", marks=pytest.mark.soak)])

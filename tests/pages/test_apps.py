@@ -39,7 +39,7 @@ def check_the_pages(tab, axe, url, notes, opening):
     tab.sees("of rent and 0.001 NOR for use")
     tab.sees("Owner")
     assert (tab.facts()["Rent per day"], tab.facts()["Use per day"]) == ("2.592 NOR", "3 NOR")
-    assert "At this node's gateway" not in tab.facts()
+    assert "At the node's gateway" not in tab.facts()
     roles = {row["Host"]: row["In term 1"] for row in tab.table("Hosts")}
     assert [roles.pop(short(member)) for member in notes.term.members] == ["leader", "member"]
     assert list(roles.values()) == ["third host"]

@@ -61,7 +61,7 @@ def check_chain(tab, scene):
 
     assert scene.call("noria_overview")["unreachable"] == []
     edit(tab, "noria_overview", unreachable=["0x" + "ab" * 20])
-    tab.sees("This node has no connection to miner 0xababab…abab")
+    tab.sees("The node has no connection to miner 0xababab…abab")
     assert "All is well" not in tab.text()
     tab.run("delete tap.edits.noria_overview")
 
@@ -219,7 +219,7 @@ def check_bad_answers(tab, scene):
     edit(tab, "noria_overview", historySeconds=20 * 86_400)
     edit(tab, "eth_getBlockByNumber", "message", error={"code": 4444, "message": "pruned"})
     tab.open(f"{scene.node}#/block/1")
-    assert tab.text().count("This node keeps data for 20 days") == 1
+    assert tab.text().count("The node keeps data for 20 days") == 1
 
 
 def check_outputs(tab, scene):

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 import typer
 
-from noria.cli.network.activity import work_lines
+from noria.cli.network.activity import group_lines, machine_names, work_lines
+from noria.cli.shared.columns import fitted_fields
 from noria.cli.shared.command import command
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.cli.shared.output import CliOutput, warn
+from noria.cli.shared.output import CliOutput, fitted_warnings, warn
 from noria.cli.shared.paid_chain import describe_chain
-from noria.cli.shared.render import prose_fields
 from noria.client.wallet import wallet_address
 from noria.client.wallet_jobs import AccountJobs
 from noria.hosting.services.client.paid_time import PaidTime
@@ -22,21 +20,25 @@ from noria.operate.overview import UserOverview
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount
 from noria.primitives.errors import Error
-from noria.primitives.text import mask_unprintable
 from noria.primitives.times import format_time
 
 app = typer.Typer()
 NAMES_MAX: Final = 8
-VALUE_WIDTH: Final = 66
-"""What a terminal of 80 columns leaves beside the longest label."""
 
 
 @command(app, examples=["noria status", "noria status --json"])
 async def status(node: NodeOption = None) -> CliOutput:
     """Show the network in use, your balance, jobs and applications, and this machine's miner.
 
+    In a group, it begins with the machines, their work, and why calls wait.
+
     It needs no password, and creates no wallet. The exit code is 1 if the network does not answer.
     """
+    with fitted_warnings():
+        return await _status(node)
+
+
+async def _status(node: str | None) -> CliOutput:
     found = UserOverview(wallet_address())
     network = None
     failure = None
@@ -49,16 +51,21 @@ async def status(node: NodeOption = None) -> CliOutput:
     await found.read_miners()
     for problem in found.problems:
         warn(problem)
-    text = prose_fields((name, mask_unprintable(value)) for name, value in _rows(network, found))
-    return CliOutput(text, {"network": network, **_values(found)}, indent=2, failure=failure)
+    return CliOutput(_text(network, found), {"network": network, **_values(found)}, indent=2, failure=failure)
+
+
+def _text(network: str | None, found: UserOverview) -> str:
+    return "\n".join(
+        [*group_lines(found.machines, found.machines_problem), fitted_fields(_rows(network, found))]
+    )
 
 
 def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]:
     yield "Network", "none answers" if network is None else f"{network}, block {found.block}"
-    for number, line in enumerate(textwrap.wrap(found.stall or "", VALUE_WIDTH, break_on_hyphens=False)):
-        yield "" if number else "Finality", line
+    if found.stall:
+        yield "Finality", found.stall
     if found.unknown_releases:
-        yield "Releases", f"unknown for {', '.join(found.unknown_releases)}"
+        yield "Releases", f"unknown for {machine_names(found.unknown_releases)}"
     if found.wallet is None:
         yield "Wallet", "none yet: your first job or `noria wallet new` creates it"
     else:
@@ -69,18 +76,17 @@ def _rows(network: str | None, found: UserOverview) -> Iterator[tuple[str, str]]
         lines = ["unknown"] if found.apps is None else list(map(_application, found.apps))
         for number, line in enumerate(lines or ["none open"]):
             yield "" if number else "Applications", line
-    wrapped = (
-        textwrap.wrap(each, VALUE_WIDTH, break_on_hyphens=False, break_long_words=False)
-        for each in found.invitations
-    )
-    for number, line in enumerate(chain.from_iterable(wrapped)):
+    for number, line in enumerate(found.invitations):
         yield "" if number else "Invitations", line
+    described = {each["miner"] for each in found.machines or () if each["jobs"] is not None}
     for miner in found.miners:
         state = "running" if miner.is_running else "does not answer"
         yield "Miner", f"in {miner.folder}, {state}: {miner.standing or 'its standing is unknown'}"
         if miner.rest:
             yield "Resting", miner.rest
-        lines = ["unknown"] if miner.work is None else list(work_lines(miner.work))
+        if checksum_address(miner.address) in described:
+            continue
+        lines = ["unknown"] if miner.work is None else list(work_lines(miner.work, with_reasons=True))
         for number, line in enumerate(lines or ["none"]):
             yield "" if number else "Work here", line
     if not found.miners:
@@ -133,6 +139,8 @@ def _values(found: UserOverview) -> dict[str, object]:
         "unsearched_jobs": None if jobs is None else jobs.unread,
         "applications": None if dates is None else list(dates),
         "application_dates": dates,
+        "machines": found.machines,
+        "machines_problem": found.machines_problem,
         "miners": [
             {
                 "folder": str(miner.folder),

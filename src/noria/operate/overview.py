@@ -84,10 +84,31 @@ class UserOverview:
     stall: str | None = None
     invitations: list[str] = field(default_factory=list)
     unknown_releases: list[str] = field(default_factory=list)
+    machines: list[dict[str, Any]] | None = None
+    machines_problem: str | None = None
 
     async def read_network(self, access: RequesterAccess) -> None:
-        """Read the head, and all that the wallet has on this chain."""
+        """Read the head, a group's machines, and all that the wallet has on this chain."""
         self.block = (await access.head()).number
+        # A machine that is off delays its part by seconds, so the other parts are read meanwhile.
+        machines = asyncio.create_task(self._read_machines(access))
+        try:
+            await self._read_chain(access)
+            await self._part("the group's machines", machines)
+        finally:
+            machines.cancel()
+            await asyncio.gather(machines, return_exceptions=True)
+
+    async def _read_machines(self, access: RequesterAccess) -> None:
+        if access.facts.is_group:
+            # Only a group needs the work protocol, which is slow to import.
+            from noria.operate.network.group.activity import member_folder, read_machines
+
+            found = await read_machines(access, member_folder())
+            self.machines = found["machines"]
+            self.machines_problem = found["machines_problem"]
+
+    async def _read_chain(self, access: RequesterAccess) -> None:
         if access.facts.is_group and not isinstance(access, RpcAccess):
             # A member's fuller account replaces this, if its RPC answers.
             self.stall = await finality_problem(access) or None

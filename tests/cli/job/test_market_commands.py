@@ -23,7 +23,15 @@ from noria.node.devnet.processes import running
 from noria.operate.miner.events import HEALTH_EVENTS
 from noria.operate.miner.folder import KEY
 from noria.work.runtimes import installed
-from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria, noria_here, rpc
+from tests.cli.command import (
+    LIMIT_SECONDS,
+    assert_one_line_error,
+    file_with,
+    noria,
+    noria_here,
+    rpc,
+    unwrapped,
+)
 from tests.cli.job.market_events import WAIT_SECONDS, command, events_until
 from tests.cli.market_network import User, running_network
 from tests.cli.terminal import on_a_terminal
@@ -341,7 +349,7 @@ def test_mining_with_one_command_and_as_the_same_miner_again(user: User, run: Ru
     assert_one_line_error(run("miner", "earnings", "--dir", folder), 2, "no miner is running in")
     assert "does not answer" in json_of(run("miner", "status", "--dir", folder))["problems"][0]
 
-    assert "start it with `noria mine" in run("network", "status", "--dir", folder).stderr
+    assert "start it with `noria mine" in unwrapped(run("network", "status", "--dir", folder).stderr)
 
     (folder / "node" / "paused").write_text("two runs differ")
     # Without --network or a discoverable local network, the miner uses its saved settings.

@@ -18,7 +18,7 @@ from noria.node.group.old_fund import DUST
 from noria.operate.miner.folder import MineFolder
 from noria.operate.network.group.candidate import Candidate
 from noria.operate.network.group.folder import Member, load_member, save_member
-from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria, unwrapped
 from tests.cli.network import computers
 from tests.cli.network.balances import balance
 from tests.cli.network.computers import LOCAL, QUICK_CHANGES, Computer, Computers
@@ -60,7 +60,7 @@ def test_invitations_pay_until_they_are_spent_expired_or_revoked(computer: Compu
             shown = " ".join(noria(*words, environment=machine.environment).stdout.split())
             assert re.search(rf"has 10 NOR left until .* invite --extend {name}", shown), shown
     assert "can take 130 NOR" in founder.output("invite", "--extend", name)
-    assert "has 130 NOR left" in laptop.output("status")
+    assert "has 130 NOR left" in unwrapped(laptop.output("status"))
     assert re.search(rf"wallet +{name} +Ada's laptop", founder.output("members"))
 
     assert "It has paid out 120 NOR" in founder.output("invite", "--revoke", name)

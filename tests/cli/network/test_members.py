@@ -14,7 +14,7 @@ from noria.operate.miner.folder import read_account
 from noria.operate.network.group.folder import load_member
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
-from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria
+from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria, unwrapped
 from tests.cli.network import computers
 from tests.cli.network.balances import balance
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, Computer, Computers, line_with
@@ -47,7 +47,7 @@ def test_invitations_admit_and_founders_expel(computer: Computers) -> None:
     assert "can take 25000000 NOR" in output
     line, flag = output.partition("noria network join ")[2].split()[:2]
     assert flag == "--native"
-    assert "1 miner and your wallet. This machine runs it." in founder.output("status")
+    assert "1 miner and your wallet. This machine runs it." in unwrapped(founder.output("status"))
 
     assert "runs none, unless" in late.output("join", line, *LOCAL)
     miner = checksum_address(read_account(late.folder).address)
@@ -79,7 +79,7 @@ def test_invitations_admit_and_founders_expel(computer: Computers) -> None:
     assert is_admitted(founder)
     founder.output("up", "--no-native")
     assert not load_member(founder.folder).runs_native
-    assert "This machine runs none." in founder.output("status")
+    assert "This machine runs none." in unwrapped(founder.output("status"))
 
 
 @pytest.mark.soak

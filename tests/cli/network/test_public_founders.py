@@ -26,7 +26,7 @@ from noria.operate.network.group.status import absent_founders
 from noria.operate.network.group.using import select_own_network
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
-from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, noria, unwrapped
 from tests.cli.network.computers import LOCAL, Computers, computer, line_with  # noqa: F401
 from tests.cli.network.strangers import mine, stranger  # noqa: F401
 from tests.network.public_files import public_chain
@@ -198,7 +198,7 @@ def test_four_founders_start_a_rehearsal_whose_invitation_is_then_worthless(comp
     assert "right to sign" in last.run("down", "--remove", "--dir", last.folder).stderr
 
     def absent() -> list[str]:
-        return re.findall(r"no vote of the founder (\w+)", first.run("status").stderr)
+        return re.findall(r"no vote of the founder (\w+)", unwrapped(first.run("status").stderr))
 
     wait_for("all founders vote", lambda: not absent(), LIMIT_SECONDS, pause=5)
     os.kill(last.status()["pid"], signal.SIGSEGV)

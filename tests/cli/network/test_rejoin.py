@@ -16,7 +16,7 @@ from noria.client.providers.rpc_access import RpcAccess
 from noria.operate.network.group.folder import load_member, running_pid
 from noria.operate.network.group.releases import LACKS_HANDOVER, split_risks
 from noria.primitives.addresses import checksum_address, parse_address
-from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria
+from tests.cli.command import LIMIT_SECONDS, assert_one_line_error, file_with, noria, unwrapped
 from tests.cli.network.computers import LOCAL, QUICK_FOUNDER, line_with
 from tests.cli.network.computers import computer as computer
 from tests.node.networks import wait_for
@@ -90,8 +90,8 @@ def test_two_founders_that_declare_each_other_lost_split_and_rejoin(computer, tm
         wait_for("the report", lambda own=own: node_of(own)["split"], SPLIT_SECONDS)
         assert "has split" in httpx.get(f"{load_member(own.folder).url}/health", trust_env=False).text
     for own in (winner, loser, laptop):
-        assert "has split" in own.run("status").stderr
-        assert "has split" in noria("status", environment=own.environment).stderr
+        assert "has split" in unwrapped(own.run("status").stderr)
+        assert "has split" in unwrapped(noria("status", environment=own.environment).stderr)
 
     assert (is_member_at(winner, account), is_member_at(loser, account)) == (True, False)
     assert_one_line_error(loser.run("rejoin", node_of(loser)["peerId"]), 2, "is this machine")

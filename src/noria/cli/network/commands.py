@@ -24,9 +24,10 @@ from noria.cli.network.reporter_programs import ReporterProgramOption, install_p
 from noria.cli.network.stopping import DrainOptions, StopGuard
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
+from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import YesOption, announce_step
-from noria.cli.shared.output import CliOutput, json_text
+from noria.cli.shared.output import CliOutput, fitted_warnings, json_text, warn
 from noria.cli.shared.quantities import Duration
 from noria.client.providers import saved_network
 from noria.client.providers.saved_network import GroupNetwork
@@ -191,6 +192,11 @@ def _up_member(
 @command(app, "status", examples=["noria network status", "noria network status --json"])
 def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
     """Show each node's head, finality and peer count, the disk in use, and who runs what in a group."""
+    with fitted_warnings():
+        _print_status(given, json_output)
+
+
+def _print_status(given: Path | None, json_output: bool) -> None:
     from noria.cli.network import public_use
     from noria.cli.network.group.operating import print_status
     from noria.operate.network.group.status import member_status, miner_status, user_status
@@ -217,8 +223,16 @@ def _print_local_status(network: Network, json_output: bool) -> None:
         return
     print_nodes(rows)
     if disks := [row["disk"] for row in rows if row["disk"]]:
-        print(disk_line(disks))
-    report_forks(network, [row["head_slot"] for row in rows if row["head_slot"] is not None], printer())
+        print(fitted_text(disk_line(disks)))
+    head_slots = [row["head_slot"] for row in rows if row["head_slot"] is not None]
+    report_forks(network, head_slots, _report_fitted)
+
+
+def _report_fitted(kind: str, text: str) -> None:
+    if kind == "warning":
+        warn(text)
+    else:
+        print(fitted_text(text))
 
 
 @command(

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from noria.cli.network.output import note
+from noria.cli.shared.columns import fitted
 from noria.cli.shared.output import CliOutput
 from noria.client.providers import saved_network
 from noria.node.devnet.layout import Network
 from noria.operate.miner.events import court_lines, enclave_line
-from noria.primitives.text import one_line
 
 
 def announce(network: Network, folder: Path) -> CliOutput:
@@ -39,7 +39,7 @@ def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
     print(f"{'node':<7} {'slot':>6} {'height':>6}  {'head':<8} {'justified':>9} {'final':>9} {'peers':>5}")
     for row in rows:
         if row["head_root"] is None:
-            print(f"{row['name']:<7} {row['problem']}")
+            _print_notice(row["name"], row["problem"])
         else:
             justified = f"epoch {row['justified_epoch']}"
             final = f"epoch {row['finalized_epoch']}"
@@ -48,15 +48,22 @@ def print_nodes(rows: Sequence[dict[str, Any]]) -> None:
                 f" {justified:>9} {final:>9} {row['peers']:>5} {row['rpc']}"
             )
     for row in rows:
-        for problem in row["storage_problems"]:
-            print(f"{row['name']:<7} {one_line(problem)}")
-        if split := row.get("split"):
-            print(f"{row['name']:<7} {one_line(split['text'])}")
-        if enclave := row["enclave"]:
-            print(f"{row['name']:<7} {enclave_line(enclave, enclave['registeredUntil'])}")
-        for line in court_lines(row["jury"], row["paused"]):
-            print(f"{row['name']:<7} {line}")
-        if gateway := row["gateway"]:
-            print(f"{row['name']:<7} gateway: {gateway.replace('{name}', 'NAME')}")
-        if oracle := row["oracle"]:
-            print(f"{row['name']:<7} oracle: {'; '.join([oracle['reason'], *oracle['problems']])}")
+        for notice in _notices(row):
+            _print_notice(row["name"], notice)
+
+
+def _notices(row: dict[str, Any]) -> Iterator[str]:
+    yield from row["storage_problems"]
+    if split := row.get("split"):
+        yield split["text"]
+    if enclave := row["enclave"]:
+        yield enclave_line(enclave, enclave["registeredUntil"])
+    yield from court_lines(row["jury"], row["paused"])
+    if gateway := row["gateway"]:
+        yield f"gateway: {gateway.replace('{name}', 'NAME')}"
+    if oracle := row["oracle"]:
+        yield f"oracle: {'; '.join([oracle['reason'], *oracle['problems']])}"
+
+
+def _print_notice(node: str, text: str) -> None:
+    print(*fitted(text, f"{node:<7} ", " " * 8), sep="\n")

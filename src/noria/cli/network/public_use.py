@@ -6,6 +6,7 @@ import asyncio
 import os
 
 from noria.cli.network.output import printer, sentences
+from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.output import CliOutput, json_text, warn
 from noria.client.providers.public_network import as_locator
 from noria.client.providers.saved_network import GroupNetwork
@@ -72,6 +73,6 @@ def print_status(network: GroupNetwork, *, as_json: bool) -> None:
         f"This machine is a light client, and has file {found['serial']} of {found['network']}",
         *(f"The founders have scheduled {upgrade}." for upgrade in found["upgrades"]),
     ]
-    print(sentences(*lines), flush=True)
+    print(fitted_text(*lines), flush=True)
     for problem in found["problems"]:
         warn(problem)

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from noria.market.messages.fields import Count, Message, Miner, Name, Reason, Signed
+from noria.market.messages.fields import Count, Labels, Message, Miner, Name, Reason, Signed
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
@@ -15,6 +15,8 @@ LISTED_JOBS_MAX: Final = 512
 NAMES_MAX: Final = 1_024
 """Four accounts for each invitation that a member can have."""
 NAME_CHARACTERS_MAX: Final = 64
+WAITS_MAX: Final = 16
+"""The most `WaitTally` of one job: one for each reason, and one for the call with a reservation."""
 OWNER_WORDS_MAX: Final = 200
 """The characters of an owner's reason. With the sentence around it, it still fits a `Reason`."""
 DRAIN_SECONDS: Final = 20
@@ -25,6 +27,10 @@ class AskActivity(Message, frozen=True, tag="ask-activity"):
     """Ask who runs what. A member or the miner signs `activity_digest`. The response is `MachineActivity`."""
 
     signature: Signed
+
+
+class AskDetails(AskActivity, frozen=True, tag="ask-details"):
+    """Also ask for the labels, the memory and why calls wait. A miner of release 0.7.0 refuses this."""
 
 
 class Drain(AskActivity, frozen=True, tag="drain"):
@@ -56,14 +62,35 @@ class UnitTally(Message, frozen=True):
     seconds: Count = 0
 
 
-class JobActivity(Message, frozen=True):
-    """One job's unfinished units on one machine."""
+class WaitTally(Message, frozen=True):
+    """Native calls that wait for one reason, and the seconds until their latest start if that is known.
+
+    The reason is a word of `WaitReason`. It is not checked here, because a later release may have more.
+    """
+
+    reason: Annotated[str, Meta(max_length=32)]
+    count: Count
+    latest_seconds: Count | None = None
+
+
+class NativeUse(Message, frozen=True):
+    """The memory and the GPUs that a machine has for native calls, and how much of them is reserved."""
+
+    memory_bytes: Count
+    used_memory_bytes: Count
+    gpus: Count
+    used_gpus: Count
+
+
+class JobActivity(Message, frozen=True, omit_defaults=True):
+    """One job's unfinished units on one machine. Only `AskDetails` gets the `waits`."""
 
     job: Count
     account: Miner
     is_native: bool
     running: UnitTally
     waiting: UnitTally
+    waits: Annotated[tuple[WaitTally, ...], Meta(max_length=WAITS_MAX)] = ()
 
 
 class AccountName(Message, frozen=True):
@@ -73,7 +100,7 @@ class AccountName(Message, frozen=True):
     name: Annotated[str, Meta(max_length=NAME_CHARACTERS_MAX)]
 
 
-class MachineActivity(Message, frozen=True, tag="activity"):
+class MachineActivity(Message, frozen=True, tag="activity", omit_defaults=True):
     """Who runs what on a machine. Nothing proves it.
 
     Attributes
@@ -86,6 +113,8 @@ class MachineActivity(Message, frozen=True, tag="activity"):
         The holders of this machine's invitations, wherever their work runs.
     reads
         How many requests for parts of results the miner has served. It grows during a download.
+    labels, native
+        Both are None unless the request was `AskDetails`. `native` stays so if the miner takes no such calls.
     """
 
     machine: Name
@@ -95,3 +124,5 @@ class MachineActivity(Message, frozen=True, tag="activity"):
     jobs: Annotated[list[JobActivity], Meta(max_length=LISTED_JOBS_MAX)]
     names: Annotated[list[AccountName], Meta(max_length=NAMES_MAX)]
     reads: int = 0
+    labels: Labels | None = None
+    native: NativeUse | None = None

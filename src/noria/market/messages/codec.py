@@ -7,7 +7,7 @@ from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 
-from noria.market.messages.activity import AskActivity, Drain, EndJob, MachineActivity
+from noria.market.messages.activity import AskActivity, AskDetails, Drain, EndJob, MachineActivity
 from noria.market.messages.fields import MESSAGE_BYTES_MAX, REASON_CHARACTERS_MAX, MalformedWorkMessage
 from noria.market.messages.offers import (
     Ask,
@@ -67,7 +67,17 @@ SessionRequest: TypeAlias = (
 )
 """The requests that need a `Hello` first."""
 WorkRequest: TypeAlias = (
-    Ask | Attest | AskEnclave | Models | Native | AskActivity | Drain | EndJob | Hello | SessionRequest
+    Ask
+    | Attest
+    | AskEnclave
+    | Models
+    | Native
+    | AskActivity
+    | AskDetails
+    | Drain
+    | EndJob
+    | Hello
+    | SessionRequest
 )
 WorkAnswer: TypeAlias = (
     Quote

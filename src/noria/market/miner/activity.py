@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from noria.bindings.typed_data import signer_of
 from noria.market.messages import (
@@ -20,6 +21,7 @@ from noria.market.messages import (
     OWNER_ENDED,
     AccountName,
     AskActivity,
+    AskDetails,
     Drain,
     EndJob,
     JobActivity,
@@ -42,7 +44,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ActivityServer:
-    """Answers `AskActivity`, `Drain` and `EndJob`.
+    """Answers `AskActivity`, `AskDetails`, `Drain` and `EndJob`.
 
     Attributes
     ----------
@@ -65,6 +67,8 @@ class ActivityServer:
         names = await asyncio.to_thread(self.read_names)
         # Nothing is awaited from here on, so no unit starts between the description and the order.
         activity = self._describe(names)
+        if isinstance(request, AskDetails):
+            return self._with_details(activity)
         if isinstance(request, Drain):
             self._pause().drain(request.seconds)
         elif isinstance(request, EndJob):
@@ -103,6 +107,10 @@ class ActivityServer:
             names=[AccountName(account, name[:NAME_CHARACTERS_MAX]) for account, name in listed],
             reads=self.reads,
         )
+
+    def _with_details(self, activity: MachineActivity) -> MachineActivity:
+        host = self._context.native
+        return replace(activity, labels=self._context.labels, native=None if host is None else host.use)
 
     def _jobs(self, assignments: Sequence[Assignment]) -> list[JobActivity]:
         now = time.monotonic()

@@ -8,7 +8,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from noria.bindings.market.values import Job
-from noria.market.messages import NATIVE_DETAILS, NATIVE_PROGRAM, Hello, NativeOffer, Refused, Shape, Unit
+from noria.market.messages import (
+    NATIVE_DETAILS,
+    NATIVE_PROGRAM,
+    Hello,
+    NativeOffer,
+    NativeUse,
+    Refused,
+    Shape,
+    Unit,
+)
 from noria.market.miner.admission import Declined
 from noria.primitives.types import Address
 from noria.work.units.ids import UnitId
@@ -122,6 +131,10 @@ class NativeHost(Protocol):
     @property
     def free(self) -> Shape:
         """What the calls leave of the miner's own machine."""
+
+    @property
+    def use(self) -> NativeUse:
+        """The memory and the GPUs of the miner's machines, and what the running calls reserve of them."""
 
     def weight(self, shape: Shape) -> int:
         """Return the cores that a call takes from others, by reserving either them or their memory."""

@@ -16,6 +16,7 @@ from noria.market.messages import (
     UNIT_NUMBERS_MAX,
     BytesPart,
     NativeOffer,
+    NativeUse,
     Refused,
     Shape,
     Unit,
@@ -109,6 +110,17 @@ class Host:
         """What the calls leave of the miner's own machine."""
         return self._runs.free
 
+    @property
+    def use(self) -> NativeUse:
+        """The memory and the GPUs of the miner's machines, and what the running calls reserve of them."""
+        totals = self._totals()
+        calls = self._runs.placed
+        used_bytes = sum(call.memory_bytes for call in calls)
+        return NativeUse(totals.memory_bytes, used_bytes, totals.gpus, sum(call.gpus for call in calls))
+
+    def _totals(self) -> ClusterTotals:
+        return ClusterTotals.of([place for place in self._places() if place.seconds > 0])
+
     def weight(self, shape: Shape) -> int:
         """Return the cores that a call takes from others, by reserving either them or their memory."""
         cores = self._settings.cores
@@ -144,7 +156,7 @@ class Host:
     def status(self) -> dict[str, object]:
         """Return the totals and the activity for the RPC."""
         calls = [running for running in self._runs.running.values() if not running.is_waiting]
-        totals = ClusterTotals.of([place for place in self._places() if place.seconds > 0])
+        totals = self._totals()
         return {
             "cores": totals.cores,
             "memoryBytes": totals.memory_bytes,

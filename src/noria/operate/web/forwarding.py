@@ -10,6 +10,7 @@ from msgspec import Raw
 
 from noria.bindings.access import ChainAccessError
 from noria.client.providers.node_errors import CallFailed
+from noria.client.providers.saved_network import SavedNetworkError, load_network
 from noria.operate.version import client_version
 from noria.operate.web.upstream import Visitor
 from noria.rpc.errors import METHOD_NOT_FOUND, RpcError, server_error
@@ -59,8 +60,21 @@ for _name in FORWARDED:
 
 @registry.method("noria_server", an_object("Server"))
 def server(visitor: Visitor) -> dict[str, Any]:
-    """Return the kind of this server, and the node that it uses."""
-    return {"kind": "web", "version": client_version(), "own": False, "node": visitor.upstream.url}
+    """Return the kind of this server, the node that it uses, and whether that is somebody else's."""
+    url = visitor.upstream.url
+    borrowed = _is_borrowed(url)
+    return {"kind": "web", "version": client_version(), "own": False, "node": url, "borrowed": borrowed}
+
+
+def _is_borrowed(url: str | None) -> bool:
+    """Return whether a node came with the saved network, and is not the user's own member."""
+    try:
+        saved = load_network()
+    except SavedNetworkError:
+        return False  # The user has named the node, or the page would have none.
+    if saved is None or url not in saved.rpc_urls:
+        return False
+    return saved.own_sponsor is None or url not in saved.own_sponsor.urls
 
 
 @registry.method("eth_subscribe", TEXT)

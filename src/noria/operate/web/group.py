@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from noria.operate.network.group.activity import read_group_activity
-from noria.operate.network.group.folder import find_member
+from noria.operate.network.group.activity import member_folder, read_group_activity
 from noria.operate.web.upstream import Visitor
 from noria.primitives.errors import Error
 from noria.rpc.errors import server_error
@@ -22,7 +21,6 @@ async def activity(visitor: Visitor) -> list[dict[str, Any]] | None:
         async with visitor.upstream.connected() as access:
             if not access.facts.is_group:
                 return None
-            folder, member = find_member(None)
-            return await read_group_activity(access, None if member is None else folder)
+            return await read_group_activity(access, member_folder())
     except Error as error:
         raise server_error(f"the machines' work is unknown: {error}") from error

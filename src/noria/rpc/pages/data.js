@@ -59,4 +59,7 @@ export function forget(method) {
 /** A public node tells nobody that they are its owner. This only chooses pages, and grants no access. */
 export const isOnThisMachine = () => ["localhost", "127.0.0.1", "[::1]"].includes(location.hostname);
 
+/** Given `noria_server`, return whether the node is the visitor's. A laptop uses the node of a colleague. */
+export const isOwnNode = (server) => (server.kind === "web" ? !server.borrowed : server.own || isOnThisMachine());
+
 export const latestBlock = () => read("eth_getBlockByNumber", "latest", false);

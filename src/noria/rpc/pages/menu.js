@@ -1,6 +1,6 @@
 // The chain's name, and links to the pages that this server has data for.
 
-import { isOnThisMachine, optional, read } from "./data.js";
+import { isOwnNode, optional, read } from "./data.js";
 import { element, patch } from "./dom.js";
 import { currentPath, moduleOf } from "./routes.js";
 import { untrusted } from "./text.js";
@@ -17,14 +17,14 @@ const CHAINS = { dev: "development chain", child: "child chain" };
 let pages = { "": "Overview" };
 
 export async function loadMenu() {
-  const [server, status] = await Promise.all(
-    [read("noria_server"), optional("noria_status")].map((each) => each.catch(() => null)),
-  );
+  // `noria web` knows whose node it uses only once it has connected, so the node is asked first.
+  const status = await optional("noria_status").catch(() => null);
+  const server = await read("noria_server").catch(() => null);
   if (!server) return;
   pages = {
     "": "Overview",
     ...(server.kind === "web" && { mine: "My jobs" }),
-    ...(status?.miner && (server.own || server.kind === "web" || isOnThisMachine()) && { miner: "My miner" }),
+    ...(status?.miner && isOwnNode(server) && { miner: "My miner" }),
     ...(status && OF_FULL_NODES),
     ...((status || server.kind !== "web") && { letters: "Portal" }),
   };

@@ -55,6 +55,6 @@ export async function explain(error) {
   if (error.code === NO_METHOD) return `This server does not offer this data: ${error.message}`;
   if (error.code !== PRUNED) return `The server says: ${error.message}`;
   const kept = (await read("noria_overview").catch(() => null))?.historySeconds;
-  const cause = kept ? `This node keeps data for ${duration(kept)}` : "This node lacks this data";
+  const cause = kept ? `The node keeps data for ${duration(kept)}` : "The node lacks this data";
   return `${cause} (${error.message}). Ask a node that keeps the archive.`;
 }

@@ -13,7 +13,7 @@ export async function findBlock(name) {
     throw new NotFound(`Block ${name} does not exist. The newest block is ${count((await latestBlock()).number)}.`);
   }
   const envelope = await optional("noria_getBlock", name);
-  const message = "This node knows nothing with this hash. It removes old blocks, and blocks that left the chain.";
+  const message = "The node knows nothing with this hash. It removes old blocks, and blocks that left the chain.";
   return required(message, "eth_getBlockByHash", envelope?.hash ?? name, false);
 }
 

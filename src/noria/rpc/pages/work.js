@@ -1,20 +1,20 @@
-// The work behind a block, and this node's verdict on it.
+// The work behind a block, and the node's verdict on it.
 
 import { optional } from "./data.js";
 import { short } from "./format.js";
 import { badge, code } from "./widgets.js";
 
-const CHECKING = ["being checked", "", "This node is running the unit again."];
+const CHECKING = ["being checked", "", "The node is running the unit again."];
 const VERDICTS = {
-  right: ["right", "good", "This node ran the unit again and got the same result."],
-  refuted: ["refuted", "bad", "This node ran the unit on two engines. Both contradict the miner's claim."],
+  right: ["right", "good", "The node ran the unit again and got the same result."],
+  refuted: ["refuted", "bad", "The node ran the unit on two engines. Both contradict the miner's claim."],
   empty: ["by grant", "", "The draw fell on the miner's grant, so no payment earned this block."],
   paid: ["paid work", "", "This is paid work that nodes cannot repeat. The payment on the chain is its evidence."],
-  "not drawn": ["not sampled", "", "Each node checks only a sample. This node left the unit to others."],
+  "not drawn": ["not sampled", "", "Each node checks only a sample. The node left the unit to others."],
   waiting: CHECKING,
   checking: CHECKING,
-  doubted: ["doubted", "warn", "This node got another result, and is asking a second engine."],
-  undecided: ["undecided", "warn", "This node could not reach a verdict."],
+  doubted: ["doubted", "warn", "The node got another result, and is asking a second engine."],
+  undecided: ["undecided", "warn", "The node could not reach a verdict."],
 };
 
 export function verdict(state) {

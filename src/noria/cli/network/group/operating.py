@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from noria.cli.mining.events import print_event
-from noria.cli.network.activity import machine_lines
-from noria.cli.network.output import printer, sentences
+from noria.cli.network.activity import group_lines, machine_names
+from noria.cli.network.output import printer
+from noria.cli.shared.columns import fitted_text
 from noria.cli.shared.confirmation import announce_step
 from noria.cli.shared.node_access import connected
 from noria.cli.shared.output import CliOutput, json_text, warn
@@ -121,11 +122,8 @@ def print_status(found: dict[str, Any], *, as_json: bool) -> None:
     if as_json:
         print(json_text(found, indent=2))
         return
-    print(sentences(*_status_lines(found)), flush=True)
-    if machines := found.get("machines"):
-        print("", *machine_lines(machines), sep="\n", flush=True)
-    elif reason := found.get("machines_problem"):
-        print(one_line(f"The machines' work is unknown: {reason}."), flush=True)
+    machines = group_lines(found.get("machines"), found.get("machines_problem"))
+    print(*machines, fitted_text(*_status_lines(found)), sep="\n", flush=True)
     for problem in found["problems"]:
         warn(problem)
 
@@ -139,7 +137,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[str]:
         peers = ", ".join(found["peers"]) or "no other machine"
         yield f"The node at {found['rpc']} is connected to {peers}."
         if unknown := found.get("unknown_releases"):
-            yield f"It has no word from {', '.join(unknown)}, whose release is thus unknown."
+            yield f"It has no word from {machine_names(unknown)}, whose release is thus unknown."
         if (split := found.get("split")) and not split["established"]:
             yield f"Note: {split['text']}."
         if found["running"] and (summary := found["reachability"].get("summary")):

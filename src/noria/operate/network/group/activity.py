@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,18 +11,18 @@ from typing import Any
 import msgspec
 
 from noria.bindings.access import ChainAccess
-from noria.bindings.members import is_member
+from noria.bindings.members import is_member, read_members
 from noria.client.machines.asking import NAMES_SECONDS, ask_machines
 from noria.client.machines.known import GroupNames
 from noria.client.wallet import open_wallet
-from noria.market.messages import (
-    JobActivity,
-)
+from noria.market.messages import JobActivity, MachineActivity, NativeUse, WaitTally
 from noria.market.requester.errors import plain_text
+from noria.market.requester.machine_names import machine_name
+from noria.market.requester.waits import UNKNOWN, WAITS_AT_MACHINE
 from noria.operate.miner.folder import read_account
-from noria.operate.network.group.folder import own_names
+from noria.operate.network.group.folder import find_member, own_names
 from noria.primitives.addresses import checksum_address
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import Error, OperationError
 from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
@@ -39,16 +40,44 @@ async def read_group_activity(access: ChainAccess, folder: Path | None = None) -
     """
     answers = await ask_machines(access, await _member_key(access, folder))
     names = GroupNames(access.genesis_root, answers)
-    rows = []
-    for miner, answer in answers.items():
-        row: dict[str, Any] = {"miner": checksum_address(miner), "name": names.machine(miner)}
-        if isinstance(answer, str):
-            row |= {"cores": None, "rest": None, "jobs": None, "problem": answer}
-        else:
-            jobs = job_rows(answer.jobs, names.people)
-            row |= {"cores": answer.cores, "rest": plain_text(answer.rest), "jobs": jobs, "problem": None}
-        rows.append(row)
-    return rows
+    return [machine_row(miner, answer, names) for miner, answer in answers.items()]
+
+
+async def read_machines(access: ChainAccess, folder: Path | None) -> dict[str, Any]:
+    """Return `read_group_activity` as ``machines``, or None there and the cause as ``machines_problem``."""
+    problem = "the chain names no members, which needs the fork native"
+    try:
+        if await read_members(access) is not None:
+            return {"machines": await read_group_activity(access, folder), "machines_problem": None}
+    except Error as error:
+        problem = str(error)
+    return {"machines": None, "machines_problem": problem}
+
+
+def member_folder() -> Path | None:
+    """Return the folder of this user's own member, whose key may ask the machines; None on a laptop."""
+    folder, member = find_member(None)
+    return None if member is None else folder
+
+
+def machine_row(miner: Address, answer: MachineActivity | str, names: GroupNames) -> dict[str, Any]:
+    """Return a machine's answer, or the reason why it gave none. What it has not told is None."""
+    row: dict[str, Any] = {
+        "miner": checksum_address(miner),
+        "name": names.machine(miner),
+        "shown_name": machine_name(miner),
+        **dict.fromkeys(("cores", "rest", "jobs", "problem", "labels", "native")),
+        **dict.fromkeys(NativeUse.__struct_fields__),
+    }
+    if isinstance(answer, str):
+        return row | {"problem": answer}
+    jobs = job_rows(answer.jobs, names.people)
+    row |= {"cores": answer.cores, "rest": plain_text(answer.rest), "jobs": jobs}
+    if answer.labels is not None:
+        row |= {"labels": list(answer.labels), "native": answer.native is not None}
+    if answer.native is not None:
+        row |= msgspec.structs.asdict(answer.native)
+    return row
 
 
 async def read_names(access: ChainAccess, key: PrivateKey, folder: Path) -> dict[bytes, str]:
@@ -71,10 +100,26 @@ def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[d
             "native": each.is_native,
             "running": msgspec.to_builtins(each.running),
             "waiting": msgspec.to_builtins(each.waiting),
+            "waits": _wait_rows(each),
         }
         for each in jobs
     ]
     return sorted(rows, key=lambda row: (row["name"], row["account"], row["job"]))
+
+
+def _wait_rows(job: JobActivity) -> list[dict[str, Any]]:
+    """Return why a job's native calls wait. A miner of release 0.7.0 gives no reasons."""
+    waits = list(job.waits)
+    if job.is_native and (unexplained := job.waiting.count - sum(each.count for each in waits)) > 0:
+        waits.append(WaitTally(UNKNOWN, unexplained))
+    now = int(time.time())
+    rows = []
+    for each in waits:
+        reason = each.reason if each.reason in WAITS_AT_MACHINE else UNKNOWN
+        latest = None if each.latest_seconds is None else now + each.latest_seconds
+        text = WAITS_AT_MACHINE[reason]
+        rows.append({"reason": reason, "count": each.count, "latest_start": latest, "text": text})
+    return rows
 
 
 async def _member_key(access: ChainAccess, folder: Path | None) -> PrivateKey:

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from noria.bindings.access import ChainAccess, ChainAccessError
+from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member, read_members, read_retired
 from noria.bindings.miner_list import read_miner_addresses
 from noria.client.providers.endpoint import Endpoint
@@ -25,7 +25,7 @@ from noria.operate.miner.folder import NODE
 from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.network.disk import disk_use
 from noria.operate.network.group import process, service
-from noria.operate.network.group.activity import read_group_activity
+from noria.operate.network.group.activity import read_machines
 from noria.operate.network.group.allowances import held_lines, issued_lines
 from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
 from noria.operate.network.group.releases import read_risks
@@ -33,7 +33,7 @@ from noria.operate.network.upgrade.advice import fork_problems
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.disk.storage_faults import write_problem
-from noria.primitives.errors import Error, OperationError
+from noria.primitives.errors import OperationError
 from noria.primitives.hexes import format_data
 from noria.primitives.releases import PEER_TOO_OLD, is_too_old
 
@@ -157,7 +157,7 @@ async def _light_status(network: GroupNetwork, report: Report) -> dict[str, Any]
             "final_height": await access.finalised_number(),
             "invitations": await held_lines(network.sponsor, is_member=False),
             "problems": list(filter(None, [await finality_problem(access)])),
-            **await _machines(access, None),
+            **await read_machines(access, None),
         }
     finally:
         await access.close()
@@ -218,19 +218,9 @@ async def _add_risks(found: dict[str, Any]) -> None:
 async def _add_machines(found: dict[str, Any], folder: Path | None) -> None:
     try:
         async with RpcAccess(found["rpc"]) as access:
-            found |= await _machines(access, folder)
+            found |= await read_machines(access, folder)
     except ChainAccessError as error:
         found |= {"machines": None, "machines_problem": str(error)}
-
-
-async def _machines(access: ChainAccess, folder: Path | None) -> dict[str, Any]:
-    problem = "the chain names no members, which needs the fork native"
-    try:
-        if await read_members(access) is not None:
-            return {"machines": await read_group_activity(access, folder), "machines_problem": None}
-    except Error as error:
-        problem = str(error)
-    return {"machines": None, "machines_problem": problem}
 
 
 async def _members(url: str) -> dict[str, Any] | None:

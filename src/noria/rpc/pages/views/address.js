@@ -35,7 +35,7 @@ const transactions = (pager) => async (owner) => {
     found.fromBlock <= found.toBlock &&
       `This page covers blocks ${count(found.fromBlock)} to ${count(found.toBlock)}. `,
     found.next !== null && "The next page searches further back. ",
-    found.firstBlock > 1 && `This node has no blocks before ${count(found.firstBlock)}. `,
+    found.firstBlock > 1 && `The node has no blocks before ${count(found.firstBlock)}. `,
     "Tokens, block rewards and money that contracts send are not listed.",
   ];
   return listing(

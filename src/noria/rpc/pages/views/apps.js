@@ -96,7 +96,7 @@ async function details(found) {
       "Details",
       facts(
         ["Name", name],
-        found.state === "open" && visit && ["At this node's gateway", visit],
+        found.state === "open" && visit && ["At the node's gateway", visit],
         ["Owner", addressLink(found.owner)],
         ["Price per core-hour", hourlyPrice(found.priceWei)],
         ["Allowed hosts", found.allowed.length ? joined(found.allowed.map(addressLink)) : "any miner that hosts"],

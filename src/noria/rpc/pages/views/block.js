@@ -36,7 +36,7 @@ async function recallRefuted(root, error) {
   const found = (await optional("noria_overview"))?.refuted.find((each) => each.root === root);
   if (!found) throw error;
   throw new NotFound(
-    `This node refuted the certificate of ${found.proposer} in slot ${count(found.slot)}, and has since removed the block.`,
+    `The node refuted the certificate of ${found.proposer} in slot ${count(found.slot)}, and has since removed the block.`,
   );
 }
 

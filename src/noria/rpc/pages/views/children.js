@@ -62,7 +62,7 @@ const commandFor = (verb, found) => command(`noria child ${verb} ${Number(found.
 async function headline(found) {
   if (!found.operator)
     return notice("bad", ["This child has no operator. Take your money out: ", await commandFor("leave", found)]);
-  if (found.openChallenges === null) return notice("warn", "This node lacks the history to list open challenges.");
+  if (found.openChallenges === null) return notice("warn", "The node lacks the history to list open challenges.");
   if (found.challenges.some((each) => each.overdue))
     return notice("bad", "The operator has not answered a challenge in time, and can lose its bond.");
   if (found.openChallenges)

@@ -30,7 +30,10 @@ export function miner() {
 
 async function ownMiner() {
   const [status, host] = await Promise.all([read("noria_status"), optional("noria_machine")]);
-  if (!status.miner) throw new NotFound("This node does not mine. “noria mine” starts a miner.");
+  if ((await read("noria_server")).borrowed) {
+    throw new NotFound("These pages come from somebody else's node, so they cannot show a miner of yours.");
+  }
+  if (!status.miner) throw new NotFound("The node does not mine. “noria mine” starts a miner.");
   if (!host && !isOnThisMachine()) {
     throw new NotFound("The node shows this page only on its own machine, unless “rpc_own = true” is set.");
   }
@@ -162,8 +165,8 @@ async function jobs({ status }) {
   return listing("Latest jobs", [...rows.values()], {
     key,
     empty: isActive(status)
-      ? "This node has recorded no job yet. Compare its price with the others on the Network page."
-      : "This node has recorded no job.",
+      ? "The node has recorded no job yet. Compare its price with the others on the Network page."
+      : "The node has recorded no job.",
     columns: [
       ["Job", (each) => jobLink(each.job)],
       ["State", (each) => badge(each.state)],

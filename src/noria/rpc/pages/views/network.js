@@ -1,8 +1,8 @@
-// The miners with their prices, who runs what in a group, and this node's peers.
+// Who runs what in a group, the miners with their prices, and the node's peers.
 
-import { optional, read } from "../data.js";
-import { element } from "../dom.js";
+import { isOwnNode, read } from "../data.js";
 import { count, countOf, duration, localTime, short } from "../format.js";
+import { groupWork } from "../group.js";
 import { Pager } from "../paging.js";
 import { untrusted } from "../text.js";
 import {
@@ -13,7 +13,6 @@ import {
   facts,
   fuel,
   hourlyPrice,
-  jobLink,
   joined,
   listing,
   note,
@@ -25,7 +24,7 @@ import {
 export const MISSED_VOTES_WARNING = 3;
 
 export function network() {
-  return { title: "Network", parts: [miners(new Pager()), work, node, peers] };
+  return { title: "Network", parts: [groupWork, miners(new Pager()), node, peers] };
 }
 
 function activity(miner) {
@@ -77,47 +76,11 @@ const miners = (pager) => async () => {
   ];
 };
 
-function tally(job, state) {
-  if (!job?.[state].count) return "";
-  const { count: units, cores, seconds } = job[state];
-  const text = `${countOf(units, job.native ? "call" : "unit")}, ${countOf(cores, "core")}`;
-  return [text, element("div", { class: "quiet" }, `oldest ${duration(seconds)}`)];
-}
-
-function load({ jobs, cores, rest, problem }) {
-  if (jobs === null) return [badge("unknown", "warn"), " ", untrusted(problem)];
-  const used = jobs.reduce((sum, job) => sum + job.running.cores, 0);
-  const text = jobs.length ? `${count(used)} of ${countOf(cores, "core")} in use` : `idle, ${countOf(cores, "core")}`;
-  return [text, rest && ["; ", untrusted(rest)]];
-}
-
-async function work() {
-  const title = "Who runs what";
-  if ((await read("noria_server")).kind !== "web") {
-    if (!(await optional("noria_parameters"))?.isGroup) return null;
-    return section(title, note("Only members see this. Run “noria web” on your own machine, and open this page there."));
-  }
-  const machines = await read("group_activity");
-  if (machines === null) return null;
-  const rows = machines.flatMap((machine) =>
-    (machine.jobs?.length ? machine.jobs : [null]).map((job, index) => ({ machine: index === 0 && machine, job })),
-  );
-  return listing(title, rows, {
-    columns: [
-      ["Machine", ({ machine }) => machine && [addressLink(machine.miner), " ", untrusted(machine.name)], "prose"],
-      ["State", ({ machine }) => machine && load(machine), "prose"],
-      ["Person", ({ job }) => job && [addressLink(job.account), " ", untrusted(job.name)], "prose"],
-      ["Job", ({ job }) => job && jobLink(job.job)],
-      ["Running", ({ job }) => tally(job, "running")],
-      ["Waiting", ({ job }) => tally(job, "waiting")],
-    ],
-  });
-}
-
 async function node() {
   const { reachability, problems, version, peerId } = await read("noria_status");
+  const server = await read("noria_server");
   return section(
-    "This node",
+    isOwnNode(server) ? "This node" : `The node at ${new URL(server.node ?? location.href).host}`,
     problems.length > 0 && notice("warn", "The node reports:", problems.map(untrusted)),
     facts(
       [
@@ -135,7 +98,7 @@ async function peers() {
   const found = [...(await read("noria_peers"))].sort((a, b) => a.peerId.localeCompare(b.peerId));
   return listing("Peers", found, {
     key: (peer) => peer.peerId,
-    empty: "This node has no peers.",
+    empty: "The node has no peers.",
     columns: [
       ["Peer", (peer) => code(short(peer.peerId))],
       ["Name", (peer) => untrusted(peer.agent), "prose"],

@@ -1,7 +1,8 @@
-// The chain's health, its prices and its latest blocks.
+// A group's work, and the chain's health, its prices and its latest blocks.
 
 import { PRUNED, latestBlock, optional, read } from "../data.js";
 import { count, countOf, hex, percent } from "../format.js";
+import { groupWork } from "../group.js";
 import { untrusted } from "../text.js";
 import {
   addressLink,
@@ -32,7 +33,7 @@ export function overview() {
     title: "Overview",
     followsHead: true,
     subject: latestBlock,
-    parts: [health, joining, (head) => blocks(head, known), refuted],
+    parts: [groupWork, health, joining, (head) => blocks(head, known), refuted],
   };
 }
 
@@ -54,7 +55,7 @@ async function health(head) {
   const miners = chain.bondedMiners ?? chain.miners; // A miner without a bond has no duty to vote.
   const remarks = [
     ...(chain.unreachable ?? []).map((miner) => [
-      "This node has no connection to miner ",
+      "The node has no connection to miner ",
       addressLink(miner),
       ". It may be down.",
     ]),
@@ -110,7 +111,7 @@ async function joining() {
 
 function state(position, problems, remarks = [], isCalm = true) {
   if (problems.length)
-    return notice("warn", `This node needs attention: ${position}.`, [...problems.map(untrusted), ...remarks]);
+    return notice("warn", `The node needs attention: ${position}.`, [...problems.map(untrusted), ...remarks]);
   if (remarks.length || !isCalm)
     return notice(remarks.length ? "warn" : "", `The chain is running: ${position}.`, remarks);
   return notice("good", `All is well: ${position}.`);

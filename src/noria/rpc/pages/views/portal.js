@@ -33,7 +33,7 @@ export function letters() {
 
 export function letter(id) {
   const unknown =
-    "This node finds no request or letter with this id in its recent blocks. One from a child appears on the main " +
+    "The node finds no request or letter with this id in its recent blocks. One from a child appears on the main " +
     "chain only when a message relayer has carried it there. “noria oracle request” searches further " +
     "back, and on children.";
   return {

@@ -33,7 +33,7 @@ export const feeOf = (receipt) => amount(BigInt(receipt.gasUsed) * BigInt(receip
 
 export function transaction(hash) {
   const unknown =
-    "This node does not know this transaction. It may not have arrived yet, or be older than the node's history.";
+    "The node does not know this transaction. It may not have arrived yet, or be older than the node's history.";
   return {
     title: `Transaction ${short(hash)}`,
     subject: () =>
@@ -47,7 +47,7 @@ async function failure([sent, receipt]) {
   if (!receipt || Number(receipt.status)) return null;
   const options = { tracer: "callTracer", tracerConfig: { onlyTopCall: true } };
   const trace = await read("debug_traceTransaction", sent.hash, options).catch((error) => ({ problem: error.message }));
-  if (trace.problem) return notice("bad", ["It failed, and this node cannot say why: ", untrusted(trace.problem)]);
+  if (trace.problem) return notice("bad", ["It failed, and the node cannot say why: ", untrusted(trace.problem)]);
   const custom = sent.to && trace.output && (await decode(sent.to, "error", trace.output));
   const reason = custom ? inWords(custom) : untrusted(trace.revertReason ?? `${trace.error} ${trace.output ?? ""}`);
   return notice("bad", ["It failed: ", reason]);
