@@ -64,7 +64,14 @@ def test_a_map_runs_only_what_its_folder_lacks() -> None:
     Path("map.txt").write_text("one\r\nbad\r\n\r\ntwo words\r\n", encoding="utf-16")
     first = noria(*MAP, *COMMAND)
     assert_one_line_error(first, 1, "1 of 3 lines failed")
-    for words in ("chain: ", "line 2 (bad) failed", "exit code 3", "| no such scene", "not verified"):
+    for words in (
+        "chain: ",
+        "line 2 (bad) failed",
+        "exit code 3",
+        "| no such scene",
+        "call ran on ",
+        "not verified",
+    ):
         assert words in first.stderr
     assert first.stdout == saved("one", "two words")
     assert first.stdout.startswith("hello one ")

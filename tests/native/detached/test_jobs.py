@@ -139,6 +139,15 @@ async def test_a_retry_takes_a_collected_attempt_out_of_the_failures(group):
     assert failed() == 0
 
 
+async def test_a_retry_is_dealt_to_a_miner_on_which_it_has_not_failed(group):
+    await group.start(4, 1)
+    async with group.client([0]) as client:
+        await client.can_leave()
+        client.submit([1], failed_on=(group.miners[0].address,))
+        await client.until(lambda: sum(len(each.runs) for each in group.machines) == 2)
+    assert [len(each.runs) for each in group.machines] == [1, 1]
+
+
 async def test_job_show_sums_the_usage_that_later_scripts_collect(group):
     await group.start(1)
     await group.detach(range(2))

@@ -9,13 +9,14 @@ import msgspec
 import pytest
 
 from noria.client.errors import ProgramFailed
+from noria.client.files.advice import STAYED_BEHIND
 from noria.client.files.unit_files import UnitFiles
 from noria.market.requester import machine_names
 from noria.native.calls import split_input
 from noria.native.client.future import NativeFuture
 from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.units import NativeDisagreement
-from noria.native.client.retries.outcome import failure_text, machine_notes
+from noria.native.client.retries.outcome import failure_text, name_machines
 from noria.native.client.retries.record import AttemptRecord
 from noria.native.client.retries.series import AttemptSeries
 from noria.native.outputs import pack_output, with_checkpoint
@@ -252,10 +253,12 @@ async def test_a_machine_that_meets_bad_arguments_in_a_row_soon_uses_all_its_cor
 @pytest.mark.parametrize(("name", "is_advised"), [("/data/table.txt", True), ("table.txt", False)])
 def test_a_missing_file_outside_the_folder_may_belong_to_a_data_set(name, is_advised):
     error = FileNotFoundError(2, "No such file or directory", name)
-    error.add_note(file_advice(error))
-    notes = list(machine_notes(error, [Miner(1).address], ()))
-    assert ("ask the owner of ws1 to offer its folder" in notes[0]) == is_advised
-    assert list(machine_notes(error, (), ())) == []
+    error.__notes__ = [file_advice(error), STAYED_BEHIND]
+    name_machines(error, (), ())
+    assert error.__notes__ == [file_advice(error), STAYED_BEHIND]
+    name_machines(error, [Miner(1).address], ())
+    assert error.__notes__[0].startswith("Calls on ws1 do not see this file. If it belongs") == is_advised
+    assert (STAYED_BEHIND in error.__notes__) != is_advised
 
 
 def test_a_hostile_error_becomes_one_short_line():

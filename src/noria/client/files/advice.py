@@ -22,7 +22,7 @@ NAME_LENGTH_MAX: Final = 1024
 """A longer name gets no advice, because each of its folders costs a look at the disk."""
 QUOTED: Final = re.compile(r"'([^']+)'")
 STAYED_BEHIND: Final = (
-    "Your machine has this file. To send it, pass it as a Path, or name its package in packages=[...]."
+    "This file stays on your machine: pass it as a Path, or name its package in packages=[...]."
 )
 UNSENT_HIDDEN: Final = (
     'hidden files often hold secrets, so {!r} stays here: rename it, or add "hidden://{}" to files='
@@ -44,7 +44,7 @@ def advise(
     sent = paths_of(source.folder) if source else frozenset[str]()
     name = relative_name(base / given, base) or os.path.relpath(base / given, base)
     if source and error.errno in IN_THE_WAY and _is_of_initargs(name, source):
-        _correct(error, FROM_INITARGS.format(given))
+        correct(error, FROM_INITARGS.format(given))
         return
     # A native call cannot write to a large sent file outside its places.
     if error.errno == errno.EEXIST or (error.errno == errno.EACCES and name not in sent):
@@ -56,22 +56,22 @@ def advise(
     is_covered = places is not None and places.covers(name)
     assumed = places.assumed if places else {}
     if is_outside and is_missing and name in sent:
-        _correct(error, f"{given!r} was sent, but {UNREACHED}")
+        correct(error, f"{given!r} was sent, but {UNREACHED}")
     elif is_missing and is_covered and name not in sent and os.path.isfile(base / given):  # noqa: PTH113
-        _correct(error, f"writes= sends no files: name {given!r} in files= too, or pass it as a Path")
+        correct(error, f"writes= sends no files: name {given!r} in files= too, or pass it as a Path")
     elif error.errno == errno.EISDIR:
         if name in assumed and name in sent and not is_here:
-            _correct(error, assumed[name])
+            correct(error, assumed[name])
     elif is_missing and folder in assumed and folder not in sent:
-        _correct(error, assumed[folder])
+        correct(error, assumed[folder])
     elif is_missing and is_here and any((base / given).is_relative_to(base / one) for one in renaming.names):
-        _correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
+        correct(error, f"{given!r} belongs to a Path argument, which has another name in the call: use that")
     elif is_outside and is_covered and error.errno == errno.EROFS:
-        _correct(
+        correct(
             error, f"a native call cannot rename or remove {given!r}: put it into a folder, and name that"
         )
     elif is_outside and is_covered:
-        _correct(error, f"{given!r} or its folder does not exist, or else: {UNREACHED}")
+        correct(error, f"{given!r} or its folder does not exist, or else: {UNREACHED}")
     elif is_outside:
         if not given.startswith(f"/{RENAMED}") and os.path.isdir(base / folder):  # noqa: PTH112
             # A folder that holds the current one cannot be named.
@@ -79,13 +79,13 @@ def advise(
             error.add_note(f"If the call writes to {given!r}, name {place} in writes=")
     elif is_missing and name in sent:
         cause = UNLINKED if given.startswith("/") else "the call has removed it, or changed its folder"
-        _correct(error, f"{name!r} was sent, but {cause}")
+        correct(error, f"{name!r} was sent, but {cause}")
     elif is_covered and given.startswith("/") and not is_here:
-        _correct(error, f"{name!r} or its folder does not exist, or {UNLINKED}")
+        correct(error, f"{name!r} or its folder does not exist, or {UNLINKED}")
     elif is_missing and folder in sent and not is_here:
-        _correct(error, f"the call has the folder {folder!r}, but {name!r} is not on your machine either")
+        correct(error, f"the call has the folder {folder!r}, but {name!r} is not on your machine either")
     elif is_missing and folder in sent and posixpath.basename(name).startswith("."):
-        _correct(error, UNSENT_HIDDEN.format(name, posixpath.basename(name)))
+        correct(error, UNSENT_HIDDEN.format(name, posixpath.basename(name)))
     elif name and not is_covered and (folder or not is_missing) and (needed := places_for([name])):
         error.add_note(f"If the call writes to {name!r}, set {writes_option(needed, places)}")
 
@@ -109,6 +109,7 @@ def _path_in(error: OSError, base: Path) -> str:
     return name if len(name) <= NAME_LENGTH_MAX and name.isprintable() else ""
 
 
-def _correct(error: OSError, advice: str) -> None:
+def correct(error: OSError, advice: str) -> None:
+    """Replace an error's general advice about a file with a more exact one."""
     general = file_advice(error), STAYED_BEHIND
     error.__notes__ = [*(note for note in getattr(error, "__notes__", ()) if note not in general), advice]

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
+from noria.client.files.advice import correct
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.verification.verified_result import VerifiedResult
 from noria.native.calls import Call
+from noria.native.client.connections.refusals import add_notes
 from noria.native.client.reports import CallReport, without_reports
 from noria.native.client.result import NativeResult
 from noria.native.outputs import split_result
@@ -22,8 +24,9 @@ from noria.work.units.receipts import Status
 RAN_ON: Final = "The call ran on "
 """With this, the command line finds the note among an error's others."""
 DATA_SET: Final = (
-    "If the file belongs to a data set that the group's machines have, do not send it: ask the owner of {} "
-    "to offer its folder with --native-path."
+    "Calls on {} do not see this file. If it belongs to a data set that other machines have, ask the owner "
+    "to offer its folder with --native-path. To send a file of your own, pass it as a Path, or name it in "
+    "files= or its package in packages=. To write it, create its folder in the call."
 )
 TEXT_BYTES: Final = 400
 
@@ -45,20 +48,20 @@ def miners_of(result: VerifiedResult) -> tuple[Address, ...]:
     return tuple(each.receipt.miner for each in result.replicas)
 
 
-def machine_notes(error: Exception, last: Sequence[Address], earlier: Collection[Address]) -> Iterator[str]:
-    """Yield the notes for a call's error that name the machines of its `last` and `earlier` attempts."""
+def name_machines(error: Exception, last: Sequence[Address], earlier: Collection[Address]) -> None:
+    """Add to a call's error the machines of its `last` and `earlier` attempts. Its type and text stay."""
     if not last:
         return
     names = " and ".join(map(machine_name, last))
-    if _may_lack_data_set(error):
-        yield DATA_SET.format(names)
+    if type(error) is FileNotFoundError and _may_lack_data_set(error):
+        correct(error, DATA_SET.format(names))
     before = f" Earlier attempts ran on {', '.join(map(machine_name, earlier))}." if earlier else ""
-    yield f"{RAN_ON}{names}.{before}"
+    add_notes(error, [f"{RAN_ON}{names}.{before}"])
 
 
-def _may_lack_data_set(error: Exception) -> bool:
+def _may_lack_data_set(error: FileNotFoundError) -> bool:
     """Return whether a call has missed a file outside its folder, and no more exact advice explains that."""
-    if not isinstance(error, FileNotFoundError) or file_advice(error) not in getattr(error, "__notes__", ()):
+    if file_advice(error) not in getattr(error, "__notes__", ()):
         return False
     # NumPy's readers name the file only in their message.
     return not isinstance(error.filename, str) or error.filename.startswith("/")
