@@ -52,6 +52,8 @@ class NativeCommand:
         Whether the calls work under the current folder's own name. See `NativeExecutor`.
     packages
         The Python packages whose programs and modules the command gets.
+    labels
+        The labels that a miner's machine must have.
     options
         The limits, retries and destinations of each call.
     is_local
@@ -67,6 +69,7 @@ class NativeCommand:
     writes: Sequence[str] = field(default=(), kw_only=True)
     mirror: bool = field(default=False, kw_only=True)
     packages: Sequence[str] = field(default=(), kw_only=True)
+    labels: Sequence[str] = field(default=(), kw_only=True)
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
     halt: When | None = field(default=None, kw_only=True)
@@ -184,6 +187,7 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
         replicas=options.get("replicas"),
         max_price=options.get("max_price"),
         miners=options.get("miners"),
+        labels=command.labels,
         deadline=options.get("deadline"),
         patience=options.get("patience"),
         wallet=options.get("wallet"),

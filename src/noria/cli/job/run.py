@@ -105,7 +105,7 @@ def run(
     if native.native:
         refuse_sandbox_options(files, _sandbox_options(terms, formats, seed, developer))
     if local:
-        check_local(files, terms, budget=budget, developer=developer)
+        check_local(files, terms, budget=budget, developer=developer, labels=native.labels)
     sweep.check(terms, counts_replicas=native.native and not local)
     wei = None if budget is None else amount_option(budget, "--budget")
     options = terms.options(seed=seed, private=private, logs=logs)

@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import typer
 
 from noria.cli.job.files import Files
+from noria.cli.shared.node_access import comma_separated
 from noria.primitives.errors import BadArgument
 
 NATIVE_BUDGET: Final = "10000 NOR"
@@ -88,6 +89,17 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = None
+    labels: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--labels",
+            "--label",
+            metavar="WORDS",
+            help="Use only machines with all these labels, such as avx512,ssd.",
+            show_default="none",
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
     retries: Annotated[
         int | None,
         typer.Option(
@@ -161,6 +173,7 @@ class CallOptions:
             "--gpus": self.gpus,
             "--gpu-memory": self.gpu_memory,
             "--gpu-price": self.gpu_price,
+            "--labels": self.labels or None,
             "--retries": self.retries,
             "--checkpoint": self.checkpoint,
             "--keep-on-failure": self.keep_on_failure or None,
@@ -172,6 +185,9 @@ class CallOptions:
         for option, value in limits.items():
             if value is not None and not self.native:
                 raise BadArgument(f"{option} needs --native: remove the option")
+        # An unset variable of a shell must not send the calls to any machine.
+        if self.labels and not comma_separated(self.labels):
+            raise BadArgument("--labels names no label: name one, or remove the option")
 
 
 def refuse_sandbox_options(files: Files, options: Mapping[str, object]) -> None:

@@ -22,6 +22,7 @@ from noria.cli.job.running import advise_saving, print_costs, terminal_job
 from noria.cli.native.options import CallOptions
 from noria.cli.run.display import TERMINAL, print_output, print_record, show_log
 from noria.cli.shared.errors import show_warning
+from noria.cli.shared.node_access import comma_separated
 from noria.cli.shared.output import note
 from noria.client.job.settings import JobOptions
 from noria.native.client.limits import NativeCallOptions, kept_paths
@@ -60,6 +61,7 @@ def run_command(
         writes=files.writes or (),
         mirror=native.mirror,
         packages=native.packages or (),
+        labels=comma_separated(native.labels),
         options=NativeCallOptions(
             cores_per_call=native.cores_per_call,
             memory=native.memory,

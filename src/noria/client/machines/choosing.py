@@ -35,7 +35,7 @@ def listed_miners(values: object) -> tuple[Address | str, ...]:
     """
     if isinstance(values, str | bytes | bytearray) or not isinstance(values, Iterable):
         raise InvalidMachines(
-            "miners", f"takes names or addresses as a list, not {values!r:.60}: put them in [ ]"
+            "miners", f"takes addresses or names as a list, not {values!r:.60}: put them in [ ]"
         )
     try:
         return tuple(map(_entry_of, values))
