@@ -84,7 +84,7 @@ def with_current_settings(page: str) -> str:
 
 def _default(value: object) -> str:
     match value:
-        case None | ():
+        case "" | None | ():
             return ""
         case bool():
             return f"`{value}`".lower()
