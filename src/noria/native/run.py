@@ -31,11 +31,14 @@ class Run(Future[Ended]):
     ----------
     note
         What the call waits for, such as an installation; empty while it runs.
+    limit_ends_at
+        The monotonic time at which the call reaches its time limit; None until that has begun to count.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.note = ""
+        self.limit_ends_at: float | None = None
         self.stopping = threading.Event()
 
     def stop(self) -> None:

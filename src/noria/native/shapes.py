@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from noria.market.messages import NativeOffer, Shape
 from noria.native.calls import Call
+
+TRANSFER_SECONDS: Final = 60
+"""The time that a machine sets aside for a call's files and checkpoint, which its time limit leaves out."""
+INSTALL_SECONDS: Final = 240
+"""The same for its packages."""
 
 
 def shapes_of(offer: NativeOffer) -> Sequence[Shape]:
@@ -16,6 +22,21 @@ def shapes_of(offer: NativeOffer) -> Sequence[Shape]:
 def shape_of(call: Call) -> Shape:
     """Return what a call reserves."""
     return Shape(call.cores, call.memory_bytes, (call.gpu_memory_bytes,) * call.gpus)
+
+
+def spare_seconds(call: Call) -> int:
+    """Return the time that a machine must have left beyond a call's limit."""
+    return TRANSFER_SECONDS + (INSTALL_SECONDS if call.packages else 0)
+
+
+def stay_seconds(call: Call) -> int:
+    """Return for how long a machine plans to have a call."""
+    return call.seconds + spare_seconds(call)
+
+
+def may_be_evicted(call: Call) -> bool:
+    """Return whether a call may take room that it might have to give up. Servers would see it twice."""
+    return not call.connect
 
 
 def shape_lack(shapes: Sequence[Shape], call: Call) -> str:

@@ -1,5 +1,7 @@
 """A miner's offer, price and turns for GPUs."""
 
+import time
+
 import msgspec
 import pytest
 
@@ -85,3 +87,26 @@ async def test_a_wait_for_gpus_ends_only_orphans_with_gpus(world, monkeypatch):
     await boss.order(call(boss, 2, gpus=2, gpu_cores=16))
     await world.run(2)
     assert [run.call.nonce for run in world.runs if run.cancelled()] == [b"0"]
+
+
+async def test_a_call_that_ends_in_time_uses_a_gpu_for_which_an_earlier_one_waits(world):
+    first, both, later = [await world.hire(job) for job in range(1, 4)]
+    await first.order(call(first, 0, seconds=600, **ONE), voucher=RICH)
+    (await world.run(0)).limit_ends_at = time.monotonic() + 600
+    await both.order(call(both, 1, gpus=2, gpu_cores=16), voucher=RICH)
+    await later.order(call(later, 2, seconds=700, **ONE), call(later, 3, **ONE), voucher=RICH)
+    assert (await world.run(1)).call.nonce == b"3"
+    world.runs[1].end()
+    world.runs[0].end()
+    assert (await world.run(2)).gpus == (0, 1)
+
+
+async def test_a_reservation_keeps_the_cores_while_a_call_in_the_gap_has_its_gpu(world):
+    first, large, later = [await world.hire(job) for job in range(1, 4)]
+    await first.order(call(first, 0, seconds=600), voucher=RICH)
+    (await world.run(0)).limit_ends_at = time.monotonic() + 600
+    await large.order(call(large, 1, cores=4, gpus=2, gpu_cores=16), voucher=RICH)
+    await later.order(call(later, 2, **ONE), call(later, 3, seconds=700), voucher=RICH)
+    (await world.run(1)).end()
+    world.runs[0].end()
+    assert (await world.run(2)).call.nonce == b"1"

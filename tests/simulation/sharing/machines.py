@@ -59,6 +59,7 @@ class TimedRun(Run):
             seconds = self.call.seconds
             ended = Ended(Status.OK, pack_output(self.call.name, EMPTY_FOLDER), b"", int(1000 * seconds))
         left = seconds - self.worked_seconds
+        self.limit_ends_at = now() + self.call.header.seconds - self.worked_seconds
         self._timer = asyncio.get_running_loop().call_later(left, self._end, ended)
         self.machine.port.stir()
 

@@ -3,6 +3,8 @@
 import asyncio
 from types import SimpleNamespace
 
+from msgspec import msgpack
+
 from noria.market.messages import Collect, decode_request
 from noria.network.errors import DialFailed, PeerNotConnected, Refusal, RequestRefused
 from noria.network.transport import Request
@@ -10,6 +12,15 @@ from noria.network.transport import Request
 LATENCY_SECONDS = 0.002
 SETTLE_SECONDS = 5.0
 """Held polls are repeated this long after a miner's last event, when its short timers have run out."""
+
+
+def _news(answer: bytes) -> bytes:
+    """Return an answer without the clock of its forecast, which always differs."""
+    if b"forecast" not in answer:
+        return answer
+    fields = msgpack.decode(answer)
+    del fields["queue"]["forecast"]["clock"]
+    return msgpack.encode(fields)
 
 
 class Port:
@@ -72,11 +83,11 @@ class Port:
         self.held[job] = request
         try:
             answer = await self._handler(request)
-            while is_repeated and answer == self._answers.get(job) and self.held.get(job) is request:
+            while is_repeated and _news(answer) == self._answers.get(job) and self.held.get(job) is request:
                 await self._stirred.wait()
                 if self.held.get(job) is request:
                     answer = await self._handler(request)
-            self._answers[job] = answer
+            self._answers[job] = _news(answer)
             return answer
         finally:
             if self.held.get(job) is request:

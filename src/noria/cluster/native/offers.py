@@ -18,7 +18,8 @@ from noria.native.calls import Call
 from noria.native.connections.destinations import ENTRIES_MAX, AllowList, parse_destinations
 from noria.native.jail.view import View
 from noria.native.machine import MachineSettings
-from noria.native.miner.places import MachineProfile, spare_seconds
+from noria.native.miner.places import MachineProfile
+from noria.native.shapes import spare_seconds
 
 FEATURES_MAX: Final = 16_384 - ENTRIES_MAX
 """What an offer holds beside the longest list of destinations."""

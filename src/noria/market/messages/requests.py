@@ -22,6 +22,7 @@ from noria.market.messages.fields import (
     Numbers,
     Signed,
 )
+from noria.market.messages.forecasts import FORECAST_SHAPES_MAX
 from noria.market.messages.offers import Shape
 from noria.market.messages.parts import Allow, Approval, Position, Unit
 from noria.work.units.ids import blob_id
@@ -119,6 +120,8 @@ class Collect(Message, frozen=True, tag="collect"):
     wanted
         The size of a native call that could come to this miner now, or None. Either asks for
         `Collected.queue`.
+    forecast
+        Asks for `QueueState.forecast`, with the starts of calls of these sizes. Release 0.7 rejects it.
     """
 
     job: Count
@@ -134,6 +137,9 @@ class Collect(Message, frozen=True, tag="collect"):
     recall: Numbers | msgspec.UnsetType = msgspec.UNSET
     gather_milliseconds: Annotated[int, Meta(ge=0, le=1_000)] | msgspec.UnsetType = msgspec.UNSET
     wanted: Shape | msgspec.UnsetType | None = msgspec.UNSET
+    forecast: Annotated[tuple[Shape, ...], Meta(max_length=FORECAST_SHAPES_MAX)] | msgspec.UnsetType = (
+        msgspec.UNSET
+    )
 
 
 class Read(Message, frozen=True, tag="read", omit_defaults=True):

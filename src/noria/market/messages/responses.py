@@ -20,6 +20,7 @@ from noria.market.messages.fields import (
     Reason,
     WeiText,
 )
+from noria.market.messages.forecasts import Forecast
 from noria.market.messages.offers import Shape
 from noria.market.messages.parts import (
     BatchOffer,
@@ -110,11 +111,14 @@ class QueueState(Message, frozen=True):
         What a further call could start with, once the sandbox's units have ended.
     is_closed
         Whether no turn will come for the present, as while the miner rests or works for its owner.
+    forecast
+        The answer to `Collect.forecast`, unless it would be empty.
     """
 
     waiting: Numbers
     room: Shape
     is_closed: bool
+    forecast: Forecast | UnsetType = UNSET
 
 
 class Collected(Message, frozen=True, tag="collected"):

@@ -330,6 +330,16 @@ class Assignment:
         """Number of units that have not started."""
         return len(self._queue)
 
+    @property
+    def queue(self) -> Sequence[OrderedUnit]:
+        """The units that have not started, in their order."""
+        return self._queue
+
+    def put_first(self, unit: OrderedUnit) -> None:
+        """Make a queued unit the next one."""
+        self._queue.remove(unit)
+        self._queue.appendleft(unit)
+
     def waiting(self) -> list[int]:
         """Return the numbers of the units that have not started."""
         return [unit.number for unit in self._queue]

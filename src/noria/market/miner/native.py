@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
@@ -24,6 +24,7 @@ from noria.work.units.ids import UnitId
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
+    from noria.market.miner.scheduling.timeline import Stay
     from noria.market.miner.storage.uploads import UploadStore
     from noria.market.miner.units import FinishedUnit, OrderedUnit
 
@@ -44,6 +45,18 @@ class NativeOrder(Protocol):
     @property
     def unit(self) -> UnitId:
         """The unit's id."""
+
+    @property
+    def key(self) -> Hashable:
+        """The name of its run."""
+
+    @property
+    def stay_seconds(self) -> float:
+        """The call's time limit, and the usual time for its packages and files."""
+
+    @property
+    def may_be_evicted(self) -> bool:
+        """Whether nobody but its client would notice if the call were stopped, and ran again."""
 
     @property
     def cores(self) -> int:
@@ -138,6 +151,12 @@ class NativeHost(Protocol):
 
     def weight(self, shape: Shape) -> int:
         """Return the cores that a call takes from others, by reserving either them or their memory."""
+
+    def stays(self) -> dict[Hashable, Stay]:
+        """Return the calls that have a part of the miner's own machine, by the names of their runs."""
+
+    def evict(self, key: Hashable) -> None:
+        """End a running call at no cost, so that its client orders it again."""
 
     def has_storage(self, account: Address) -> bool:
         """Return whether the kept results leave room for another call of an account."""

@@ -490,7 +490,11 @@ class WorkRequestHandler:
         answer = assignment.collected(empty=not is_latest, seen=seen)
         if collect.wanted is UNSET or not assignment.is_native:
             return answer
-        return replace(answer, queue=self._assignments.scheduler.queue_state(assignment) or UNSET)
+        scheduler = self._assignments.scheduler
+        queue = scheduler.queue_state(assignment)
+        if queue is not None and collect.forecast is not UNSET:
+            queue = replace(queue, forecast=scheduler.forecast(assignment, collect.forecast) or UNSET)
+        return replace(answer, queue=queue or UNSET)
 
     async def _collect(self, collect: Collect, active: ActiveAssignment) -> bool:
         """Apply a poll and wait for an update; return False if a newer poll has replaced it."""

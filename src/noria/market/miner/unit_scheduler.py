@@ -12,8 +12,9 @@ miner to itself therefore runs such units in bursts, and the loop collects their
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import suppress
 from dataclasses import dataclass
@@ -28,7 +29,9 @@ from noria.market.messages import (
     KEY_MISSING,
     LOG_BYTES_MAX,
     BlobPart,
+    Forecast,
     QueueState,
+    Shape,
 )
 from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.context import MinerContext
@@ -38,6 +41,7 @@ from noria.market.miner.scheduling.calls import CallQueue
 from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, ClusterLoad
 from noria.market.miner.scheduling.machine import MachineLoad, lacks_gpus
 from noria.market.miner.scheduling.turns import FairShare
+from noria.market.miner.scheduling.waits import CallWait, WaitReason, grouped
 from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.streams import StreamContradicted
 from noria.market.miner.units import FinishedUnit, OrderedUnit, UnitStage
@@ -73,6 +77,8 @@ JOIN_BYTES_MAX: Final = 1 << 20
 """Largest input to concatenate on the event loop. Larger inputs use a thread."""
 SPARE_UNITS: Final = 4
 """A miner starts this many more unpaid units than a requester orders at once."""
+EXPLAIN_SECONDS: Final = 1.0
+"""A job learns why its calls wait only after this time, which spares queues of short calls the cost."""
 
 _log = structlog.get_logger(__name__)
 
@@ -139,7 +145,9 @@ class UnitScheduler:
         self._queue: CallQueue | None = None
         if self.native is not None and cluster is None:
             assignments = self._assignments.values()
-            self._queue = CallQueue(self.native, self._shares, assignments, self._allowed_cores, self.fill)
+            self._queue = CallQueue(
+                self.native, self._shares, assignments, self._allowed_cores, self._is_within_quota, self.fill
+            )
         self._ended: deque[tuple[OrderedUnit, Future[Any]]] = deque()
         self._burst_candidate: Assignment | None = None
         """The assignment of the latest unit, if that unit was short."""
@@ -231,13 +239,16 @@ class UnitScheduler:
         unit = assignment.next_unit
         if unit.native is not None and unit.native.is_known:
             return True
-        quota = self.cores_per_member
-        if self.rest or (quota and self._shares.account_cores(assignment) + unit.cores > quota):
+        if self.rest or not self._is_within_quota(assignment, unit.cores):
             return False
         if unit.native is not None:
             return self.native is not None and self.native.has_storage(assignment.job.requester)
         has_room = self._is_for_cluster(assignment) or self._lane(assignment).has_room
         return has_room and self._has_storage(assignment)
+
+    def _is_within_quota(self, assignment: Assignment, cores: int) -> bool:
+        quota = self.cores_per_member
+        return not quota or self._shares.account_cores(assignment) + cores <= quota
 
     def _is_open_to(self, assignment: Assignment) -> bool:
         """Return whether a native job's calls start when their turn comes."""
@@ -254,6 +265,35 @@ class UnitScheduler:
         if self._queue is None:
             return None
         return self._queue.state(assignment, is_closed=not self._is_open_to(assignment))
+
+    def forecast(self, assignment: Assignment, shapes: Sequence[Shape]) -> Forecast | None:
+        """Tell a job when calls of these sizes would start, and why its calls wait; None if that is empty."""
+        if self._queue is None:
+            return None
+        now = time.monotonic()
+        is_open = self._is_open_to(assignment)
+        gap = self._queue.gap_for(assignment) if is_open else None
+        starts = tuple(self._queue.start_of(assignment, each) for each in shapes if is_open)
+        is_delayed = assignment.queued and now - assignment.next_unit.ordered_seconds > EXPLAIN_SECONDS
+        waits = grouped(self.waits(assignment), now) if is_delayed else ()
+        return Forecast(int(now), gap, starts, waits) if gap or starts or waits else None
+
+    def waits(self, assignment: Assignment) -> list[CallWait]:
+        """Say why each waiting native call of a job waits, and by when it starts if that is known."""
+        if not assignment.is_native:
+            return []
+        if not self._is_open_to(assignment):
+            reason = WaitReason.REST if self.rest else WaitReason.ACCOUNT
+        elif self._queue is not None:
+            return self._queue.waits(assignment)
+        elif assignment.queued and not self._is_within_quota(assignment, assignment.next_unit.cores):
+            reason = WaitReason.ACCOUNT
+        else:
+            reason = WaitReason.AGENTS
+        started = (each for each in assignment.units.values() if each.state is UnitStage.RUNNING)
+        unplaced = [each for each in started if each.native is not None and each.native.is_waiting]
+        waits = [CallWait(each.number, WaitReason.AGENTS) for each in unplaced]
+        return waits + [CallWait(number, reason) for number in assignment.waiting()]
 
     def _has_storage(self, assignment: Assignment) -> bool:
         """Return whether the quota allows another unit. Many at once need room for their likely outputs."""

@@ -96,6 +96,11 @@ class OrderedUnit:
     ordered_seconds: float = field(default_factory=time.monotonic)
 
     @property
+    def is_queued(self) -> bool:
+        """Whether the unit has neither begun nor been cancelled."""
+        return self.state is UnitStage.QUEUED and self.assignment.units.get(self.number) is self
+
+    @property
     def cores(self) -> int:
         """The cores that the unit needs."""
         return 1 if self.native is None else self.native.cores

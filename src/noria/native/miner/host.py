@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -24,6 +24,7 @@ from noria.market.messages import (
 from noria.market.miner.admission import Declined, input_bytes
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import OrphanCall
+from noria.market.miner.scheduling.timeline import Stay
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
@@ -125,6 +126,14 @@ class Host:
         """Return the cores that a call takes from others, by reserving either them or their memory."""
         cores = self._settings.cores
         return min(cores, max(shape.cores, shape.memory_bytes * cores // max(1, self._runs.memory_bytes), 1))
+
+    def stays(self) -> dict[Hashable, Stay]:
+        """Return the calls that have a part of the miner's own machine, by the names of their runs."""
+        return self._runs.stays()
+
+    def evict(self, key: Hashable) -> None:
+        """End a running call at no cost, so that its client orders it again."""
+        self._runs.evict(key)
 
     def reserve(self, memory_bytes: int) -> None:
         """Leave this much of the own machine's memory to services. Running calls go on."""

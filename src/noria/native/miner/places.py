@@ -14,13 +14,10 @@ from noria.native.calls import Call
 from noria.native.connections.destinations import AllowList, Destination
 from noria.native.machine import Run
 from noria.native.programs import HOW_TO_ADD
-from noria.native.shapes import shortfalls
+from noria.native.shapes import TRANSFER_SECONDS, shortfalls, spare_seconds
 from noria.work.files.source import FolderSource
 from noria.work.units.logs import OnLog
 
-TRANSFER_SECONDS: Final = 60
-"""The part of an allocation that is set aside for a call's files and checkpoint."""
-INSTALL_SECONDS: Final = 240
 REASON_LENGTH_MAX: Final = 400
 NO_MACHINE: Final = "has no machine for native calls: its owner can start `noria agent --native`"
 
@@ -182,11 +179,6 @@ def not_allowed(missing: Sequence[Destination]) -> str:
     """Say that a list lacks these entries. Only the first is named, so that the remedy fits a refusal."""
     others = f" and {len(missing) - 1} more" if len(missing) > 1 else ""
     return f"does not allow {missing[0]}{others} (its owner allows destinations with --native-connect)"
-
-
-def spare_seconds(call: Call) -> int:
-    """Return the time that a machine must have left beyond a call's limit."""
-    return TRANSFER_SECONDS + (INSTALL_SECONDS if call.packages else 0)
 
 
 def unfit_reason(places: Sequence[MachineProfile], call: Call) -> str:

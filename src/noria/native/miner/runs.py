@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,6 +19,7 @@ import structlog
 
 from noria._core import MachineFailure
 from noria.market.messages import INLINE_BYTES_MAX, LOG_BYTES_MAX, BlobPart, BytesPart, Shape
+from noria.market.miner.scheduling.timeline import Stay
 from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.market.miner.units import FinishedUnit, OrderedUnit
@@ -28,7 +29,7 @@ from noria.native.jail.process import JailInterrupted
 from noria.native.machine import Machine, MachineSettings, Run
 from noria.native.miner.kept import ROW_BYTES_MAX, KeptResult, KeptResults, Key
 from noria.native.miner.places import MachineCluster, QueuedRun
-from noria.native.shapes import shape_of
+from noria.native.shapes import TRANSFER_SECONDS, may_be_evicted, shape_of, stay_seconds
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Hash32
 from noria.work.blobs.errors import BlobStoreError
@@ -60,6 +61,16 @@ class Running:
     def is_waiting(self) -> bool:
         """Whether it waits for a machine of the cluster."""
         return isinstance(self.run, QueuedRun) and self.run.is_waiting
+
+    def stay(self, gpu_sizes: Sequence[int], now: float) -> Stay:
+        """Return its part of the miner's own machine, and when that is free again."""
+        shape = Shape(self.call.cores, self.call.memory_bytes, tuple(gpu_sizes[each] for each in self.gpus))
+        if not self.orders:
+            return Stay(now, shape, False)  # An orphan soon gives way, unless a job attaches to it.
+        if self.run is None or (limit_ends_at := self.run.limit_ends_at) is None:
+            return Stay(now + stay_seconds(self.call), shape, False)
+        ends_at = limit_ends_at + TRANSFER_SECONDS
+        return Stay(ends_at, shape, now < ends_at)
 
 
 @dataclass(slots=True, eq=False)
@@ -94,6 +105,16 @@ class CallOrder:
     def shape(self) -> Shape:
         """All that the call reserves."""
         return shape_of(self.call)
+
+    @property
+    def stay_seconds(self) -> float:
+        """The call's time limit, and the usual time for its packages and files."""
+        return stay_seconds(self.call)
+
+    @property
+    def may_be_evicted(self) -> bool:
+        """Whether nobody but its client would notice if the call were stopped, and ran again."""
+        return may_be_evicted(self.call)
 
     @property
     def priced_cores(self) -> int:
@@ -261,6 +282,16 @@ class Runs:
             tuple(size for index, size in enumerate(sizes_of(self._settings.gpus)) if index not in taken),
         )
 
+    def stays(self) -> dict[Hashable, Stay]:
+        """Return the calls that have a part of the miner's own machine. A killed one has lost its key."""
+        now = time.monotonic()
+        sizes = sizes_of(self._settings.gpus)
+        stays: dict[Hashable, Stay] = {key: each.stay(sizes, now) for key, each in self.running.items()}
+        for each in self._reserved:
+            if each.is_stopped:
+                stays[each] = Stay(now, each.stay(sizes, now).shape, True)
+        return stays
+
     @property
     def reserved_gpus(self) -> set[int]:
         """The indices of the GPUs that calls have."""
@@ -298,6 +329,15 @@ class Runs:
         _log.info("native_call_stopped", unit=key[1].hex()[:16], reason=reason)
         if running.run is not None:
             running.run.stop()
+
+    def evict(self, key: Hashable) -> None:
+        """End a call at no cost, unless it has ended. A client orders a cancelled call again."""
+        for found, running in list(self.running.items()):
+            if found == key:
+                for order in running.orders:
+                    order.future.cancel()
+                running.orders.clear()
+                self.kill(found, "it has stayed too long in room that is reserved for an earlier call")
 
     def set_waiting(self, is_waiting: bool, *, only_for_gpus: bool = False) -> None:
         """Kill the youngest orphan once ordered work has waited for `ORPHAN_SECONDS`."""

@@ -33,7 +33,7 @@ from noria.cluster.miner.service import Fleet
 from noria.cluster.native.offers import place_of
 from noria.cluster.native.trial import trial_run
 from noria.cluster.tickets import TicketStore
-from noria.native.miner.places import INSTALL_SECONDS, TRANSFER_SECONDS
+from noria.native.shapes import INSTALL_SECONDS, TRANSFER_SECONDS
 from noria.native.trial import trial_problem
 from noria.node.devnet import tiles
 from noria.node.services.batch import digest_of

@@ -2,32 +2,43 @@
 
 A call can keep its cores for days, so the order of `turns.FairShare` alone would not do. A large call keeps
 its *reservation* until it starts, and `holds` keep cores for calls that are on their way. Only the owner's
-calls pass both.
+calls pass both. Other calls use the reserved room only if they cannot delay the large call: see `backfill`.
+
+The call with the reservation is the only one whose latest start is known, because fair turns can overtake any
+other. Its time holds unless the owner sends calls, sandbox units arrive, the machine rests or sleeps, or a
+call that began in its turn restarts or needs more than the usual time for its files.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Callable, Collection
+from itertools import islice
 from typing import Final
 
-from noria.market.messages import UNIT_NUMBERS_MAX, QueueState, Shape
+from noria.market.messages import UNIT_NUMBERS_MAX, Gap, QueueState, Shape, Start
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import NativeHost, NativeOrder
+from noria.market.miner.scheduling.backfill import STOP_SECONDS, Backfill, Claim
 from noria.market.miner.scheduling.holds import Holds
 from noria.market.miner.scheduling.machine import MachineLoad, needs_no_cores
 from noria.market.miner.scheduling.turns import FairShare
+from noria.market.miner.scheduling.waits import CallWait, WaitReason, shortage
 from noria.market.miner.units import OrderedUnit
-from noria.market.room import fits, without
+from noria.market.room import NOTHING, common, fits, room_in, together, without
 
-NO_ROOM: Final = Shape(0, 0)
+LOOKAHEAD_CALLS: Final = 256
+"""How many of a job's waiting calls are searched for one that fits the gap, or count in a forecast."""
 
 
 class CallQueue:
     """Orders the native calls of a miner without agents.
 
     `assignments` is a live view. `allowed_cores` returns how many cores a job may start with if the machine
-    is empty. `on_change` is called when a hold ends for which a call waits.
+    is empty, and `is_within_quota` whether its account may have so many more. `on_change` is called when a
+    hold ends for which a call waits, and when a call must leave the gap.
     """
 
     def __init__(
@@ -36,13 +47,16 @@ class CallQueue:
         shares: FairShare,
         assignments: Collection[Assignment],
         allowed_cores: Callable[[Assignment], int],
+        is_within_quota: Callable[[Assignment, int], bool],
         on_change: Callable[[], None],
     ) -> None:
         self._host = host
         self._shares = shares
         self._assignments = assignments
         self._allowed_cores = allowed_cores
+        self._is_within_quota = is_within_quota
         self._on_change = on_change
+        self._backfill = Backfill(host, on_change)
         self._loop = asyncio.get_running_loop()
         self._holds = Holds()
         self._timer: asyncio.TimerHandle | None = None
@@ -58,14 +72,22 @@ class CallQueue:
         self._turns = sorted(jobs, key=self._rank)
         calls = iter(self._turns)
         turns = [next(calls) if each.is_native else each for each in ready]
-        startable = list(filter(self._may_start, machine.with_cores(turns, self._host)))
-        if not startable:
-            self._reserve()
-        return startable
+        if self._backfill.has_promises:
+            self._backfill.enforce(self._claims())
+        in_turn = machine.with_cores(turns, self._host, self._reserver)
+        if startable := [each for each in in_turn if self._may_start(each, each.next_call)]:
+            return startable
+        self._reserve()
+        return [] if in_turn else self._fill_gap(machine)
 
-    def _rank(self, assignment: Assignment) -> tuple[float, ...]:
+    @property
+    def _reserver(self) -> Assignment | None:
+        """The job whose next call has the reservation, unless it may start none at present."""
+        return next((each for each in self._turns if each.queued and each.next_unit is self._reserved), None)
+
+    def _rank(self, assignment: Assignment, weight: int = 0) -> tuple[float, ...]:
         has_reserved = assignment.queued > 0 and assignment.next_unit is self._reserved
-        weight = self._weights.get(assignment.job.requester) or self._next_weight(assignment)
+        weight = weight or self._weights.get(assignment.job.requester) or self._next_weight(assignment)
         turn = self._shares.call_rank(assignment, weight)
         return not assignment.is_owners, not has_reserved, *turn, *self._job_rank(assignment)
 
@@ -74,14 +96,14 @@ class CallQueue:
 
     def _next_weight(self, assignment: Assignment) -> int:
         call = assignment.next_call
-        return self._host.weight(assignment.wanted or NO_ROOM) if call is None else self._weight(call)
+        return self._host.weight(assignment.wanted or NOTHING) if call is None else self._weight(call)
 
     def _weight(self, call: NativeOrder) -> int:
         return max(call.priced_cores, self._host.weight(call.shape))
 
-    def _may_start(self, assignment: Assignment) -> bool:
-        """Return whether a unit that has the turn, and fits the machine, leaves room for earlier holds."""
-        if (call := assignment.next_call) is None or call.is_known:
+    def _may_start(self, assignment: Assignment, call: NativeOrder | None) -> bool:
+        """Return whether a unit that fits the machine leaves room for earlier holds."""
+        if call is None or call.is_known:
             return True
         self._offer_room(assignment)
         holds = self._holds_before(assignment)
@@ -121,16 +143,83 @@ class CallQueue:
         return {each: shapes for each in earlier if (shapes := self._holds.of(each, now))}
 
     def _reserve(self) -> None:
-        """Let the first call in the queue reserve the machine, if it leaves room idle."""
+        """Let the first call in the queue reserve the machine, if it may."""
         first = next((each for each in self._turns if not needs_no_cores(each)), None)
         if first is None or (call := first.next_call) is None:
             return
-        if any(each.queued and each.next_unit is self._reserved for each in self._turns):
+        if self._reserver is not None:
             return  # The owner's calls pass a reservation, but do not end it.
-        free = self._host.free
-        leaves_room = free.cores and free.memory_bytes and not fits(call.shape, free)
-        if leaves_room and not call.lacks_gpus and not self._holds_before(first):
+        if self._may_reserve(first, call.shape):
             self._reserved = first.next_unit
+
+    def _may_reserve(self, assignment: Assignment, shape: Shape) -> bool:
+        """Return whether a call that is first in the queue gets the reservation.
+
+        On a full machine, the end of a call can still change whose turn it is. So a call reserves there only
+        if it skips the queue, or if it needs the room of several calls and no other account has work.
+        """
+        free = self._host.free
+        if shortage(shape, free) in (None, WaitReason.GPUS):
+            return False
+        if not ((free.cores and free.memory_bytes) or self._shares.goes_first(assignment)):
+            requester = assignment.job.requester
+            if shape.cores == self._host.weight(shape) == 1:
+                return False
+            if any(each.has_backlog and each.job.requester != requester for each in self._assignments):
+                return False
+            if all(fits(shape, together(free, each.shape)) for each in self._host.stays().values()):
+                return False
+        return not self._holds_before(assignment)
+
+    # ------------------------------------------------------------ backfill
+
+    def _claims(self) -> list[Claim]:
+        """Return the calls that later ones must not delay.
+
+        These are the first that lacks GPUs, the first other one, and the one with the reservation. The last
+        two are the same unless the owner has a call.
+        """
+        claims: dict[str, Claim] = {}
+        for each in self._turns:
+            if (call := each.next_call) is None or call.is_known:
+                continue
+            unit = each.next_unit
+            if unit is not self._reserved and call.lacks_gpus:
+                claims.setdefault("gpus", Claim(unit, Shape(0, 0, call.shape.gpus)))
+            elif unit is self._reserved:
+                claims["cores" if "cores" not in claims else "reservation"] = Claim(unit, call.shape)
+            elif not (call.gpus and "gpus" in claims):
+                claims.setdefault("cores", Claim(unit, call.shape))
+        return list(claims.values())
+
+    def _fill_gap(self, machine: MachineLoad) -> list[Assignment]:
+        """Find the first call in turn that may use the gap, and make it the next unit of its job."""
+        if not self._host.free.cores or (gap := self._backfill.gap(claims := self._claims())) is None:
+            return []
+        now = time.monotonic()
+        for assignment in self._turns:
+            # A call must not use up the quota that its account needs for the claim.
+            own = [each for each in claims if each.unit.assignment.job.requester == assignment.job.requester]
+            for unit in islice(assignment.queue, LOOKAHEAD_CALLS):
+                call = unit.native
+                if call is None or call.cores > gap.room.cores or call.is_known:
+                    continue
+                if not fits(
+                    call.shape, room_in(gap, now + call.stay_seconds if call.may_be_evicted else math.inf)
+                ):
+                    continue
+                cores = call.cores + sum(each.unit.cores for each in own)
+                if not (self._is_within_quota(assignment, cores) and machine.has_room(call, self._host)):
+                    continue
+                if not self._may_start(assignment, call):
+                    return []
+                if not fits(call.shape, gap.beside):
+                    self._backfill.promise(call, claims)
+                assignment.put_first(unit)
+                return [assignment]
+        return []
+
+    # ------------------------------------------------------------ events
 
     def on_begin(self, unit: OrderedUnit) -> None:
         """Record that a call starts."""
@@ -150,20 +239,103 @@ class CallQueue:
         self._holds.remove(assignment)
         self._turns = [each for each in self._turns if each is not assignment]
 
+    # ------------------------------------------------------------ reports
+
     def state(self, assignment: Assignment, *, is_closed: bool) -> QueueState:
         """Describe the queue to a job. `is_closed` says that the miner starts none of its calls."""
-        room = NO_ROOM if is_closed else self._room_for(assignment)
-        if not (room.cores or assignment.is_owners):
-            is_closed |= any(each.is_owners and each.has_backlog for each in self._assignments)
+        room = NOTHING if is_closed else self._room_for(assignment)
+        is_closed |= not room.cores and self._yields_to_owner(assignment)
         return QueueState(assignment.waiting()[:UNIT_NUMBERS_MAX], room, is_closed)
 
     def _room_for(self, assignment: Assignment) -> Shape:
         """Return what a further call of a job could start with, once the sandbox's units have ended."""
         if assignment.queued:
-            return NO_ROOM
+            return NOTHING
         earlier = [each.next_call for each in self._turns if self._rank(each) < self._rank(assignment)]
-        if not all(call.lacks_gpus for call in filter(None, earlier)):
-            return NO_ROOM
+        is_reserved = self._reserver is not None and not assignment.is_owners
+        if is_reserved or not all(call.lacks_gpus for call in filter(None, earlier)):
+            return NOTHING
         room = without(self._host.free, *self._holds_before(assignment).values())
         cores = min(room.cores, self._allowed_cores(assignment))
         return Shape(cores, room.memory_bytes, () if earlier else room.gpus)
+
+    def gap_for(self, assignment: Assignment) -> Gap | None:
+        """Return the gap, as far as holds and its quota leave it to a job."""
+        if not self._host.free.cores or (gap := self._backfill.gap(self._claims())) is None:
+            return None
+        room = without(gap.room, *self._holds_before(assignment).values())
+        room = Shape(min(room.cores, self._allowed_cores(assignment)), room.memory_bytes, room.gpus)
+        return Gap(room, gap.until, common(room, gap.beside)) if room.cores else None
+
+    def start_of(self, assignment: Assignment, shape: Shape) -> Start:
+        """Return when a job's first waiting call of a size would start, or else a further call of that size.
+
+        The estimate counts the call with the reservation and the job's earlier calls, but no other turns.
+        """
+        earlier: list[NativeOrder] = []
+        waiting = None
+        for unit in islice(assignment.queue, LOOKAHEAD_CALLS):
+            assert unit.native is not None
+            if unit.native.shape == shape:
+                waiting = unit
+                break
+            earlier.append(unit.native)
+        reserver = self._reserver
+        if reserver is not None and reserver is not assignment and reserver.next_call is not None:
+            earlier.insert(0, reserver.next_call)
+        timeline = self._backfill.timeline(waiting)
+        for call in earlier:
+            timeline.run(call.shape, call.stay_seconds)
+        timeline.wait_for(shape)
+        if waiting is not None:
+            has_turn = reserver is assignment and waiting is self._reserved
+        else:
+            has_turn = self._would_reserve(assignment, shape)
+        is_certain = has_turn and timeline.is_certain and not self._is_overruled(assignment)
+        return Start(math.ceil(timeline.at) + STOP_SECONDS, is_certain)
+
+    def _would_reserve(self, assignment: Assignment, shape: Shape) -> bool:
+        """Return whether a further call of a job would get the reservation at once."""
+        if self._reserver is not None or not self._is_within_quota(assignment, shape.cores):
+            return False
+        turn = self._rank(assignment, self._host.weight(shape))
+        rivals = [each for each in self._turns if each is not assignment]
+        # Among the jobs of one account, only one that has had no turn is sure to come first.
+        has_had_turn = self._shares.job_rank(assignment, 0)[0] > -math.inf
+        if has_had_turn and any(each.job.requester == assignment.job.requester for each in rivals):
+            return False
+        return all(turn < self._rank(each) for each in rivals) and self._may_reserve(assignment, shape)
+
+    def _is_overruled(self, assignment: Assignment) -> bool:
+        """Return whether there is work that a job's reservation does not hold back."""
+        others = [each for each in self._assignments if each is not assignment]
+        has_sandbox_units = any(not each.is_native and (each.running or each.queued) for each in others)
+        return has_sandbox_units or self._yields_to_owner(assignment)
+
+    def _yields_to_owner(self, assignment: Assignment) -> bool:
+        return not assignment.is_owners and any(
+            each.is_owners and each.has_backlog for each in self._assignments
+        )
+
+    def waits(self, assignment: Assignment) -> list[CallWait]:
+        """Say why each queued call of a job waits, while the miner is open to it."""
+        free = self._host.free
+        yields_to_owner = self._yields_to_owner(assignment)
+        last_reason = WaitReason.TURN if self._reserver is None else WaitReason.RESERVED
+        waits = []
+        for unit in assignment.queue:
+            assert unit.native is not None
+            shape = unit.native.shape
+            seconds = None
+            if not self._is_within_quota(assignment, shape.cores):
+                reason = WaitReason.ACCOUNT
+            elif yields_to_owner:
+                reason = WaitReason.OWNER
+            elif unit is self._reserved:
+                reason = shortage(shape, free) or WaitReason.TURN
+                if (start := self.start_of(assignment, shape)).is_certain:
+                    seconds = start.at - time.monotonic()
+            else:
+                reason = shortage(shape, free) or last_reason
+            waits.append(CallWait(unit.number, reason, seconds))
+        return waits

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.model_offers import ModelOffers, OfferedModel
-from noria.market.miner.native import NativeHost
+from noria.market.miner.native import NativeHost, NativeOrder
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,16 +37,20 @@ class MachineLoad:
             return ready
         return [each for each in ready if self.model_of(each) is None]
 
-    def with_cores(self, ready: list[Assignment], host: NativeHost) -> list[Assignment]:
+    def with_cores(
+        self, ready: list[Assignment], host: NativeHost, reserver: Assignment | None
+    ) -> list[Assignment]:
         """Return the assignments whose next unit may start now, while native calls share the cores.
 
         A later turn must not take the cores for which an earlier one waits, or a large call would never
-        start.
+        start. The `reserver` has the reservation, and so keeps the cores even while it lacks GPUs.
         """
-        chosen = self._next_for_cores([each for each in ready if not needs_no_cores(each)], host)
+        chosen = self._next_for_cores([each for each in ready if not needs_no_cores(each)], host, reserver)
         return [each for each in ready if each is chosen or needs_no_cores(each)]
 
-    def _next_for_cores(self, ready: list[Assignment], host: NativeHost) -> Assignment | None:
+    def _next_for_cores(
+        self, ready: list[Assignment], host: NativeHost, reserver: Assignment | None
+    ) -> Assignment | None:
         load = host.load
         is_blocked = False
         are_gpus_promised = False
@@ -57,14 +61,18 @@ class MachineLoad:
             elif call.lacks_gpus or (call.gpus and are_gpus_promised):
                 # This turn gets the next free GPUs, and leaves the cores to others until then.
                 are_gpus_promised = True
-                continue
-            elif not is_blocked and (needed := call.load()) <= self.workers:
-                fits = needed + self.in_pool <= self.workers
-                fits = fits and self._fits_beside(host.reserved_bytes + call.memory_bytes, None)
-                return each if fits else None
-            # Calls may block this turn for hours. No more of them start, but the sandbox uses idle cores.
+                if each is not reserver:
+                    continue
+            elif not is_blocked and call.load() <= self.workers:
+                return each if self.has_room(call, host) else None
+            # Calls may block this turn for hours. No more start in turn, but the sandbox uses idle cores.
             is_blocked = True
         return None
+
+    def has_room(self, call: NativeOrder, host: NativeHost) -> bool:
+        """Return whether the calls, the sandbox's units and the models leave cores and memory for a call."""
+        has_cores = call.load() + self.in_pool <= self.workers
+        return has_cores and self._fits_beside(host.reserved_bytes + call.memory_bytes, None)
 
     def _fits_beside(self, reserved_bytes: int, model: OfferedModel | None) -> bool:
         """Return whether the running models, with `model` if given, fit beside the memory of native calls."""

@@ -120,6 +120,10 @@ class FairShare:
         seconds += HORIZON_SECONDS * (job.metered_cores + cores)
         return seconds if job.has_begun else -math.inf, assignment.record.id
 
+    def goes_first(self, assignment: Assignment) -> bool:
+        """Return whether a job's next call skips the queue."""
+        return self._goes_first(self._account(assignment), self._job(assignment))
+
     def _goes_first(self, account: _AccountUsage, job: _JobUsage) -> bool:
         """Return whether a call skips the queue, so that it waits only for the running ones."""
         was_idle = not account.cores and account.spent_seconds < self._virtual_seconds
