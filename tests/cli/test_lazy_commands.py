@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from graphlib import TopologicalSorter
+from pathlib import Path
 from typing import Any
 
 import grimp
@@ -18,6 +19,21 @@ from noria.cli.main import _run
 _run(["--help"])
 print(*(name for name in sys.modules if name.startswith("noria.cli.")), file=sys.stderr)
 """
+STATUS = """
+import sys
+from noria.cli.main import _run
+_run(sys.argv[1:])
+print(*sys.modules)
+"""
+NOT_FOR_STATUS = (
+    "cloudpickle",
+    "noria.client.job.setup",
+    "noria.hosting.client",
+    "noria.native.client",
+    "noria.work.capture",
+    "structlog",
+)
+"""Jobs, hosted applications and a node's log, which together would double the time of a status."""
 
 
 @pytest.mark.long
@@ -36,6 +52,15 @@ def test_the_main_help_imports_no_command() -> None:
     done = subprocess.run([sys.executable, "-c", HELP], capture_output=True, text=True, timeout=60)
     assert "Run a full node." in done.stdout
     assert {name.split(".")[2] for name in done.stderr.split()} == {"main", "shared"}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("words", ["status --node", "network status --dir"])
+def test_a_status_loads_no_code_that_runs_jobs_or_applications(words: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-c", STATUS, *words.split(), str(tmp_path)]
+    loaded = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.split()
+    assert "noria.client.machines.asking" in loaded
+    assert [name for name in NOT_FOR_STATUS if name in loaded] == []
 
 
 @pytest.mark.long

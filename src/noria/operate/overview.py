@@ -19,7 +19,7 @@ from noria.client.providers.node_errors import CallFailed
 from noria.client.providers.rpc_access import RpcAccess
 from noria.client.providers.saved_network import load_network
 from noria.client.wallet_jobs import AccountJobs, find_jobs
-from noria.hosting.client.visiting import open_apps
+from noria.hosting.hub.views import open_apps
 from noria.hosting.services.client.paid_time import PaidTime, paid_time, with_kinds
 from noria.operate.miner.folder import known_folders
 from noria.operate.miner.local_miner import LocalMiner, is_current

@@ -1,6 +1,7 @@
 """The commands say who runs what, and name the calls that they would end."""
 
 import json
+import re
 import socket
 import sys
 import time
@@ -178,6 +179,7 @@ def test_an_owner_sees_a_colleagues_call_and_ends_it(computer):  # noqa: F811
         assert time.monotonic() < end
     assert "blue laptop" in noria("status", environment=station.environment).stdout
     assert "owner of" in station.output("members")
+    assert re.search(r"blue laptop +wallet", laptop.output("members"))
     # The laptop now knows no RPC that answers, as if its issuer were off.
     (saved,) = laptop.home.rglob("group-network.json")
     with socket.socket() as closed:
@@ -185,6 +187,7 @@ def test_an_owner_sees_a_colleagues_call_and_ends_it(computer):  # noqa: F811
         nodes = [f"http://127.0.0.1:{closed.getsockname()[1]}"]
         saved.write_text(json.dumps(json.loads(saved.read_text()) | {"nodes": nodes}))
         shown = laptop.output("status")
+        assert "owner of" in laptop.output("members")
     assert "final up to block" in shown
     assert "blue laptop\n    job 1: 1 call running" in shown
     assert "No node was stopped" in station.run("down", "--drain", "--drain-timeout", "1s").stderr

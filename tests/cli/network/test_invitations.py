@@ -61,7 +61,7 @@ def test_invitations_pay_until_they_are_spent_expired_or_revoked(computer: Compu
             assert re.search(rf"has 10 NOR left until .* invite --extend {name}", shown), shown
     assert "can take 130 NOR" in founder.output("invite", "--extend", name)
     assert "has 130 NOR left" in unwrapped(laptop.output("status"))
-    assert re.search(rf"wallet +{name} +Ada's laptop", founder.output("members"))
+    assert re.search(rf"Ada's laptop +wallet +{name} +0x", founder.output("members"))
 
     assert "It has paid out 120 NOR" in founder.output("invite", "--revoke", name)
     assert_one_line_error(take(laptop, "1 NOR"), 1, "revoked")

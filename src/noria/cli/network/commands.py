@@ -15,7 +15,7 @@ from noria.cli.mining.native import NativeOptions
 from noria.cli.mining.oracle import OracleOptions
 from noria.cli.mining.sharing import SharingOptions
 from noria.cli.network import members, publishing, rejoin
-from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder
+from noria.cli.network.folder import DEFAULT_FOLDER, AnyDirOption, find_folder, local_folder, used_group
 from noria.cli.network.group import commands as group
 from noria.cli.network.group.options import ForegroundOption, ScienceOption
 from noria.cli.network.local_output import announce, print_nodes
@@ -29,8 +29,6 @@ from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.output import CliOutput, fitted_warnings, json_text, warn
 from noria.cli.shared.quantities import Duration
-from noria.client.providers import saved_network
-from noria.client.providers.saved_network import GroupNetwork
 from noria.node.config import FLEET_SETTINGS
 from noria.node.devnet.layout import Network, has_network, load_network
 from noria.node.devnet.processes import kill_node as kill
@@ -197,14 +195,15 @@ def status(given: AnyDirOption = None, json_output: JsonOption = False) -> None:
 
 
 def _print_status(given: Path | None, json_output: bool) -> None:
-    from noria.cli.network import public_use
-    from noria.cli.network.group.operating import print_status
+    from noria.cli.network.group.status_text import print_status
     from noria.operate.network.group.status import member_status, miner_status, user_status
 
     folder, member = find_folder(given)
     if member is not None:
         print_status(member_status(folder, member), as_json=json_output)
-    elif (used := _used_group(given)) is not None and used.source:
+    elif (used := used_group(given)) is not None and used.source:
+        from noria.cli.network import public_use
+
         public_use.print_status(used, as_json=json_output)
     elif used is not None:
         print_status(user_status(used, printer()), as_json=json_output)
@@ -288,7 +287,7 @@ def down(
 
 
 def _folder_to_stop(given: Path | None, *, remove: bool) -> Path:
-    if (used := _used_group(given)) is not None:
+    if (used := used_group(given)) is not None:
         raise OperationError(f"found no node of {used.name} here: pass --dir, or run `noria network forget`")
     folder = local_folder(given)
     if not has_network(folder):
@@ -396,11 +395,6 @@ def _check_for_group(
         verb = "create" if member.is_creator else "join"
         options = "the oracle's options" if has_oracle else f"--{'' if hosting else 'no-'}hosting"
         raise BadArgument(f"{folder} holds a group: repeat `noria network {verb}` with {options}")
-
-
-def _used_group(given: Path | None) -> GroupNetwork | None:
-    """Return the group that this user sends jobs to, unless the command means a local network."""
-    return None if given is not None or has_network(DEFAULT_FOLDER) else saved_network.load_network()
 
 
 def _load(folder: Path) -> Network:

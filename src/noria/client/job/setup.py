@@ -40,7 +40,7 @@ from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
 from noria.market.requester.lifecycle.patience import Patience, unless_refused
-from noria.market.requester.transport import requester_transport as requester_transport
+from noria.market.requester.transport import requester_transport
 from noria.market.requester.verification.claim_checks import ClaimRules
 from noria.market.requester.verification.cover import CourtLimits, Cover, read_cover
 from noria.market.requester.verification.local_execution import PoolExecution

@@ -7,7 +7,6 @@ from typing import Final
 
 from noria.bindings.access import ChainAccess, ChainAccessError
 from noria.bindings.miner_list import PAGE, read_miner_addresses
-from noria.client.job.setup import requester_transport
 from noria.market.messages import (
     AskActivity,
     AskDetails,
@@ -18,6 +17,7 @@ from noria.market.messages import (
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
 from noria.market.requester.errors import plain_text
+from noria.market.requester.transport import requester_transport
 from noria.network.transport import Transport
 from noria.primitives.keys import PrivateKey
 from noria.primitives.releases import PEER_TOO_OLD, release_of

@@ -11,7 +11,6 @@ from noria.bindings.access import ChainAccess
 from noria.client.machines.known import recall_names
 from noria.hosting.client.owner import Owner
 from noria.hosting.hub.views import App
-from noria.hosting.hub.views import open_apps as open_apps
 from noria.hosting.links import Links
 from noria.hosting.protocol import app_protocol
 from noria.hosting.version import Update

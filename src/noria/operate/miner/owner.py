@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from noria.bindings.access import MinerContact
-from noria.client.job.setup import requester_transport
 from noria.client.machines.asking import ask_activity
 from noria.client.providers.rpc_access import RpcAccess
 from noria.market.messages import (
@@ -22,6 +21,7 @@ from noria.market.messages import (
 )
 from noria.market.protocol import work_protocol
 from noria.market.requester.assignment.connection import Connection, MinerRefused, NotReachable
+from noria.market.requester.transport import requester_transport
 from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.network.group.activity import job_rows, read_names
 from noria.operate.network.group.folder import load_member

@@ -23,7 +23,7 @@ from noria.node.group.old_fund import DUST
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import ACCOUNT, NODE
 from noria.operate.network.group.folder import Member, command_for, has_chain, running_pid
-from noria.operate.network.group.process import refuse_old_node
+from noria.operate.network.group.node_facts import refuse_old_node
 from noria.operate.reports import Report
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import short_amount

@@ -12,7 +12,7 @@ from noria.client.providers.endpoint import Endpoint
 from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.network.group.folder import Member, command_for, running_pid
-from noria.operate.network.group.process import refuse_old_node
+from noria.operate.network.group.node_facts import refuse_old_node
 from noria.primitives.addresses import checksum_address, parse_address
 from noria.primitives.errors import OperationError
 from noria.primitives.times import format_duration

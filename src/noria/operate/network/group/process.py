@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from noria.client.providers.endpoint import Endpoint
-from noria.execution.contract import MinerRegistry
 from noria.node.devnet.processes import POLL_SECONDS, STOP_SECONDS
 from noria.node.logs import CRASH_LOG, rotate_crash_log
 from noria.node.storage.data_dir import SPEC_FILE, save_spec
@@ -32,6 +31,7 @@ from noria.operate.network.group.folder import (
     running_pid,
     save_member,
 )
+from noria.operate.network.group.node_facts import miner_count, refuse_old_node
 from noria.operate.network.group.service import Autostart
 from noria.operate.network.group.settings import member_config, with_settings
 from noria.operate.network.group.using import admit_own_accounts, select_own_network
@@ -42,7 +42,6 @@ from noria.operate.version import is_outdated
 from noria.primitives.errors import OperationError
 from noria.primitives.formatting import count_of
 from noria.primitives.hexes import parse_data
-from noria.primitives.releases import OLDEST_PEER, is_too_old
 from noria.primitives.system import require_linux
 from noria.primitives.types import Hash32
 
@@ -146,15 +145,6 @@ def stop_if_outdated(folder: Path, member: Member, report: Report, before_stop: 
     return True
 
 
-def refuse_old_node(folder: Path, status: dict[str, Any]) -> None:
-    """Raise `OperationError` if this machine's node, whose ``noria_status`` is given, is too old to use."""
-    if is_too_old(status["version"]):
-        raise OperationError(
-            f"this machine's node still runs a Noria older than {OLDEST_PEER}: restart it with "
-            f"{command_for('down', folder)} and {command_for('up', folder)}"
-        )
-
-
 def change_settings(
     folder: Path,
     member: Member,
@@ -188,12 +178,6 @@ def connected_nodes(folder: Path, member: Member) -> set[str]:
         with suppress(OperationError):
             return {peer["peerId"] for peer in Endpoint(member.url).call("noria_peers") if peer["headRoot"]}
     return set()
-
-
-def miner_count(url: str) -> int:
-    """Return the number of registered miners."""
-    call = {"to": f"0x{MinerRegistry.address.hex()}", "data": f"0x{MinerRegistry.encode('count').hex()}"}
-    return Endpoint(url).quantity("eth_call", call, "latest")
 
 
 def _exit_reason(folder: Path) -> str:

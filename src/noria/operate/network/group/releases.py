@@ -9,8 +9,10 @@ from typing import Final
 import msgspec
 
 from noria.bindings.miner_list import read_miner_peers
+from noria.client.machines.known import recall_names
 from noria.client.providers.rpc_access import RpcAccess
 from noria.execution.spec.forks import HANDOVER
+from noria.market.requester.machine_names import machine_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import PEER_TOO_OLD, is_too_old, release_of
 from noria.primitives.types import Address
@@ -51,6 +53,7 @@ async def read_risks(access: RpcAccess) -> SplitRisks:
     peers = await access.ask("noria_peers", kind=list[_ListedPeer])
     announced = {each.peerId: (each.agent, each.address) for each in peers}
     announced[own.peerId] = own.version, access.url
+    recall_names(access.genesis_root)
     return split_risks(await read_miner_peers(access), announced, own.forks)
 
 
@@ -65,5 +68,5 @@ def split_risks(
             found.unknown.append(checksum_address(miner))
         elif is_too_old(agent):
             place = address.partition("/p2p/")[0]
-            found.problems.append(f"member {checksum_address(miner)} at {place} {PEER_TOO_OLD}")
+            found.problems.append(f"member {machine_name(miner)} at {place} {PEER_TOO_OLD}")
     return found

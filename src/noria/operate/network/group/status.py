@@ -24,10 +24,11 @@ from noria.node.storage.node_folder import NodeFolder
 from noria.operate.miner.folder import NODE
 from noria.operate.miner.local_miner import LocalMiner
 from noria.operate.network.disk import disk_use
-from noria.operate.network.group import process, service
+from noria.operate.network.group import service
 from noria.operate.network.group.activity import read_machines
 from noria.operate.network.group.allowances import held_lines, issued_lines
 from noria.operate.network.group.folder import Member, command_for, has_chain, load_state, running_pid
+from noria.operate.network.group.node_facts import miner_count, refuse_old_node
 from noria.operate.network.group.releases import read_risks
 from noria.operate.network.upgrade.advice import fork_problems
 from noria.operate.reports import Report
@@ -56,7 +57,7 @@ def member_status(folder: Path, member: Member) -> dict[str, Any]:
         found["problems"] += filter(None, [write_problem(folder)])
     else:
         try:
-            process.refuse_old_node(folder, Endpoint(member.url).call("noria_status"))
+            refuse_old_node(folder, Endpoint(member.url).call("noria_status"))
             found |= _ask(member.url)
             found["disk"] = disk_use(member.url)
             if member.is_public:
@@ -168,7 +169,7 @@ def _ask(url: str) -> dict[str, Any]:
     at = node.call("noria_status")
     if is_too_old(at["version"]):
         raise OperationError(f"the node at {url} {PEER_TOO_OLD}")
-    miners = process.miner_count(url)
+    miners = miner_count(url)
     peers = [peer["address"].split("/")[2] for peer in node.call("noria_peers") if peer["headRoot"]]
     head = node.call("eth_getBlockByNumber", "latest", False)
     private = at["reachability"].get("privateMembers")

@@ -1,0 +1,29 @@
+"""What commands learn from a member's running node, without the code that starts one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from noria.client.providers.endpoint import Endpoint
+from noria.execution.contract import MinerRegistry
+from noria.operate.network.group.folder import (
+    command_for,
+)
+from noria.primitives.errors import OperationError
+from noria.primitives.releases import OLDEST_PEER, is_too_old
+
+
+def refuse_old_node(folder: Path, status: dict[str, Any]) -> None:
+    """Raise `OperationError` if this machine's node, whose ``noria_status`` is given, is too old to use."""
+    if is_too_old(status["version"]):
+        raise OperationError(
+            f"this machine's node still runs a Noria older than {OLDEST_PEER}: restart it with "
+            f"{command_for('down', folder)} and {command_for('up', folder)}"
+        )
+
+
+def miner_count(url: str) -> int:
+    """Return the number of registered miners."""
+    call = {"to": f"0x{MinerRegistry.address.hex()}", "data": f"0x{MinerRegistry.encode('count').hex()}"}
+    return Endpoint(url).quantity("eth_call", call, "latest")
