@@ -99,4 +99,5 @@ def test_a_start_names_only_unusual_settings(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(operating.process, "start", Mock())
     member = Member("uni", "", settings={"native": True, "cores_per_member": 2})
     operating.up(tmp_path, member, foreground=False, as_json=False)
-    assert "keeps cores_per_member = 2;" in " ".join("".join(capsys.readouterr()).split())
+    printed = " ".join("".join(capsys.readouterr()).split())
+    assert "keeps cores_per_member = 2; this command's options change that" in printed

@@ -24,14 +24,14 @@ from noria.primitives.types import Address
 
 
 @dataclass(frozen=True, slots=True)
-class Roster:
+class NamedMembers:
     """A row for each member, in the form of ``--json``, and a `gap` that says which may be missing."""
 
     rows: list[dict[str, str]]
     gap: str
 
 
-async def read_roster(access: ChainAccess) -> Roster:
+async def read_roster(access: ChainAccess) -> NamedMembers:
     """Return the members as a machine without a node sees them. The user's wallet asks for the names."""
     wallet = await asyncio.to_thread(open_wallet, create=False)
     machines, people = await _read_names(access, wallet.key)
@@ -40,7 +40,7 @@ async def read_roster(access: ChainAccess) -> Roster:
     return _roster(found, machines, people, {})
 
 
-async def read_own_roster(machine: FounderMachine) -> Roster:
+async def read_own_roster(machine: FounderMachine) -> NamedMembers:
     """Return the members as a member's machine or a local network sees them, with its own invitations."""
     machines: dict[Address, str] = {}
     people: dict[Address, str] = {}
@@ -66,7 +66,7 @@ def _roster(
     machines: Mapping[Address, str],
     people: Mapping[Address, str],
     invitations: Mapping[Address, Issued],
-) -> Roster:
+) -> NamedMembers:
     rows = []
     for account, role in found.roles.items():
         issued = invitations.get(account)
@@ -81,4 +81,4 @@ def _roster(
                 "machine": machine,
             }
         )
-    return Roster(rows, found.gap)
+    return NamedMembers(rows, found.gap)
