@@ -10,6 +10,7 @@ from noria.market.messages import Collect, Hello, Native, decode_request
 from noria.market.requester.errors import NoMachine
 from noria.native.client.mirror import LACKS_MIRROR
 from noria.native.client.search import NativeSearch, NoNativeOffer
+from noria.native.client.software import SoftwareSurvey, software_lack
 from noria.primitives.addresses import checksum_address
 from noria.primitives.releases import OLDEST_PEER, PEER_TOO_OLD, release_of
 from tests.market.requester.fakes import PREVIOUS, ROOT, TODAY, TOO_OLD, key_of
@@ -91,13 +92,19 @@ async def test_a_miner_that_comes_back_as_an_old_one_keeps_only_what_it_has_earn
 async def test_a_search_takes_no_offer_from_an_old_miner(release, named):  # noqa: F811
     miner = RecordingMiner(1, release=release)
     access = SimpleNamespace(genesis_root=ROOT, contact=Chain([miner]).contact)
-    search = NativeSearch(access, Network([miner], key_of(9).address), key_of(1))
+    survey = SoftwareSurvey()
+
+    def note(address, _, software):
+        survey.note(address, software)
+
+    search = NativeSearch(access, Network([miner], key_of(9).address), key_of(1), (), note)
     offers = [await search.offer_of(miner.address, "") for _ in range(2)]
     assert offers == [NoNativeOffer(PEER_TOO_OLD) if release == TOO_OLD else miner.machine] * 2
     assert len(named()) == (release == TOO_OLD)
     if release != TOO_OLD:
-        offer = await search.offer_of(miner.address, "", mirror=True)
-        assert offer == (miner.machine if release == TODAY else NoNativeOffer(LACKS_MIRROR))
+        software = survey.of(miner.address)
+        assert software_lack(software, call_of(folder="/study")) == ("" if release == TODAY else LACKS_MIRROR)
+        assert not software_lack(software, call_of())
 
 
 @virtual

@@ -1,5 +1,7 @@
 """Which miners a native job hires, and the error that lists why none can run a call."""
 
+from dataclasses import replace
+
 from noria.market.messages import NativeOffer
 from noria.native.client.search import MinerOffer, choose_miners, no_machine
 from noria.native.client.thread import native_config
@@ -43,3 +45,11 @@ async def test_a_large_first_call_also_hires_the_small_ones_but_gives_them_no_mo
 
 async def test_an_impossible_first_call_does_not_fail_the_others():
     assert hired(1, call_of(cores=9), call_of(limit=7_000_000), call_of()) == (["small"], 2)
+
+
+async def test_machines_without_the_first_command_are_hired_too_but_last():
+    call = call_of()
+    offers = {**OFFERS, "wide": replace(OFFERS["wide"], software={call.command[0]: False})}
+    for most, names in ((3, ["small", "cheap", "deep"]), (16, list(SIZES))):
+        chosen, _ = choose_miners(offers, {}, [Submitted(call).unit], config_of([Miner(1)]).plan, most)
+        assert list(chosen) == names

@@ -10,6 +10,7 @@ from noria.market.requester.errors import NoMachine
 from noria.market.requester.units import WorkUnit, make_part
 from noria.native.calls import PROGRAM, Call, pack_header
 from noria.native.client.search import MinerOffer
+from noria.native.client.software import SoftwareSurvey
 from noria.native.client.thread import NativeJobThread
 
 HUB = ("hub.noria.test:443",)
@@ -32,8 +33,10 @@ async def hired(miners, jobs_list, calls_list):
     call = Call(1, 1 << 30, 60, b"", ("true",), connect=calls_list)
     unit = WorkUnit(PROGRAM, (make_part(pack_header(call)),), call.fuel_limit, on_result=id, on_error=id)
     settings = SimpleNamespace(named=(), miners=8)
-    thread = SimpleNamespace(settings=settings, _connect=jobs_list, _ask_miners=ask, _members=members)
-    offers, _ = await NativeJobThread._hire(thread, SimpleNamespace(replicas=1, budget=10**24), [unit])
+    thread = object.__new__(NativeJobThread)
+    vars(thread).update(settings=settings, _connect=jobs_list, _ask_miners=ask, _members=members)
+    vars(thread).update(_software=SoftwareSurvey(), _sleepers=None)
+    offers, _ = await thread._hire(SimpleNamespace(replicas=1, budget=10**24), [unit])
     return list(offers)
 
 

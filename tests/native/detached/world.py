@@ -16,6 +16,7 @@ from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.runner import DetachedRunner
 from noria.native.client.search import MinerOffer, NativeSearch, NoNativeOffer
+from noria.native.client.software import SoftwareSurvey
 from noria.native.outputs import split_output
 from noria.network.errors import PeerNotConnected
 from tests.contracts.market import REQUESTER, key_of
@@ -33,12 +34,16 @@ class Machine(miner_world.World):
     """Ends as many calls as `allowance` says, each after a hundredth of its limit."""
 
     allowance = 0
+    commands = ("true",)
     padding = b""
     file = b""
 
     def __init__(self, cores):
         super().__init__(cores=cores, fixed=frozenset({ACCOUNT}))
         self.finished = []
+
+    def has_command(self, name):
+        return name in self.commands
 
     def start(self, *arguments, **options):
         run = super().start(*arguments, **options)
@@ -111,6 +116,7 @@ class Client:
         self.results = {}
         self.errors = {}
         notices = JobNotices(miners=group.warnings.append, machine=group.warnings.append)
+        survey = SoftwareSurvey(lambda miner, command: self.search.offer_of(miner, command))
         context = DetachedContext(
             chain=world.contract,
             transport=self.cable,
@@ -118,10 +124,15 @@ class Client:
             book=self.book,
             notices=notices,
             folder="sweep",
+            survey=survey,
         )
         config = replace(world._config(0), tops_up=group.tops_up)
         config = replace(config, patience=patience, plan=replace(config.plan, budget=budget))
-        self.search = NativeSearch(world.chain, self.cable, key_of(REQUESTER), connect)
+
+        def note(miner, _, software):
+            survey.note(miner, software)
+
+        self.search = NativeSearch(world.chain, self.cable, key_of(REQUESTER), connect, note)
         hiring = DetachedOpener(
             context=context,
             config=config,

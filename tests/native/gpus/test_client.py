@@ -54,13 +54,16 @@ async def test_the_price_is_the_lowest_that_suffices_unless_a_miner_has_kept_the
     assert gpu_prices([], call, 1) == [1]
     assert gpu_prices([miner_with(4, 8, price=128).machine], call, 1) == [128]
     assert gpu_prices([miner_with(4, 8, price=129).machine], call, 1) == [1]
-    job = SimpleNamespace(_machines=machines, settings=SimpleNamespace(choice=SimpleNamespace(replicas=1)))
+    settings = SimpleNamespace(choice=SimpleNamespace(replicas=1))
+    sleepers = SimpleNamespace(offers=[miner_with(5, 96, price=3).machine])
+    job = SimpleNamespace(_machines=machines, _sleepers=sleepers, settings=settings)
 
     def price(call):
         unit = NativeJobThread.priced_unit(job, call, lambda call: Submitted(call).unit)
         return split_input(unit.parts[0].data)[0].gpu_cores
 
     assert price(call) == 5
+    assert price(replace(call, gpu_memory_bytes=90 * GIB)) == 3
     machines[2].kept.append(Submitted(replace(call, gpu_cores=40)).unit.unit_id)
     assert price(call) == 40
     assert price(replace(call, nonce=b"other")) == 5

@@ -40,6 +40,7 @@ class Ledger:
 
     def __init__(self) -> None:
         self.members: dict[bytes, MinerChain] = {}
+        self.inactive: set[bytes] = set()
         self.jobs: dict[int, Job] = {}
         self.rows: dict[int, list[ChainAssignment]] = {}
         self.batches: dict[bytes, SettledBatch] = {}

@@ -29,12 +29,14 @@ import structlog
 
 from noria.bindings.market.views import read_eligible_price, read_miner_terms
 from noria.bindings.members import is_member, read_members
+from noria.bindings.miner_list import read_inactive
 from noria.market.miner import assignment
 from noria.market.miner.abandoned import AbandonedUnits
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.scheduling.turns import FairShare
 from noria.market.requester.assignment import log_poller, session
 from noria.market.requester.assignment.channel import MinerChannel
+from noria.native.client import remembered
 from noria.native.client.job import runner, watchdog
 from tests.market.requester.fakes import PRICE
 from tests.native.fake_miners import GIB, now
@@ -120,6 +122,7 @@ async def shared_lab(pace: Pace = EXACT, seconds_max: float = HOUR) -> AsyncIter
         structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
         async with asyncio.TaskGroup() as group:
             lab = SharedLab(folder, pace, group)
+            stack.enter_context(patch.object(remembered, "network_file", lambda: folder / "network"))
             for change in (*_chain_reads(lab.ledger), *_timers(lab)):
                 stack.enter_context(change)
             try:
@@ -135,11 +138,18 @@ def _chain_reads(ledger: Ledger) -> Iterator:
     async def members(_) -> list[bytes]:
         return list(ledger.members)
 
+    async def terms(_, miner: bytes) -> SimpleNamespace:
+        return SimpleNamespace(capacity=1, index=list(ledger.members).index(miner))
+
+    async def is_inactive(_, index: int) -> bool:
+        return list(ledger.members)[index] in ledger.inactive
+
     models = {
         read_members: members,
         is_member: answering(True),
         read_eligible_price: answering(PRICE),
-        read_miner_terms: answering(SimpleNamespace(capacity=1)),
+        read_miner_terms: terms,
+        read_inactive: is_inactive,
     }
     for name, module in list(sys.modules.items()):
         if name.startswith(("noria.native.client", "noria.market.requester")):

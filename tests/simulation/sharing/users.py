@@ -132,6 +132,7 @@ class UserJob:
     def _add(self, unit: WorkUnit, *_, **__) -> None:
         if self.runner is None:
             self._thread._early.append(unit)
+            self._thread._opening.has_new_unit.set()
         else:
             self.runner.add(unit)
         self._running = self._running or self._lab.spawn(self._run())

@@ -76,7 +76,7 @@ class LiveLog(Protocol):
         """Tell the user why the lines will come only with the result."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
+@dataclass(slots=True, eq=False, repr=False, weakref_slot=True)
 class WorkUnit:
     """A unit to run, with the callbacks that report its progress.
 

@@ -18,7 +18,8 @@ The flow of a call:
 - `backend.py` and `functions.py` turn it into a unit, with the executor's options (`native_calls.py`), an
   image of the user's modules (`image/`), a list of packages (`requirements.py`) and the times of its files
   (`details.py`). This runs in the thread that submits the call.
-- `thread.NativeJobThread` finds miners (`search.py`), and opens the job on a background event loop.
+- `thread.NativeJobThread` finds miners (`search.py`) and their commands (`software.py`), and opens the job
+  on a background event loop. In a group, it may first wait for `sleepers` (`opening_wait.py`).
 - On that loop, `job/` places units and raises caps. `assignment/` holds the state of one miner, and carries
   its messages.
 - `future.NativeFuture` decodes the result (`results.py`), saves its files or orders a retry, in the thread

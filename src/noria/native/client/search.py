@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Container, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
@@ -24,15 +24,15 @@ from noria.market.requester.confidential.enclave_search import ASKED_MAX
 from noria.market.requester.errors import NoMachine, plain_text
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.lifecycle.named_miners import groups, hiring_terms
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call, split_input
 from noria.native.client.consent import consent_lack
-from noria.native.client.mirror import LACKS_MIRROR, predates_mirror
+from noria.native.client.mirror import predates_mirror
+from noria.native.client.software import MIRROR, Software, software_lack
 from noria.native.connections.destinations import InvalidDestination, check_canonical
-from noria.native.programs import HOW_TO_ADD
 from noria.native.python_versions import how_to_add
 from noria.native.shapes import price_lack, shape_lack, shapes_of, too_little
-from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.releases import PEER_TOO_OLD
 from noria.primitives.types import Address
@@ -47,25 +47,34 @@ SWITCHED_OFF: Final = (
 
 @dataclass(frozen=True, slots=True)
 class MinerOffer:
-    """A miner's ask price in wei per fuel, and its machine."""
+    """A miner's ask price in wei per fuel, its machine, and what is known of its software."""
 
     price: int
     machine: NativeOffer
+    software: Software = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class NoNativeOffer:
-    """Why a miner makes no usable offer. `reason` continues a sentence that begins with the miner."""
+    """Why a miner makes no usable offer. `reason` continues a sentence that begins with the miner.
+
+    A miner `is_silent` if it cannot be reached or is stopping. Any other refusal that may pass `is_refusal`.
+    """
 
     reason: str
     is_for_members: bool = False
+    is_silent: bool = False
+    is_refusal: bool = False
 
 
-def lacks(miner: Address, machine: NativeOffer, call: Call, unit: WorkUnit) -> str:
-    """Say what a machine lacks for a unit, apart from its command; empty if it fits."""
+def lacks(miner: Address, machine: NativeOffer, call: Call, unit: WorkUnit, software: Software) -> str:
+    """Say what a machine is known to lack for a unit; empty if it may fit."""
     if unwanted := unit.wish.lack(miner, machine.labels):
         return unwanted
     found = []
+    # Another machine would charge again for a kept result, whatever this one has uninstalled since.
+    if (lack := software_lack(software, call)) and unit.unit_id not in machine.kept:
+        found.append(lack)
     if call.python and call.python not in machine.pythons:
         versions = plain_text(", ".join(machine.pythons)) or "none"
         found.append(f"lacks Python {call.python} (it has {versions}; {how_to_add(call.python)})")
@@ -94,11 +103,21 @@ def no_machine(problems: Mapping[Address, str], replicas: int) -> NoMachine:
     """Return the error that lists why miners cannot run a call."""
     if set(problems.values()) == {NOT_NATIVE}:
         return NoMachine(SWITCHED_OFF)
-    lines = [f"{checksum_address(miner)} {problem}" for miner, problem in problems.items()]
+    lines = [f"{machine_name(miner)} {problem}" for miner, problem in problems.items()]
     who = "no miner" if replicas == 1 else f"fewer than {replicas} miners"
     listed = lines[-LISTED_MAX:] or ["the network has too few miners that are members"]
     # The command line prints an error as one line.
     return NoMachine(f"{who} can run this call:\n  " + ";\n  ".join(listed))
+
+
+def split_answers(
+    answers: Mapping[Address, MinerOffer | NoNativeOffer],
+) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
+    """Return the offers, the most useful first, and why the other miners cannot serve."""
+    offers = [(miner, each) for miner, each in answers.items() if isinstance(each, MinerOffer)]
+    offers.sort(key=lambda pair: (not pair[1].machine.kept, pair[1].price, -pair[1].machine.cores))
+    problems = {miner: each.reason for miner, each in answers.items() if isinstance(each, NoNativeOffer)}
+    return dict(offers), problems
 
 
 def split_by_consent(
@@ -121,6 +140,7 @@ def choose_miners(
 
     That is the first of `units` that miners fit, and if possible one that the budget covers. Later calls may
     have any size, so the job also hires the largest machines, and then those that are too small for now.
+    Machines without the unit's software come last, because later calls are likely to need it too.
 
     Raises
     ------
@@ -141,59 +161,65 @@ def choose_miners(
         raise no_machine({**problems, **lacking}, plan.replicas)
     unit, fitting = possible[0]
     ranked = list(dict.fromkeys([*fitting, *offers]))
-    by_cores = sorted(ranked, key=lambda miner: -offers[miner].machine.cores)[: plan.replicas]
-    by_memory = sorted(ranked, key=lambda miner: -offers[miner].machine.memory_bytes)[: plan.replicas]
-    with_gpus = [miner for miner in ranked if offers[miner].machine.gpus][: plan.replicas]
+    call = call_of(unit)
+    equipped = [miner for miner in ranked if not software_lack(offers[miner].software, call)]
+    by_cores = sorted(equipped, key=lambda miner: -offers[miner].machine.cores)[: plan.replicas]
+    by_memory = sorted(equipped, key=lambda miner: -offers[miner].machine.memory_bytes)[: plan.replicas]
+    with_gpus = [miner for miner in equipped if offers[miner].machine.gpus][: plan.replicas]
     largest = [*by_cores, *by_memory, *with_gpus]
     keepers = [miner for miner in fitting if offers[miner].machine.kept]
-    chosen = list(dict.fromkeys([*fitting[: plan.replicas], *keepers, *largest, *ranked]))[:most]
+    chosen = list(dict.fromkeys([*fitting[: plan.replicas], *keepers, *largest, *equipped, *ranked]))[:most]
     return {miner: offers[miner] for miner in ranked if miner in chosen}, unit
+
+
+def call_of(unit: WorkUnit) -> Call:
+    """Return a native unit's header."""
+    return split_input(unit.parts[0].data)[0]
 
 
 def shortfalls(offers: Mapping[Address, MinerOffer], unit: WorkUnit) -> dict[Address, str]:
     """Return what each miner `lacks` for a unit."""
-    call, _ = split_input(unit.parts[0].data)
-    return {miner: lacks(miner, offer.machine, call, unit) for miner, offer in offers.items()}
+    call = call_of(unit)
+    return {miner: lacks(miner, each.machine, call, unit, each.software) for miner, each in offers.items()}
 
 
 class NativeSearch:
-    """Asks miners for their offers to the account of `key`, for calls with the destinations `connect`."""
+    """Asks miners for their offers to the account of `key`, for calls with the destinations `connect`.
+
+    `on_answer` gets each miner that has answered, its offer or None if it runs no native code, and what the
+    answer shows of its software.
+    """
 
     def __init__(
-        self, access: ChainAccess, transport: WorkTransport, key: PrivateKey, connect: tuple[str, ...] = ()
+        self,
+        access: ChainAccess,
+        transport: WorkTransport,
+        key: PrivateKey,
+        connect: tuple[str, ...] = (),
+        on_answer: Callable[[Address, NativeOffer | None, Software], None] = lambda *_: None,
     ) -> None:
         self._connect = connect
         self._access = access
         self._transport = transport
         self._signature = key.sign(native_digest(access.genesis_root, transport.peer_id))
+        self._on_answer = on_answer
 
     async def ask(
-        self,
-        miners: Sequence[Address],
-        call: Call,
-        max_price: int,
-        banned: Container[Address],
-    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
-        """Return the offers of all sizes, the most useful first, and why the other miners cannot serve."""
+        self, miners: Sequence[Address], command: str, max_price: int, banned: Container[Address]
+    ) -> dict[Address, MinerOffer | NoNativeOffer]:
+        """Return each miner's answer. A machine makes an offer whether or not it has the `command`."""
 
         async def answer(miner: Address) -> MinerOffer | NoNativeOffer:
             terms = await hiring_terms(self._access, miner, max_price, banned)
             if isinstance(terms, str):
                 return NoNativeOffer(f"is {terms}")
-            machine = await self.offer_of(miner, call.machine_program, bool(call.folder))
-            if isinstance(machine, NoNativeOffer):
-                return machine
-            if call.machine_program and not machine.has_command:
-                return NoNativeOffer(f"lacks the command {call.command[0]!r} ({HOW_TO_ADD})")
-            return MinerOffer(terms.price, machine)
+            machine = await self.offer_of(miner, command)
+            return machine if isinstance(machine, NoNativeOffer) else MinerOffer(terms.price, machine)
 
         answers: dict[Address, MinerOffer | NoNativeOffer] = {}
         for group in groups(list(dict.fromkeys(miners))[:ASKED_MAX]):
             answers.update(zip(group, await asyncio.gather(*map(answer, group)), strict=True))
-        offers = [(miner, each) for miner, each in answers.items() if isinstance(each, MinerOffer)]
-        offers.sort(key=lambda pair: (not pair[1].machine.kept, pair[1].price, -pair[1].machine.cores))
-        problems = {miner: each.reason for miner, each in answers.items() if isinstance(each, NoNativeOffer)}
-        return dict(offers), problems
+        return answers
 
     async def is_switched_off(self, miners: Sequence[Address]) -> bool:
         """Return whether miners say that they run no native code, and none says that it would."""
@@ -218,10 +244,8 @@ class NativeSearch:
         # The job presumes that kept units are paid, which holds only for those from before its start.
         return msgspec.structs.replace(renewed, kept=machine.kept, has_command=machine.has_command)
 
-    async def offer_of(
-        self, miner: Address, command: str, mirror: bool = False
-    ) -> NativeOffer | NoNativeOffer:
-        """Ask one miner for its machine, and whether that has a command. It must also know `mirror`."""
+    async def offer_of(self, miner: Address, command: str) -> NativeOffer | NoNativeOffer:
+        """Ask one miner for its machine, and whether that has a command."""
         if (contact := await self._access.contact(miner)) is None:
             return NoNativeOffer("is not registered")
         connection = Connection(self._transport, work_protocol(self._access.genesis_root).name)
@@ -230,18 +254,24 @@ class NativeSearch:
             await connection.connect(contact)
             machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
-            return NoNativeOffer(LACKS_MIRROR) if mirror and predates_mirror(connection.agent) else machine
         except MinerTooOld:
             return NoNativeOffer(PEER_TOO_OLD)
         except MinerRefused as refusal:
             if refusal.name == "no-native":
+                self._on_answer(miner, None, {})
                 return NoNativeOffer(NOT_NATIVE)
             verb = "serves only members" if refusal.name == NOT_MEMBER else "refuses"
             return NoNativeOffer(
                 f"{verb}: {plain_text(str(refusal).partition(':')[2], 300) or plain_text(refusal.name)}",
                 is_for_members=refusal.name == NOT_MEMBER,
+                is_silent=refusal.name == "not-mining",
+                is_refusal=True,
             )
         except (NotReachable, MalformedWorkMessage) as error:
-            return NoNativeOffer(f"is unreachable: {plain_text(str(error))}")
+            reason = f"is unreachable: {plain_text(str(error))}"
+            return NoNativeOffer(reason, is_silent=isinstance(error, NotReachable))
         except InvalidDestination:
             return NoNativeOffer("has sent an offer with a malformed list of destinations")
+        software = {command: machine.has_command} if command else {}
+        self._on_answer(miner, machine, software | {MIRROR: not predates_mirror(connection.agent)})
+        return machine

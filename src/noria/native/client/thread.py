@@ -19,37 +19,43 @@ from noria.bindings.sending import confirmation_wait_seconds
 from noria.client.job.settings import JobThreadSettings
 from noria.client.job.setup import JobProgram, job_config
 from noria.client.job.thread import JobThread
-from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
+from noria.client.job.warnings import BudgetRunsOut, JobWaits, MachineTrouble
 from noria.client.logs.publisher import LogPublisher
 from noria.client.logs.store import LogWriter
 from noria.client.maps.chunk_sizes import CHUNKS_PER_WORKER
 from noria.client.sponsors import seek_admission
 from noria.market.messages import NATIVE_DETAILS, NativeOffer
-from noria.market.requester.errors import BudgetSpent, JobClosed, JobError, NoMachine
+from noria.market.requester.errors import BudgetSpent, JobError, NoMachine
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
+from noria.market.requester.machine_names import machine_name
 from noria.market.requester.status import JobView
 from noria.market.requester.units import WorkUnit
-from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall, split_input
+from noria.native.calls import OUTPUT_BYTES_MAX, PROGRAM, Call, InvalidCall
 from noria.native.client.assignment.ahead import AHEAD_CALLS, may_go_ahead
 from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.runner import NativeJob
 from noria.native.client.job.watchdog import QUEUE_SECONDS, WARN_SECONDS
 from noria.native.client.logs import native_publisher
+from noria.native.client.opening_wait import Answers, OpeningWait, require_units
 from noria.native.client.search import (
+    NOT_NATIVE,
     SWITCHED_OFF,
     MinerOffer,
     NativeSearch,
+    call_of,
     choose_miners,
     shortfalls,
+    split_answers,
     split_by_consent,
 )
-from noria.native.gpus.prices import gpu_prices
+from noria.native.client.sleepers import ASLEEP, Sleepers
+from noria.native.client.software import Software, SoftwareSurvey
+from noria.native.gpus.prices import asked_gpu_prices, gpu_prices
 from noria.network.transport import Transport
-from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import exact_amount
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.types import Address, Wei
@@ -116,23 +122,24 @@ def directed_config(config: JobConfig, miners: tuple[Address, ...], share: Wei) 
 
 
 class NativeJobThread(JobThread):
-    """A `JobThread` for native units, whose results are `NativeResult`. The first unit chooses the miners.
+    """A `JobThread` for native units, whose results are `NativeResult`. The first unit hires the miners.
 
     Returned files arrive in `spool_folder`; without it, none are downloaded. Calls wait `queue_seconds` for
-    their turn at busy miners. The job hires only miners that allow all of `connect`, the canonical
-    destinations of its calls.
+    their turn at busy miners, and for a group's machines that sleep. The job hires only miners that allow all
+    of `connect`, the canonical destinations of its calls.
 
     It inherits the funding, the guard and the shutdown, and overrides these hooks of `JobThread`:
 
     - `_find_program` returns a fixed program, because native calls need no runtime from the chain.
     - `_new_logs` keeps reports out of the logs, and does not treat a later attempt as a repetition, because
       native code may print something else each time.
+    - `_add` also wakes the wait for a sleeping machine, because the new unit may fit one that is awake.
     - `_new_runner` hires miners before it builds a `NativeJob`, because their offers decide the job's caps.
     - `_run_job` also warns of a slow opening, because a `NativeJob` watches the time only once it is open.
     - `view` marks the snapshot as native, because the base class builds it while there is no runner.
 
-    `DetachedThread` overrides none of the first three, but it never calls `_new_runner`. It hands `_hire` and
-    `_ask_miners` to its `DetachedOpener` instead, so a change to them affects both kinds of job.
+    `DetachedThread` never calls `_new_runner`. It hands `_hire` and `_ask_miners` to its `DetachedOpener`
+    instead, so a change to them affects both kinds of job.
 
     Attributes
     ----------
@@ -156,7 +163,18 @@ class NativeJobThread(JobThread):
         """The offers of the job's miners, or before that of all that it could hire."""
         self._surveying = asyncio.Lock()
         self.on_hired: Callable[[], None] = lambda: None
+        self._software = SoftwareSurvey(self._ask_about)
         super().__init__(settings, is_paused)
+        self._sleepers: Sleepers | None = None
+        """Only a group has them. Elsewhere, nothing suggests that a silent miner will return."""
+        self._opening: OpeningWait | None = None
+        if self._connected.access.facts.is_group:
+            self._sleepers = Sleepers(self._connected.access, self._queue_seconds, self._warn_of_sleepers)
+            self._opening = OpeningWait(self._sleepers, self._software)
+
+    def _warn_of_sleepers(self, message: str) -> None:
+        """Warn also beside a progress bar, which would not show that the wait may last for days."""
+        self._warn(message, JobWaits)
 
     def calls_at_once(self, call: Call, usual: int) -> int:
         """Return how many such calls the job's miners can run at once, at most `usual` unless they are large.
@@ -180,7 +198,10 @@ class NativeJobThread(JobThread):
         if self._machines is None:
             self._threads.ask(self._survey(call), None)
         machines = self._machines or ()
-        prices = gpu_prices(machines, call, self.settings.choice.replicas)
+        replicas = self.settings.choice.replicas
+        if self._sleepers is not None and len(asked_gpu_prices(machines, call)) < replicas:
+            machines = [*machines, *self._sleepers.offers]
+        prices = gpu_prices(machines, call, replicas)
         calls = [msgspec.structs.replace(call, gpu_cores=price) for price in prices]
         # An earlier run may have agreed on another miner's price. A new unit would be paid again.
         if call.is_resumable and (kept := {unit for each in machines for unit in each.kept}):
@@ -218,9 +239,14 @@ class NativeJobThread(JobThread):
     def _find_program(self) -> JobProgram:
         return JobProgram(PROGRAM, False, None)
 
+    def _add(self, unit: WorkUnit) -> None:
+        super()._add(unit)
+        if self._opening is not None:
+            self._opening.has_new_unit.set()
+
     async def _run_job(self, tasks: BackgroundTasks) -> None:
         def warn_unless_open() -> None:
-            if self.view().state == "opening":
+            if self.view().state == "opening" and not (self._opening and self._opening.problem):
                 self._warn_waiting(NOT_OPEN)
 
         seconds = WARN_SECONDS + confirmation_wait_seconds(self._connected.access)
@@ -232,11 +258,11 @@ class NativeJobThread(JobThread):
 
     async def _new_runner(self, transport: Transport, journal: JobJournal) -> tuple[NativeJob, JobConfig]:
         config = await job_config(self._connected, self.program, self.settings)
-        offers, first = await self._hire(config.plan, self._early)
+        offers, first = await self._hire_patiently(config.plan)
         unfit = {miner for miner, lack in shortfalls(offers, first).items() if lack}
         kept = {unit for offer in offers.values() for unit in offer.machine.kept}
         has_kept_units = bool(kept) and any(each.unit_id in kept for each in self._early)
-        call = split_input(first.parts[0].data)[0]
+        call = call_of(first)
         config = native_config(config, offers, call, unfit, has_kept_units=has_kept_units)
         job = NativeJob(
             self._connected.job_contract(self.wallet),
@@ -254,6 +280,7 @@ class NativeJobThread(JobThread):
             queue_seconds=self._queue_seconds,
             is_paused=self._is_paused,
             hiring=self._late_hiring(config.plan, call),
+            survey=self._software,
         )
         self._threads.deliver(self.on_hired)
         return job, config
@@ -261,11 +288,12 @@ class NativeJobThread(JobThread):
     def _late_hiring(self, plan: JobPlan, call: Call) -> LateHiring | None:
         """Return how a group's job finds further miners. Elsewhere, a draw would bring only strangers."""
         access = self._connected.access
-        if not access.facts.is_group:
+        if (sleepers := self._sleepers) is None:
             return None
 
         async def ask(known: Container[Address]) -> dict[Address, NativeOffer]:
             miners = self.settings.named or await read_members(access) or ()
+            sleepers.keep_only(miners)
             if not (others := [miner for miner in miners if miner not in known]):
                 return {}
             offers, _ = await self._ask_for(plan, call, others)
@@ -277,53 +305,89 @@ class NativeJobThread(JobThread):
             self._machines = list(self._runner.machines.values())
             self._threads.deliver(self.on_hired)
 
-        return LateHiring(ask, ASSIGNMENTS_MAX if self.settings.may_grow else self.settings.miners, on_hired)
+        most = ASSIGNMENTS_MAX if self.settings.may_grow else self.settings.miners
+        return LateHiring(ask, sleepers, most, on_hired)
+
+    async def _hire_patiently(self, plan: JobPlan) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+        """Act like `_hire` for the early units, but wait while they fit only a group's sleeping machines."""
+        ask = partial(self._find_offers, plan, self._early)
+        offers, problems = await ask()
+        # A member's node has just answered. If no miner does, a firewall is likelier than their sleep.
+        is_heard = bool(offers or self.settings.named) or NOT_NATIVE in problems.values()
+        if self._opening is not None and is_heard:
+            offers, problems = await self._opening.until_one_fits(plan, self._early, (offers, problems), ask)
+        return self._choose(plan, self._early, offers, problems)
 
     async def _hire(
         self, plan: JobPlan, units: Sequence[WorkUnit]
     ) -> tuple[dict[Address, MinerOffer], WorkUnit]:
         """Return the offers to take, and the first unit that can run. The `units` may change meanwhile."""
-        settings = self.settings
-        miners = settings.named or await self._members()
-        if not units:
-            raise JobClosed("all calls were cancelled before the job opened")
+        return self._choose(plan, units, *await self._find_offers(plan, units))
+
+    async def _find_offers(self, plan: JobPlan, units: Sequence[WorkUnit]) -> Answers:
+        """Ask all miners that the job may use, and learn which of them have the units' software."""
+        miners = self.settings.named or await self._members()
+        require_units(units)
         first = units[0]
         offers, problems = await self._ask_miners(plan, first, miners)
-        connect = self._connect or split_input(first.parts[0].data)[0].connect
-        offers, refusing = split_by_consent(offers, connect)
-        problems |= refusing
+        offers, refusing = split_by_consent(offers, self._connect or call_of(first).connect)
+        await self._software.learn(lambda: map(call_of, units), offers)
+        # If no miner fits, a later call still gets the present prices.
+        self._machines = [each.machine for each in offers.values()]
+        if offers and self._sleepers is not None:
+            # Others answer, so the details of a failed dial would only mislead.
+            problems |= {miner: ASLEEP for miner in problems if miner in self._sleepers}
+        return offers, problems | refusing
+
+    def _choose(
+        self,
+        plan: JobPlan,
+        units: Sequence[WorkUnit],
+        offers: dict[Address, MinerOffer],
+        problems: dict[Address, str],
+    ) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+        settings = self.settings
+        require_units(units)
         kept = {unit for offer in offers.values() for unit in offer.machine.kept}
         for unit in units:
             unit.match_kept(kept)
-        # If no miner fits, a later call still gets the present prices.
-        self._machines = [each.machine for each in offers.values()]
-        offers, first = choose_miners(offers, problems, units or [first], plan, settings.miners)
+        offers, first = choose_miners(offers, problems, units, plan, settings.miners)
         self._machines = [each.machine for each in offers.values()]
         for miner, problem in problems.items() if settings.named else ():
-            self._warn_network(f"the job leaves out {checksum_address(miner)}, which {problem}")
+            self._warn_network(f"the job leaves out {machine_name(miner)}, which {problem}")
         for miner, lack in shortfalls(offers, first).items() if settings.named else ():
             if lack:
-                self._warn_network(f"the first call cannot run on {checksum_address(miner)}, which {lack}")
+                self._warn_network(f"the first call cannot run on {machine_name(miner)}, which {lack}")
         return offers, first
 
-    async def _ask_miners(
-        self, plan: JobPlan, unit: WorkUnit, miners: Sequence[Address]
-    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
-        return await self._ask_for(plan, split_input(unit.parts[0].data)[0], miners)
+    async def _ask_miners(self, plan: JobPlan, unit: WorkUnit, miners: Sequence[Address]) -> Answers:
+        return await self._ask_for(plan, call_of(unit), miners)
 
-    async def _ask_for(
-        self, plan: JobPlan, call: Call, miners: Sequence[Address]
-    ) -> tuple[dict[Address, MinerOffer], dict[Address, str]]:
+    async def _ask_for(self, plan: JobPlan, call: Call, miners: Sequence[Address]) -> Answers:
         """Return the miners' offers, whose prices include the royalty, and why the others make none."""
-        assert self._transport is not None
         assert self._journal is not None
-        access = self._connected.access
         royalty = await self._connected.royalty(PROGRAM)
-        search = NativeSearch(access, self._transport, self.wallet.key, self._connect or call.connect)
-        offers, problems = await search.ask(
-            miners, call, plan.max_price - royalty, self._journal.bans(access.genesis_root)
-        )
-        return {miner: replace(each, price=each.price + royalty) for miner, each in offers.items()}, problems
+        banned = self._journal.bans(self._connected.access.genesis_root)
+        search = self._search(self._connect or call.connect)
+        answers = await search.ask(miners, call.machine_program, plan.max_price - royalty, banned)
+        if self._sleepers is not None:
+            await self._sleepers.update(answers)
+        offers, problems = split_answers(answers)
+        for miner, each in offers.items():
+            offers[miner] = MinerOffer(each.price + royalty, each.machine, self._software.of(miner))
+        return offers, problems
+
+    async def _ask_about(self, miner: Address, command: str) -> None:
+        await self._search(self._connect).offer_of(miner, command)
+
+    def _search(self, connect: tuple[str, ...]) -> NativeSearch:
+        assert self._transport is not None
+        return NativeSearch(self._connected.access, self._transport, self.wallet.key, connect, self._note)
+
+    def _note(self, miner: Address, offer: NativeOffer | None, software: Software) -> None:
+        self._software.note(miner, software)
+        if self._sleepers is not None:
+            self._sleepers.memory.note(miner, offer, software)
 
     async def _members(self) -> list[Address]:
         """Return the miners that are members, or raise `NoMachine` if the wallet cannot be one."""
@@ -343,4 +407,7 @@ class NativeJobThread(JobThread):
 
     def view(self) -> JobView:
         """Return the job's snapshot."""
-        return msgspec.structs.replace(super().view(), is_native=True)
+        view = msgspec.structs.replace(super().view(), is_native=True)
+        if self._opening is not None and (problem := self._opening.problem):
+            return msgspec.structs.replace(view, problem=problem, is_asking=True)
+        return view

@@ -49,6 +49,10 @@ class NativeUnit:
         The idle miner for which it was last recalled.
     failures
         Where the calls of its function have failed; None in a detached job.
+    added_at
+        When the job has got it.
+    sleepers
+        The sleeping machines for which it waits, because it fits no other.
     began_at, is_announced
         When it was first ordered, and whether its future is running. Until then, the user can cancel it.
     """
@@ -60,6 +64,8 @@ class NativeUnit:
     moves: int = 0
     handovers: int = 0
     interruptions: int = 0
+    added_at: float = 0.0
+    sleepers: tuple[Address, ...] = ()
     began_at: float | None = None
     is_over: bool = False
     is_announced: bool = False

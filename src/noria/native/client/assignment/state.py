@@ -44,6 +44,7 @@ from noria.native.client.connections.repeats import LostCalls, count_interruptio
 from noria.native.client.job.limit import NO_LIMIT, RunLimit
 from noria.native.client.mirror import LACKS_MIRROR, refuses_mirror
 from noria.native.client.search import lacks, upgrade_advice
+from noria.native.client.software import Software
 from noria.work.units.receipts import Receipt
 
 REPEATS_MAX: Final = 3
@@ -70,6 +71,8 @@ class NativeAssignment:
         The highest number that an order to this miner has got.
     has_offer, needs_offer
         Whether `machine` is known; and whether it is missing or may be out of date.
+    software
+        What is known of the machine's commands. The job sets it.
     kept
         The ids of the units that the miner has from an earlier job, and that this job has not ordered yet.
     report, wanted
@@ -103,6 +106,7 @@ class NativeAssignment:
         self.needs_offer = machine is NO_MACHINE
         if not self.needs_offer:
             self.has_offer.set()
+        self.software: Software = {}
         self.kept = set(machine.kept)
         self.report = MinerReport()
         self.wanted: Shape | None = None
@@ -181,7 +185,7 @@ class NativeAssignment:
             return "has made no offer"
         if unit.call.folder and self._lacks_mirror:
             return LACKS_MIRROR
-        return lacks(self.claimant.miner, self.machine, unit.call, unit.work)
+        return lacks(self.claimant.miner, self.machine, unit.call, unit.work, self.software)
 
     def may_take(self, unit: NativeUnit) -> bool:
         """Return whether a unit could go to this miner."""

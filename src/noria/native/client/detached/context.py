@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from noria.market.requester.assignment.connection import WorkTransport
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.native.client.detached.book import OrderBook
+from noria.native.client.software import SoftwareSurvey
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,6 +25,8 @@ class DetachedContext:
         The resume folder, quoted for a shell.
     flush
         Writes to disk what the program needs to read the results of the calls that it has submitted.
+    survey
+        Tells which machine has which command.
     """
 
     chain: JobContract
@@ -33,3 +36,4 @@ class DetachedContext:
     notices: JobNotices
     folder: str
     flush: Callable[[], None] = lambda: None
+    survey: SoftwareSurvey = field(default_factory=SoftwareSurvey)

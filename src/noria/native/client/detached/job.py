@@ -156,6 +156,7 @@ class DetachedJob:
         machine = machines.get(miner, NO_MACHINE)
         warn = self._context.notices.miners
         assignment = PrepaidAssignment(channel, writer, machine, self._book, self._on_change, warn)
+        assignment.software = self._context.survey.of(miner)
         for order in self._unrestored.pop(miner, []):
             assignment.restore(order)
             if order.unit.is_over:
@@ -341,6 +342,9 @@ class DetachedJob:
 
     def _place(self, unit: NativeUnit, scheduler: DetachedScheduler) -> None:
         """Give a call to a miner, leave it waiting, or fail it if waiting cannot help."""
+        ready = (each.claimant.miner for each in self._assignments if each.channel.is_ready)
+        if self._context.survey.holds(unit.call, ready):
+            return
         fitting, problems = self._candidates(unit)
         # Another miner would charge again for a unit that an earlier job has left.
         for each in fitting:

@@ -115,6 +115,7 @@ class DetachedThread(NativeJobThread):
             journal=self._journal,
             book=self.book,
             flush=self._folder.flush,
+            survey=self._software,
             notices=JobNotices(
                 machine=partial(self._warn, kind=MachineTrouble),
                 budget=partial(self._warn, kind=BudgetRunsOut),

@@ -12,12 +12,14 @@ from noria.native.client.assignment.ahead import may_go_ahead, takes_ahead
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.room import UNITS_MAX
 from noria.native.client.assignment.state import NativeAssignment
+from noria.native.client.job.absences import Absences
 from noria.native.client.job.candidates import by_preference, candidates
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.moves import CallMover
 from noria.native.client.job.recruiting import Recruiter
 from noria.native.client.job.units import NativeUnitTable
 from noria.native.client.search import no_machine
+from noria.native.client.software import SoftwareSurvey
 from noria.native.shapes import shape_of
 
 FILL_SECONDS_PER_CALL: Final = 0.00005
@@ -33,6 +35,7 @@ class NativePlacement:
         units: NativeUnitTable,
         funding: NativeFunding,
         recruiter: Recruiter | None,
+        survey: SoftwareSurvey,
         is_paused: Callable[[], bool],
     ) -> None:
         self._lifecycle = lifecycle
@@ -41,6 +44,8 @@ class NativePlacement:
         self._funding = funding
         self._mover = CallMover(lifecycle, funding)
         self._recruiter = recruiter
+        self._absences = None if recruiter is None else Absences(lifecycle, units, recruiter)
+        self._survey = survey
         self._is_paused = is_paused
         self._promised_gpus = set[NativeAssignment]()
         """The miners whose next free GPUs go to an older unit."""
@@ -84,11 +89,15 @@ class NativePlacement:
         """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
         if not self._units.limit.admits(unit):
             return
+        ready = (each.claimant.miner for each in self._assignments if each.channel.is_ready)
+        if self._survey.holds(unit.call, ready):
+            return
         count = self._lifecycle.config.replicas - len(unit.attempts)
         fitting, problems = candidates(unit, self._assignments)
+        if self._absences is not None and self._absences.takes(unit, fitting, problems):
+            return
         if len(fitting) < count:
-            if self._recruiter is None or not self._recruiter.may_find(unit):
-                self._units.fail(unit, no_machine(problems, self._lifecycle.config.replicas))
+            self._units.fail(unit, no_machine(problems, self._lifecycle.config.replicas))
             return
         keepers = [each for each in fitting if unit.work.unit_id in each.kept]
         others = [each for each in self._usable(unit, fitting, count) if each not in keepers]

@@ -22,6 +22,8 @@ from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.search import lacks
+from noria.native.client.sleepers import Sleepers
+from noria.native.client.software import SoftwareSurvey
 from noria.primitives.types import Address
 
 ROUND_SECONDS: Final = 10.0
@@ -39,6 +41,8 @@ class LateHiring:
     ----------
     ask
         Returns the offers of the miners that the job may use, except those that it is given.
+    sleepers
+        The members that `ask` has not reached.
     most
         How many miners the job may use.
     on_hired
@@ -46,6 +50,7 @@ class LateHiring:
     """
 
     ask: Callable[[Container[Address]], Awaitable[Mapping[Address, NativeOffer]]]
+    sleepers: Sleepers
     most: int = ASSIGNMENTS_MAX
     on_hired: Callable[[], None] = lambda: None
 
@@ -58,62 +63,85 @@ class Recruiter:
         lifecycle: JobLifecycle[NativeAssignment],
         machines: dict[Address, NativeOffer],
         hiring: LateHiring,
+        survey: SoftwareSurvey,
     ) -> None:
         self._lifecycle = lifecycle
         self._assignments = lifecycle.roster.current
         self._machines = machines
-        self._hiring = hiring
+        self.hiring = hiring
+        self._survey = survey
         self._asked_at = lifecycle.clock()
         self._is_busy = False
 
     def tick(self, waiting: list[NativeUnit]) -> None:
         """Start a round if one is due. `waiting` are some of the units that have not begun."""
-        if waiting and self._assignments and self._is_due and not self._is_busy:
+        if waiting and self._assignments and self.is_due and not self._is_busy:
             self._is_busy = True
             self._lifecycle.tasks.spawn(self._round(waiting))
 
-    def may_find(self, unit: NativeUnit) -> bool:
-        """Return whether a miner may soon be hired for a unit that fits none of the present ones."""
-        return self._is_due or self._count_missing([unit]) > 0
-
     @property
-    def _is_due(self) -> bool:
+    def is_due(self) -> bool:
+        """Whether the answers of the latest round are out of date."""
         return self._lifecycle.clock() - self._asked_at >= ROUND_SECONDS
+
+    def may_hire(self, unit: NativeUnit) -> bool:
+        """Return whether a machine that fits a unit has made an offer, and is still to be drawn."""
+        return self._count_missing([unit]) > 0
+
+    def has_seat_for(self, miner: Address) -> bool:
+        """Return whether the job could use a member without an offer, once that makes one."""
+        hired = {each.claimant.miner: each for each in self._assignments}
+        if (drawn := hired.get(miner)) is not None and (drawn.has_offer.is_set() or drawn.channel.is_over):
+            return False
+        may_draw = drawn is not None or len(hired) < ASSIGNMENTS_MAX
+        return may_draw and len(self._machines.keys() & hired.keys()) < self.hiring.most
+
+    def shortfalls(self, unit: NativeUnit) -> dict[Address, str]:
+        """Return what each machine that has made an offer, but is not hired, lacks for a unit."""
+        found = {miner: self._lack(miner, machine, unit) for miner, machine in self._unhired().items()}
+        return {miner: lack for miner, lack in found.items() if lack}
+
+    def _unhired(self) -> dict[Address, NativeOffer]:
+        hired = {each.claimant.miner for each in self._assignments}
+        return {miner: machine for miner, machine in self._machines.items() if miner not in hired}
+
+    def _lack(self, miner: Address, machine: NativeOffer, unit: NativeUnit) -> str:
+        return lacks(miner, machine, unit.call, unit.work, self._survey.of(miner))
+
+    def _is_useful(self, miner: Address, machine: NativeOffer, units: list[NativeUnit]) -> bool:
+        return any(not self._lack(miner, machine, each) for each in units)
 
     def _count_missing(self, units: list[NativeUnit]) -> int:
         """Return how many machines fit one of the units, and can still be drawn."""
-        hired = {each.claimant.miner for each in self._assignments}
-        missing = [(miner, machine) for miner, machine in self._machines.items() if miner not in hired]
-        useful = sum(
-            any(not lacks(miner, machine, each.call, each.work) for each in units)
-            for miner, machine in missing
-        )
-        return min(useful, ASSIGNMENTS_MAX - len(hired))
+        useful = sum(self._is_useful(miner, machine, units) for miner, machine in self._unhired().items())
+        return min(useful, ASSIGNMENTS_MAX - len({each.claimant.miner for each in self._assignments}))
 
     async def _round(self, waiting: list[NativeUnit]) -> None:
         try:
             with suppress(ChainAccessError, JobError, TimeoutError):
                 async with asyncio.timeout(ASK_SECONDS):
-                    await self._ask()
+                    await self._ask(waiting)
             await asyncio.gather(*(self._draw() for _ in range(self._count_missing(waiting))))
         finally:
             self._asked_at = self._lifecycle.clock()
             self._is_busy = False
 
-    async def _ask(self) -> None:
+    async def _ask(self, waiting: list[NativeUnit]) -> None:
         """Take new offers. A miner that has restarted may have other cores or Pythons, so it is asked too."""
         hired = {each.claimant.miner: each for each in self._assignments}
-        offers = await self._hiring.ask({miner for miner, each in hired.items() if not each.needs_offer})
+        offers = await self.hiring.ask({miner for miner, each in hired.items() if not each.needs_offer})
+        await self._survey.learn(lambda: (each.call for each in waiting), offers)
         for miner in self._machines.keys() - hired.keys() - set(self._lifecycle.config.plan.named):
             del self._machines[miner]  # Without a new offer, drawing for it would waste fees.
-        for miner, machine in offers.items():
-            if miner in self._machines or len(self._machines) < self._hiring.most:
-                self._machines[miner] = machine
+        # If the user has limited the number of miners, the seats go to those that a waiting call can use.
+        for miner in sorted(offers, key=lambda each: not self._is_useful(each, offers[each], waiting)):
+            if miner in self._machines or len(self._machines) < self.hiring.most:
+                self._machines[miner] = offers[miner]
         for each in self._assignments:
             if (miner := each.claimant.miner) in offers and miner in self._machines:
                 each.take_offer(offers[miner])
         if offers:
-            self._hiring.on_hired()
+            self.hiring.on_hired()
 
     async def _draw(self) -> None:
         try:

@@ -30,6 +30,7 @@ from noria.native.client.job.placement import NativePlacement
 from noria.native.client.job.recruiting import LateHiring, Recruiter
 from noria.native.client.job.units import NativeUnitTable
 from noria.native.client.job.watchdog import QUEUE_SECONDS, NativeWatchdog
+from noria.native.client.software import SoftwareSurvey
 from noria.primitives.types import Address
 
 
@@ -37,7 +38,8 @@ class NativeJob:
     """A native job on chain: it places units on its miners, raises their caps, and delivers the results.
 
     It runs on the `machines` that `config.plan` names, and has the interface of `JobRunner`. A group's job
-    has `hiring`: it also uses machines that come later, and waits for those that sleep.
+    has `hiring`: it also uses machines that come later, and waits for those that sleep. The `survey`
+    tells which machine has which command; without one, only their refusals do.
 
     Returned files arrive in `spool_folder`; without it, none are downloaded.
     """
@@ -55,6 +57,7 @@ class NativeJob:
         queue_seconds: float = QUEUE_SECONDS,
         is_paused: Callable[[], bool] = bool,
         hiring: LateHiring | None = None,
+        survey: SoftwareSurvey | None = None,
     ) -> None:
         config.plan.require_named_miners()
         config = replace(config, hires_later=hiring is not None)
@@ -74,8 +77,12 @@ class NativeJob:
         self._failures = JobFailures(self.lifecycle, notices.miners)
         self._units: NativeUnitTable = NativeUnitTable(self.lifecycle, kept, self._failures)
         self._funding = NativeFunding(self.lifecycle, self._units, notices.budget)
-        recruiter = None if hiring is None else Recruiter(self.lifecycle, self.machines, hiring)
-        self._placement = NativePlacement(self.lifecycle, self._units, self._funding, recruiter, is_paused)
+        self._survey = survey or SoftwareSurvey()
+        self._survey.on_answer = self._units.changed.set
+        recruiter = None if hiring is None else Recruiter(self.lifecycle, self.machines, hiring, self._survey)
+        self._placement = NativePlacement(
+            self.lifecycle, self._units, self._funding, recruiter, self._survey, is_paused
+        )
         self._watchdog = NativeWatchdog(
             self.lifecycle,
             self._units,
@@ -147,9 +154,11 @@ class NativeJob:
         """Return the assignment of a new miner."""
         writer = self.lifecycle.writer
         machine = self.machines.get(channel.claimant.miner, NO_MACHINE)
-        return NativeAssignment(
+        assignment = NativeAssignment(
             channel, writer, machine, self._spool_folder, self._units.on_change, self._units.limit
         )
+        assignment.software = self._survey.of(channel.claimant.miner)
+        return assignment
 
     async def serve(self, assignment: NativeAssignment, session: MinerSession) -> None:
         """Carry an assignment's messages, once its miner has made an offer."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Hashable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import replace
@@ -23,11 +24,14 @@ from noria.native.client.job.failures import JobFailures
 from noria.native.client.job.limit import RunLimit
 from noria.native.client.reports import CallReport, agreed_log
 from noria.native.client.result import NativeResult
+from noria.native.client.software import needs_of
 from noria.primitives.types import Wei
 from noria.work.units.receipts import Status
 
 LOOKAHEAD_UNITS: Final = 64
 """How many waiting units are searched for one that fits a miner with room."""
+UNITS_PER_NEED: Final = 4
+"""How many further units are searched for each set of needs that the first ones do not share."""
 REPEATED_BYTES_MAX: Final = 1 << 20
 """Beyond this much at one miner, results are acknowledged while they wait for their replicas. Otherwise they
 could fill the answers of two miners, each of which hides what the other waits for."""
@@ -39,6 +43,13 @@ class NativeDisagreement(NoAgreement):
     def __init__(self, message: str, results: tuple[NativeResult, ...] = ()) -> None:
         super().__init__(message)
         self.results = results
+
+
+def _needs(unit: NativeUnit) -> Hashable:
+    """Return what decides which machines fit a unit."""
+    call = unit.call
+    size = call.cores, call.memory_bytes, call.gpus, call.gpu_memory_bytes
+    return size, call.python, tuple(needs_of(call)), unit.work.wish
 
 
 class NativeUnitTable:
@@ -64,6 +75,8 @@ class NativeUnitTable:
         self.open: dict[WorkUnit, NativeUnit] = {}
         self.waiting: dict[NativeUnit, None] = {}
         self.urgent: dict[NativeUnit, None] = {}
+        self._by_needs: dict[Hashable, dict[NativeUnit, None]] = {}
+        """The `waiting` units, by what they need of a machine."""
         self.counts = UnitCounts()
         self.times = CallTimes()
         self.limit = RunLimit(
@@ -86,11 +99,23 @@ class NativeUnitTable:
         if self.limit.is_reached:
             # A unit that has lost only some of its replicas may still find room.
             return [unit for unit in self.urgent if unit.attempts and self.limit.admits(unit)]
-        return [*self.urgent, *islice(self.waiting, LOOKAHEAD_UNITS)]
+        line = [*self.urgent, *islice(self.waiting, LOOKAHEAD_UNITS)]
+        if len(self._by_needs) > 1 and len(self.waiting) > LOOKAHEAD_UNITS:
+            # A long row of calls for one machine must not hide the calls that others could run.
+            seen = set(line)
+            hidden = (units for units in self._by_needs.values() if next(iter(units)) not in seen)
+            for units in islice(hidden, LOOKAHEAD_UNITS // UNITS_PER_NEED):
+                line += islice(units, UNITS_PER_NEED)
+        return line
 
     def dequeue(self, unit: NativeUnit) -> None:
         """Record that a unit needs no further miner."""
-        self.waiting.pop(unit, None)
+        if unit in self.waiting:
+            del self.waiting[unit]
+            needs = _needs(unit)
+            del self._by_needs[needs][unit]
+            if not self._by_needs[needs]:
+                del self._by_needs[needs]
         self.urgent.pop(unit, None)
         self.changed.set()
 
@@ -99,9 +124,14 @@ class NativeUnitTable:
         work.match_kept(self._kept)
         unit = self.open[work] = NativeUnit(work, split_input(work.parts[0].data)[0])
         unit.failures = self._failures.of(work.kind, unit.call)
+        unit.added_at = self._lifecycle.clock()
         self.counts.units += 1
         self._lifecycle.writer.note_retry(work.retry_of)
-        (self.urgent if work.is_next or work.unit_id in self._kept else self.waiting)[unit] = None
+        if work.is_next or work.unit_id in self._kept:
+            self.urgent[unit] = None
+        else:
+            self.waiting[unit] = None
+            self._by_needs.setdefault(_needs(unit), {})[unit] = None
         if self._lifecycle.ended.is_set():
             self.fail(unit, JobClosed(self._lifecycle.end_reason))
         self.changed.set()

@@ -38,6 +38,8 @@ class JobWait:
     queued: float = 0.0
     offline: float = 0.0
     stalled: float = 0.0
+    explained: float = 0.0
+    """The part of the whole time that needs no warning, because the user has been told of a sleeper."""
 
     @property
     def seconds(self) -> float:
@@ -132,7 +134,9 @@ class NativeWatchdog:
             waited = rough_duration(self._waited.seconds)
             advice = f"no call has run for {waited}: raise `patience` to wait longer"
             self._units.fail_all(JobStalled(f"{advice}. {explain(self._view())}"))
-        elif self._waited.seconds > WARN_SECONDS or (
+        elif self._has_named_sleepers():
+            self._waited.explained = self._waited.seconds
+        elif self._waited.seconds - self._waited.explained > WARN_SECONDS or (
             assignments and all(each.outbox.has_full_disk for each in assignments)
         ):
             self._warn_once(self._notices.waiting, str(explain(self._view())))
@@ -146,7 +150,13 @@ class NativeWatchdog:
             return False
         away = [each for each in self._assignments if not each.channel.is_ready]
         units = [each for each in islice(self._units.open.values(), LOOKAHEAD_UNITS) if not each.problems]
+        if any(each.sleepers for each in self._units.first_in_line()):
+            return True
         return any(not each.objection(unit) for each in away for unit in units)
+
+    def _has_named_sleepers(self) -> bool:
+        """Return whether the user has already been told what all calls wait for."""
+        return all(each.sleepers for each in islice(self._units.open.values(), LOOKAHEAD_UNITS))
 
     def _warn_once(self, warn: Callable[[str], None], message: str) -> None:
         if warn not in self._warned:
