@@ -75,7 +75,7 @@ class RunLimit:
     def problem(self) -> str:
         """Which miners keep places, because they have not confirmed a cancellation; empty if none does."""
         runs = [] if self.most is None else self._runs()
-        late = [each for each in runs if each.is_cancelled and _waited_seconds(each) > CONFIRMATION_SECONDS]
+        late = [each for each in runs if each.is_cancelled and _is_late(each)]
         if not late:
             return ""
         names = ", ".join(sorted({machine_name(each.assignment.claimant.miner) for each in late}))
@@ -101,6 +101,10 @@ def _may_run(attempt: Attempt) -> bool:
     # Silence does not show that a call has ended, but a miner that never answers must not stop the job.
     is_overdue = _waited_seconds(attempt) > attempt.unit.call.seconds
     return not (attempt.assignment.has_stopped_cleanly or is_overdue)
+
+
+def _is_late(attempt: Attempt) -> bool:
+    return not attempt.assignment.channel.is_ready or _waited_seconds(attempt) > CONFIRMATION_SECONDS
 
 
 def _waited_seconds(attempt: Attempt) -> float:
