@@ -163,6 +163,16 @@ async def test_without_retries_two_broken_machines_get_few_calls_before_any_call
 
 
 @virtual
+async def test_calls_that_fail_at_once_are_not_ordered_ahead():
+    failing = broken(1)
+    async with native_job(failing, Machine(2)) as world:
+        futures = [submit(world, number, 1.5) for number in range(20)]
+        await asyncio.sleep(1)
+        assert len(failing.ran) == 3
+        await errors_of(futures)
+
+
+@virtual
 async def test_the_calls_that_wait_at_a_machine_that_breaks_are_taken_back():
     breaking = Machine(1)
     async with native_job(breaking, Machine(2)) as world:
@@ -174,6 +184,16 @@ async def test_the_calls_that_wait_at_a_machine_that_breaks_are_taken_back():
         breaking.slowness = 10
         await errors_of(futures)
     assert len(waiting & set(breaking.ran)) <= 5
+
+
+@virtual
+async def test_an_excluded_machine_is_not_asked_to_hold_room_for_the_calls_that_wait():
+    async with native_job(broken(1), Machine(2)) as world:
+        await sweep(world, 20, 1, retries=1)
+        futures = [submit(world, number, 3) for number in range(2)]
+        await asyncio.sleep(2)
+        assert [each.wanted is None for each in world.job.lifecycle.roster.current] == [True, False]
+        assert await errors_of(futures) == []
 
 
 @virtual

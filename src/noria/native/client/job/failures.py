@@ -114,6 +114,13 @@ class FunctionFailures:
             or self._is_due_for_trial(unit, each)
         ]
 
+    def avoids(self, unit: NativeUnit, miner: NativeAssignment) -> bool:
+        """Return whether `preferred` leaves out a miner that fits a unit."""
+        if not any(self._rank(unit, miner)):
+            return False
+        others = [each for each in self._lifecycle.roster.current if each.claimant.miner not in unit.problems]
+        return miner not in self.preferred(unit, [each for each in others if not each.objection(unit)])
+
     def reason(self, unit: NativeUnit, miner: NativeAssignment) -> str:
         """Say why `preferred` leaves out a miner. The words continue a sentence that begins with its name."""
         rank = self._rank(unit, miner)
@@ -211,8 +218,5 @@ class FunctionFailures:
             may_wait = attempt.is_ahead or not attempt.is_accepted or assignment.report.may_wait(attempt)
             if attempt.may_have_begun and not (may_wait and assignment.takes_recalls):
                 continue
-            unit = attempt.unit
-            miners = self._lifecycle.roster.current
-            fitting = [each for each in miners if each.claimant.miner not in unit.problems]
-            if assignment not in self.preferred(unit, [each for each in fitting if not each.objection(unit)]):
+            if self.avoids(attempt.unit, assignment):
                 assignment.recall(attempt)
