@@ -307,7 +307,6 @@ async def native_job(
     warn=print,
     warn_of_miners=print,
     queue=QUEUE_SECONDS,
-    hiring=None,
     **options,
 ) -> AsyncIterator[World]:
     """Run a job. At its end, check that no miner may charge more than its receipts and a small advance."""
@@ -327,7 +326,6 @@ async def native_job(
             budget=lambda message: warn(message),
         ),
         queue_seconds=queue,
-        hiring=hiring,
     )
     running = asyncio.create_task(job.run())
     await asyncio.sleep(chain.block_seconds + 0.1)

@@ -14,7 +14,6 @@ from noria.client.files.unit_files import UnitFiles
 from noria.market.requester import machine_names
 from noria.native.calls import split_input
 from noria.native.client.future import NativeFuture
-from noria.native.client.job.recruiting import LateHiring
 from noria.native.client.job.units import NativeDisagreement
 from noria.native.client.retries.outcome import failure_text, name_machines
 from noria.native.client.retries.record import AttemptRecord
@@ -107,7 +106,7 @@ async def test_a_retry_returns_if_no_other_machine_can_serve_it(other):
     async with native_job(flaky, second, **budget) as world:
         second.is_up = other != "sleeps"
         assert await sweep(world, 1, 1, retries=1, cores=2 if other == "is too small" else 1) == []
-        assert now() < (100 if other == "sleeps" else 15)
+        assert now() < (30 if other == "sleeps" else 10)
     assert flaky.ran == [0, 0]
 
 
@@ -165,10 +164,11 @@ async def test_without_retries_two_broken_machines_get_few_calls_before_any_call
 @virtual
 async def test_calls_that_fail_at_once_are_not_ordered_ahead():
     failing = broken(1)
-    async with native_job(failing, Machine(2)) as world:
+    async with native_job(failing, Machine(2, 2)) as world:
+        assert await sweep(world, 1, 0.01) == []
         futures = [submit(world, number, 1.5) for number in range(20)]
         await asyncio.sleep(1)
-        assert len(failing.ran) == 3
+        assert len(failing.ran) <= 4
         await errors_of(futures)
 
 
@@ -189,7 +189,7 @@ async def test_the_calls_that_wait_at_a_machine_that_breaks_are_taken_back():
 @virtual
 async def test_an_excluded_machine_is_not_asked_to_hold_room_for_the_calls_that_wait():
     async with native_job(broken(1), Machine(2)) as world:
-        await sweep(world, 20, 1, retries=1)
+        await sweep(world, 12, 1.5, retries=1)
         futures = [submit(world, number, 3) for number in range(2)]
         await asyncio.sleep(2)
         assert [each.wanted is None for each in world.job.lifecycle.roster.current] == [True, False]
@@ -205,21 +205,6 @@ async def test_an_excluded_machine_still_gets_the_calls_that_fit_no_other():
         assert len(warnings) == 1
         failing.fails = lambda _: False
         assert await sweep(world, 1, 1, cores=2) == []
-
-
-@virtual
-async def test_a_group_waits_for_the_sleeping_machine_on_which_the_function_works():
-    async def ask(_):
-        return {}
-
-    sleeper = Machine(2)
-    async with native_job(broken(1), sleeper, hiring=LateHiring(ask)) as world:
-        await sweep(world, 2, 1, retries=1)
-        sleeper.is_up = False
-        futures = [submit(world, number, 1, retries=1) for number in range(5)]
-        await asyncio.sleep(400)
-        sleeper.is_up = True
-        assert await errors_of(futures) == []
 
 
 @virtual

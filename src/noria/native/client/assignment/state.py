@@ -193,7 +193,9 @@ class NativeAssignment:
             return False
         if self.is_closing and unit.work.unit_id not in self.kept:
             return False
-        return all(each.assignment is not self for each in unit.attempts) and not self.objection(unit)
+        if any(each.assignment is self for each in unit.attempts) or self.objection(unit):
+            return False
+        return unit.failures is None or not unit.failures.avoids(unit, self)
 
     def view(self) -> AssignmentView:
         """Return a snapshot."""

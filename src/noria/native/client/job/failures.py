@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     from noria.native.client.assignment.attempts import Attempt, NativeUnit
     from noria.native.client.assignment.state import NativeAssignment
 
-ABSENT_SECONDS: Final = 60.0
-"""How long calls wait for a better machine that is out of reach or closed. That covers a restart, but a call
-with a bug must not need a weekend to report it."""
+ABSENT_SECONDS: Final = 15.0
+"""How long calls wait for a better machine that is out of reach or closed. That covers a reconnection, but a
+call with a bug must not need a weekend to report it. It ends before `Absences` takes the machine to sleep."""
 EXCLUDED: Final = (
     "{machine} gets no more calls like {label} while another machine fits them: its last {length:,} have "
     "failed, and meanwhile {successes:,} have succeeded elsewhere. Ask its owner what it lacks. Its last "

@@ -46,10 +46,10 @@ class NativeDisagreement(NoAgreement):
 
 
 def _needs(unit: NativeUnit) -> Hashable:
-    """Return what decides which machines fit a unit."""
+    """Return what decides which machines get a unit."""
     call = unit.call
     size = call.cores, call.memory_bytes, call.gpus, call.gpu_memory_bytes
-    return size, call.python, tuple(needs_of(call)), unit.work.wish
+    return size, call.python, tuple(needs_of(call)), unit.work.wish, unit.failures
 
 
 class NativeUnitTable:
