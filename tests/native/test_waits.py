@@ -1,12 +1,20 @@
-"""Machines and jobs say why calls wait, and machines of the previous release are not asked."""
+"""Machines say why calls wait, and machines of the previous release are not asked."""
 
 from unittest.mock import Mock
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from noria.client.machines.asking import ask_activity
-from noria.market.messages import AskActivity, AskDetails, NativeUse, activity_digest, encode_message
+from noria.market.messages import (
+    AskActivity,
+    AskDetails,
+    NativeUse,
+    WaitGroup,
+    activity_digest,
+    encode_message,
+)
 from tests.market.miner.conftest import modules, pinned, pool  # noqa: F401
 from tests.market.miner.fake_chain import BOSS, ROOT
 from tests.native import miner_world
@@ -24,6 +32,7 @@ async def test_only_a_request_for_details_gets_fields_that_the_previous_release_
     assert plain["jobs"][0].keys() == {"job", "account", "is_native", "running", "waiting"}
     detailed = await world.miner.ask(AskDetails(MEMBER))
     assert (detailed.labels, detailed.native) == ((), NativeUse(2 * GIB, GIB, 0, 0))
+    assert [replace(each, latest=None) for each in detailed.jobs[0].waits] == [WaitGroup("cores", 1, None)]
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import json
 import os
 import subprocess
+import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
@@ -21,12 +22,13 @@ from noria.market.requester.journal import JobJournal
 from noria.market.requester.status import JobView
 from noria.market.requester.unit_listing import UnitListing
 from noria.market.requester.verification.verified_result import SignedReceipt
+from noria.market.requester.waits import WaitView
 from noria.primitives.addresses import checksum_address
 from noria.primitives.keys import PrivateKey
 from noria.primitives.types import NOR, ZERO_HASH, Hash32, Wei
 from noria.work.units.ids import BlobId, ProgramId, unit_id
 from noria.work.units.receipts import Receipt, Status
-from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria_here
+from tests.cli.command import LIMIT_SECONDS, NORIA, assert_one_line_error, noria_here, unwrapped
 from tests.cli.job.job_views import MINER, OWNER, view
 from tests.market.shown_names import forget_names
 from tests.node.networks import make_quick_network
@@ -189,9 +191,24 @@ def test_the_reason_for_waiting_is_reported(
     add(journal, 5, found.state, found, pid=os.getpid())
     done = run("explain")
     assert done.returncode == 0, done
-    assert words in done.stdout
+    assert words in unwrapped(done.stdout)
     answer = json.loads(run("explain", "5", "--json").stdout)
     assert any(words in reason["message"] for reason in answer["reasons"])
+
+
+def test_each_waiting_call_is_explained_within_80_columns(journal: JobJournal, run: Run) -> None:
+    waits = (
+        WaitView("cores", 1, ("ws1",), int(time.time()) + 2 * 86_400 + 1_800, is_at_machine=True),
+        WaitView("asleep", 2, ("x" * 128,) * 64),
+        WaitView("\x1b[2J{0}", 2**53, ("ws2",), 2**53, is_at_machine=True),
+    )
+    add(journal, 5, "running", view(is_native=True, waits=waits, problem="y" * 500), pid=os.getpid())
+    shown = run("explain").stdout
+    assert "- 1 call waits at ws1 for free cores; latest start in 2 d.\n" in shown
+    assert "2 calls wait in the script for a machine that does not answer" in shown
+    assert "calls wait at ws2 for an unknown reason" in shown
+    assert max(map(len, shown.splitlines())) <= 80
+    assert "\x1b" not in shown
 
 
 def test_calls_that_raised_are_counted_and_the_first_is_named(
@@ -229,7 +246,7 @@ def test_the_jobs_of_a_deleted_network_are_hidden(journal: JobJournal, run: Run,
     for command in ("show", "explain", "cancel"):
         done = run(command, "9")
         assert done.returncode == 0
-        assert "a local network that was deleted" in done.stdout + done.stderr
+        assert "a local network that was deleted" in unwrapped(done.stdout + done.stderr)
         assert "closing" not in done.stdout
 
 
@@ -260,7 +277,7 @@ def test_an_orphaned_opening_may_still_be_included(journal: JobJournal, run: Run
     journal.note_opening(row, nonce=3, block=9)
     done = run("explain")
     assert done.returncode == 0, done
-    assert "it may still come" in done.stdout
+    assert "it may still come" in unwrapped(done.stdout)
     assert "it may still come" in summary(opening)
     assert "nothing was spent" in summary(view(state="closed", assignments=(), units=1, done=0))
 

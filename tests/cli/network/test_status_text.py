@@ -17,7 +17,7 @@ from noria.market.messages import (
     MachineActivity,
     NativeUse,
     UnitTally,
-    WaitTally,
+    WaitGroup,
     decode_answer,
     encode_message,
 )
@@ -35,7 +35,11 @@ MINER = b"\x22" * 20
 STALL = "finality has stopped, because this node has seen no recent vote of " + ", ".join(
     ["0x" + "ab" * 20] * 12
 )
-WAITS = (WaitTally("cores", 1, 7_200), WaitTally("reserved", 2), WaitTally("of a later release", 1))
+WAITS = (
+    WaitGroup("cores", 1, 7_200),
+    WaitGroup("reserved", 2, None),
+    WaitGroup("of a later release", 1, None),
+)
 BUSY = MachineActivity(
     "ws1",
     4,
@@ -52,7 +56,11 @@ HOSTILE = MachineActivity(
     MOST,
     "\n`" + "😀" * 498,
     0,
-    [JobActivity(MOST, ADA, True, HUGE, HUGE, (WaitTally("account", MOST, MOST), WaitTally("\x1b[2J", 1)))],
+    [
+        JobActivity(
+            MOST, ADA, True, HUGE, HUGE, (WaitGroup("account", MOST, MOST), WaitGroup("\x1b[2J", 1, None))
+        )
+    ],
     [AccountName(ADA, "字" * 64)],
     labels=("x" * 64,) * 16,
     native=NativeUse(MOST, MOST, MOST, MOST),

@@ -13,9 +13,10 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import chain_values
 from noria.cli.job.options import JobArgument
 from noria.cli.job.report import describe_job, job_table, refund_notes
+from noria.cli.shared.columns import fitted
 from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.node_access import NodeOption, requester_access
-from noria.cli.shared.output import CliOutput, note, warn
+from noria.cli.shared.output import CliOutput, fitted_warnings, note, warn
 from noria.client.machines.known import recall_names
 from noria.client.providers.local_network import NoNode
 from noria.client.stored_jobs.chain import (
@@ -36,7 +37,7 @@ from noria.client.stored_jobs.store import (
     opened_journal,
     usage_values,
 )
-from noria.market.requester.journal import DELETED
+from noria.market.requester.journal import DELETED, DETACHED
 from noria.market.requester.status import Reason
 
 app = typer.Typer()
@@ -105,7 +106,13 @@ async def explain(number: JobArgument = None, node: NodeOption = None) -> CliOut
     """Explain a job's state, or why it is waiting.
 
     Typical reasons: insufficient funds, no miner at this price, all miners busy, or miners not drawn yet.
+    Each waiting native call has its reason, and its latest start if a machine has reserved room for it.
     """
+    with fitted_warnings():
+        return await _explain(number, node)
+
+
+async def _explain(number: int | None, node: str | None) -> CliOutput:
     with opened_journal() as journal:
         stored = await locate(journal, node, number, warn)
         recall_names(stored.chain)
@@ -117,9 +124,16 @@ async def explain(number: JobArgument = None, node: NodeOption = None) -> CliOut
     if count := failures["done_but_failed"]:
         text = f"{count:,} of the finished units failed. The first: {failures['first_failure']}"
         explanation = replace(explanation, reasons=(*explanation.reasons, Reason("units-failed", text)))
+    if any(reason.name == DETACHED for reason in explanation.reasons):
+        # The journal of a detached job is out of date, and its machines are not asked here.
+        text = "In a group, `noria status` shows which of its calls run, and why the others wait."
+        explanation = replace(explanation, reasons=(*explanation.reasons, Reason("see-status", text)))
     reasons = [{"name": reason.name, "message": reason.message} for reason in explanation.reasons]
     values = {"job": stored.number, "summary": explanation.summary, "reasons": reasons}
-    return CliOutput(str(explanation), values, indent=2)
+    lines = fitted(explanation.summary)
+    for reason in explanation.reasons:
+        lines += fitted(reason.message, "- ")
+    return CliOutput("\n".join(lines), values, indent=2)
 
 
 @command(app, "cancel", examples=["noria job cancel", "noria job cancel 12"])

@@ -30,7 +30,6 @@ from noria.market.messages.activity import (
     MachineActivity,
     NativeUse,
     UnitTally,
-    WaitTally,
     activity_digest,
 )
 from noria.market.messages.codec import (
@@ -284,7 +283,6 @@ __all__ = [
     "Unit",
     "UnitTally",
     "WaitGroup",
-    "WaitTally",
     "WeiText",
     "Welcome",
     "WorkAnswer",

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from noria.market.messages.fields import Count, Labels, Message, Miner, Name, Reason, Signed
+from noria.market.messages.forecasts import WAIT_GROUPS_MAX, WaitGroup
 from noria.primitives.hashes import keccak256
 from noria.primitives.types import Hash32
 
@@ -15,8 +16,6 @@ LISTED_JOBS_MAX: Final = 512
 NAMES_MAX: Final = 1_024
 """Four accounts for each invitation that a member can have."""
 NAME_CHARACTERS_MAX: Final = 64
-WAITS_MAX: Final = 16
-"""The most `WaitTally` of one job: one for each reason, and one for the call with a reservation."""
 OWNER_WORDS_MAX: Final = 200
 """The characters of an owner's reason. With the sentence around it, it still fits a `Reason`."""
 DRAIN_SECONDS: Final = 20
@@ -62,17 +61,6 @@ class UnitTally(Message, frozen=True):
     seconds: Count = 0
 
 
-class WaitTally(Message, frozen=True):
-    """Native calls that wait for one reason, and the seconds until their latest start if that is known.
-
-    The reason is a word of `WaitReason`. It is not checked here, because a later release may have more.
-    """
-
-    reason: Annotated[str, Meta(max_length=32)]
-    count: Count
-    latest_seconds: Count | None = None
-
-
 class NativeUse(Message, frozen=True):
     """The memory and the GPUs that a machine has for native calls, and how much of them is reserved."""
 
@@ -83,14 +71,17 @@ class NativeUse(Message, frozen=True):
 
 
 class JobActivity(Message, frozen=True, omit_defaults=True):
-    """One job's unfinished units on one machine. Only `AskDetails` gets the `waits`."""
+    """One job's unfinished units on one machine.
+
+    Only `AskDetails` gets the `waits` of its native calls. Their times are seconds from now.
+    """
 
     job: Count
     account: Miner
     is_native: bool
     running: UnitTally
     waiting: UnitTally
-    waits: Annotated[tuple[WaitTally, ...], Meta(max_length=WAITS_MAX)] = ()
+    waits: Annotated[tuple[WaitGroup, ...], Meta(max_length=WAIT_GROUPS_MAX)] = ()
 
 
 class AccountName(Message, frozen=True):

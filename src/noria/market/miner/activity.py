@@ -34,6 +34,7 @@ from noria.market.miner.assignment import Assignment
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.context import MinerContext
 from noria.market.miner.pause import Pause
+from noria.market.miner.scheduling.waits import CallWait, grouped
 from noria.market.miner.units import UnitStage
 from noria.primitives.types import Address
 
@@ -110,7 +111,12 @@ class ActivityServer:
 
     def _with_details(self, activity: MachineActivity) -> MachineActivity:
         host = self._context.native
-        return replace(activity, labels=self._context.labels, native=None if host is None else host.use)
+        waits = defaultdict[int, list[CallWait]](list)
+        for active in self._assignments:
+            waits[active.assignment.record.job] += self._assignments.scheduler.waits(active.assignment)
+        jobs = [replace(each, waits=grouped(waits[each.job], now=0)) for each in activity.jobs]
+        use = None if host is None else host.use
+        return replace(activity, jobs=jobs, labels=self._context.labels, native=use)
 
     def _jobs(self, assignments: Sequence[Assignment]) -> list[JobActivity]:
         now = time.monotonic()

@@ -17,6 +17,7 @@ from noria.market.requester.detached_view import (
     describe_how_to_collect,
 )
 from noria.market.requester.machine_names import machine_of
+from noria.market.requester.waits import WaitView
 from noria.primitives.amounts import format_amount, short_amount
 from noria.primitives.formatting import count_of
 from noria.primitives.types import Wei
@@ -172,6 +173,8 @@ class JobView(msgspec.Struct, frozen=True):
         Total fuel of the verified units.
     max_running, held_back
         The most calls that run at once, or 0 for any number; and the `waiting` units that this holds back.
+    waits
+        Why a native job's other calls wait, at its miners and in the script.
     assignments
         The job's assignments; ``places`` in JSON.
     problem
@@ -262,6 +265,7 @@ class JobView(msgspec.Struct, frozen=True):
     promised: str = "0"
     max_running: int = 0
     held_back: int = 0
+    waits: tuple[WaitView, ...] = ()
 
     @property
     def places(self) -> tuple[AssignmentView, ...]:
@@ -450,6 +454,7 @@ def _while_running(view: JobView) -> Iterator[Reason]:
             f"{len(ready)} of {len(view.assignments)} miners are ready, but each unit needs {view.replicas}."
         )
         yield Reason("too-few-miners", message)
+    yield from (Reason("waiting", each.sentence) for each in view.waits)
     if view.held_back:
         units = count_of(view.held_back, "unit")
         yield Reason("limit", f"The limit max_running={view.max_running} (--jobs) holds back {units}.")

@@ -1,7 +1,7 @@
 """Why native calls wait, in words. This module does no I/O.
 
-A call waits in one of two places. In a machine's queue, only that miner knows the reason, and tells it to the
-members who ask. In the script, only the job knows it, and writes it into its snapshot.
+A call waits in one of two places. In a machine's queue, the miner knows the reason, and tells it to the job
+and to the members who ask. In the script, only the job knows it. The job's snapshot has both.
 """
 
 from __future__ import annotations
@@ -25,16 +25,17 @@ WAITS_AT_MACHINE: Final = {
     "owner": "behind the calls of the machine's owner",
     "account": "for the same user's calls to end (--cores-per-member), or their results to be fetched",
     "agents": "for room on a machine of the cluster",
+    "ahead": "behind this job's own calls",
     UNKNOWN: "for an unknown reason",
 }
-"""The words after "calls wait" for each `WaitReason` of a miner."""
+"""The words after "calls wait" for each `WaitReason` of a miner. Only the job itself says ``ahead``."""
 WAITS_IN_SCRIPT: Final = {
-    "asleep": "for a machine that does not answer, and may be asleep: {}",
-    "closed": "for a machine that rests or works for its owner: {}",
+    "asleep": "for a machine that does not answer, and may be asleep ({})",
+    "closed": "for a machine that rests or works for its owner ({})",
     "money": "for money, because each call reserves its whole time limit",
-    "cores": "for cores, which this job's earlier calls take on {}",
-    "memory": "for memory, which this job's earlier calls take on {}",
-    "gpus": "for a GPU, which this job's earlier calls take on {}",
+    "cores": "for cores on {}, behind this job's earlier calls",
+    "memory": "for memory on {}, behind this job's earlier calls",
+    "gpus": "for a GPU on {}, behind this job's earlier calls",
     "reserved": "behind an earlier call of this job, which gets the next room on {}",
     "sending": "for orders and files to reach {}",
     "hiring": "for a further machine, because none of the job's machines fits",
@@ -45,28 +46,40 @@ NAMES_MAX: Final = 8
 
 
 class WaitView(msgspec.Struct, frozen=True):
-    """Calls that wait in the script for one reason of `WAITS_IN_SCRIPT`, and the machines concerned."""
+    """Calls of a job that wait for the same reason.
+
+    Attributes
+    ----------
+    reason
+        A key of `WAITS_AT_MACHINE` or `WAITS_IN_SCRIPT`. Any other word counts as unknown, and is not shown.
+    machines
+        The names of the machines that the reason concerns.
+    latest_start
+        In Unix seconds; None if it is unknown.
+    is_at_machine
+        Whether the calls are in the queue of that one machine. Otherwise, the script still has them.
+    """
 
     reason: str
     count: int
     machines: tuple[str, ...] = ()
+    latest_start: int | None = None
+    is_at_machine: bool = False
 
     @property
-    def text(self) -> str:
-        """The words after "calls wait". A later release may have written a reason that has none here."""
+    def sentence(self) -> str:
+        """The same in words."""
         names = ", ".join(self.machines[:NAMES_MAX])
         if len(self.machines) > NAMES_MAX:
             names += f" and {len(self.machines) - NAMES_MAX} more"
-        return WAITS_IN_SCRIPT.get(self.reason, WAITS_AT_MACHINE[UNKNOWN]).format(names)
+        place = f"at {names}" if self.is_at_machine else "in the script"
+        words = WAITS_AT_MACHINE if self.is_at_machine else WAITS_IN_SCRIPT
+        text = words.get(self.reason, WAITS_AT_MACHINE[UNKNOWN]).format(names)
+        verb = "waits" if self.count == 1 else "wait"
+        return f"{count_of(self.count, 'call')} {verb} {place} {describe_wait(text, self.latest_start)}."
 
 
 def describe_wait(text: str, latest_start: int | None) -> str:
     """Add the latest start, in Unix seconds or None if it is unknown, to the words for a reason."""
     latest = UNKNOWN if latest_start is None else f"in {format_duration(latest_start - time.time())}"
     return f"{text}; latest start {latest}"
-
-
-def wait_sentence(count: int, place: str, text: str, latest_start: int | None = None) -> str:
-    """Return a whole sentence about some calls that wait in one place, such as ``at ws1``."""
-    verb = "waits" if count == 1 else "wait"
-    return f"{count_of(count, 'call')} {verb} {place} {describe_wait(text, latest_start)}."

@@ -29,6 +29,7 @@ from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.placement import NativePlacement
 from noria.native.client.job.recruiting import LateHiring, Recruiter
 from noria.native.client.job.units import NativeUnitTable
+from noria.native.client.job.waits import JobWaits
 from noria.native.client.job.watchdog import QUEUE_SECONDS, NativeWatchdog
 from noria.native.client.software import SoftwareSurvey
 from noria.primitives.types import Address
@@ -83,6 +84,7 @@ class NativeJob:
         self._placement = NativePlacement(
             self.lifecycle, self._units, self._funding, recruiter, self._survey, is_paused
         )
+        self._waits = JobWaits(self.lifecycle, self._units, self._funding)
         self._watchdog = NativeWatchdog(
             self.lifecycle,
             self._units,
@@ -136,6 +138,7 @@ class NativeJob:
             waiting=self._units.unplaced,
             max_running=limit.most or 0,
             held_back=self._units.held_back,
+            waits=self._waits.views if self._units.open else (),
             problem=view.problem or self._watchdog.disk_problem or self._funding.problem or limit.problem,
         )
 
@@ -167,6 +170,7 @@ class NativeJob:
 
     def tick(self) -> float:
         """Check the time limits, and look for room."""
+        self._waits.tick()
         self._watchdog.advance()
         self._failures.tick()
         self._units.changed.set()

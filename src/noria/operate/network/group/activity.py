@@ -15,7 +15,7 @@ from noria.bindings.members import is_member, read_members
 from noria.client.machines.asking import NAMES_SECONDS, ask_machines
 from noria.client.machines.known import GroupNames
 from noria.client.wallet import open_wallet
-from noria.market.messages import JobActivity, MachineActivity, NativeUse, WaitTally
+from noria.market.messages import JobActivity, MachineActivity, NativeUse, WaitGroup
 from noria.market.requester.errors import plain_text
 from noria.market.requester.machine_names import machine_name
 from noria.market.requester.waits import UNKNOWN, WAITS_AT_MACHINE
@@ -70,7 +70,7 @@ def machine_row(miner: Address, answer: MachineActivity | str, names: GroupNames
         **dict.fromkeys(NativeUse.__struct_fields__),
     }
     if isinstance(answer, str):
-        return row | {"problem": answer}
+        return row | {"problem": answer, "labels": list(names.labels(miner)) or None}
     jobs = job_rows(answer.jobs, names.people)
     row |= {"cores": answer.cores, "rest": plain_text(answer.rest), "jobs": jobs}
     if answer.labels is not None:
@@ -111,12 +111,12 @@ def _wait_rows(job: JobActivity) -> list[dict[str, Any]]:
     """Return why a job's native calls wait. A miner of release 0.7.0 gives no reasons."""
     waits = list(job.waits)
     if job.is_native and (unexplained := job.waiting.count - sum(each.count for each in waits)) > 0:
-        waits.append(WaitTally(UNKNOWN, unexplained))
+        waits.append(WaitGroup(UNKNOWN, unexplained, None))
     now = int(time.time())
     rows = []
     for each in waits:
         reason = each.reason if each.reason in WAITS_AT_MACHINE else UNKNOWN
-        latest = None if each.latest_seconds is None else now + each.latest_seconds
+        latest = None if each.latest is None else now + each.latest
         text = WAITS_AT_MACHINE[reason]
         rows.append({"reason": reason, "count": each.count, "latest_start": latest, "text": text})
     return rows
