@@ -31,6 +31,7 @@ def search_of(monkeypatch):
         return NativeSearch(access, SimpleNamespace(peer_id="me", peers=list), key_of(1), connect)
 
     monkeypatch.setattr(Connection, "connect", found)
+    monkeypatch.setattr(Connection, "agent", "noria/v0.8.0")
     return make
 
 

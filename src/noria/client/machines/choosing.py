@@ -89,11 +89,15 @@ def find_machine(text: str, members: Mapping[Address, KnownMachine]) -> Address:
         )
     if by_address:
         return by_address[0]
-    # A machine that calls itself by an address or a full name could take the place of one that has left.
-    if not by_name or folded.startswith("0x") or not re.fullmatch(WORD, text):
+    if not by_name or not _is_plain_name(text):
         raise InvalidMachines("miners", f"lists {text!r:.80}, but {_absence(folded, members)}")
     _require_holder(text, by_name[0], members)
     return by_name[0]
+
+
+def _is_plain_name(text: str) -> bool:
+    # A machine that calls itself by an address or a full name could take the place of one that has left.
+    return re.fullmatch(WORD, text) is not None and not text.lower().startswith("0x")
 
 
 def _require_holder(text: str, miner: Address, members: Mapping[Address, KnownMachine]) -> None:
@@ -114,7 +118,8 @@ def _require_holder(text: str, miner: Address, members: Mapping[Address, KnownMa
 
 
 def _absence(folded: str, members: Mapping[Address, KnownMachine]) -> str:
-    if renamed := [miner for miner, known in members.items() if folded in known.held]:
+    renamed = [miner for miner, known in members.items() if folded in known.held]
+    if renamed and _is_plain_name(folded):
         return f"that machine is now called {machine_name(renamed[0])}: use its new name"
     kind = "short address" if folded.startswith("0x") else "name"
     heard = sorted(machine_name(miner) for miner, known in members.items() if known.machine)

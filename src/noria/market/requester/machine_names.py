@@ -76,7 +76,12 @@ def show_names(names: Mapping[Address, str]) -> None:
     for miner, name in names.items():
         if not name:
             _shown[miner] = short_address(miner)
-        elif folded.count(name.casefold()) > 1 or name.casefold().startswith("0x"):
+        elif folded.count(name.casefold()) > 1 or _may_mislead(name):
             _shown[miner] = f"{name} ({short_address(miner)})"
         else:
             _shown[miner] = name
+
+
+def _may_mislead(name: str) -> bool:
+    """Return whether a name could pass for an address, for another name, or for words of a message."""
+    return name.casefold().startswith("0x") or not name.isascii() or " " in name

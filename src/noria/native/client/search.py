@@ -28,6 +28,7 @@ from noria.market.requester.machine_names import machine_name
 from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call, split_input
 from noria.native.client.consent import consent_lack
+from noria.native.client.labels import knows_labels
 from noria.native.client.mirror import predates_mirror
 from noria.native.client.software import MIRROR, Software, software_lack
 from noria.native.connections.destinations import InvalidDestination, check_canonical
@@ -252,6 +253,7 @@ class NativeSearch:
         request = Native(self._signature, command[:4096], wants_shapes=True, connect=self._connect)
         try:
             await connection.connect(contact)
+            request = msgspec.structs.replace(request, wants_labels=await knows_labels(connection))
             machine = await connection.ask_offer(miner, request, NativeOffer, timeout_seconds=ANSWER_SECONDS)
             check_canonical(machine.connect)
         except MinerTooOld:
