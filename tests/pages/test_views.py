@@ -1,6 +1,8 @@
 """Every page, on a real node with a job, a feed and a child chain."""
 
 import json
+import re
+from unittest.mock import Mock
 
 import pytest
 from PIL import Image
@@ -8,7 +10,9 @@ from PIL import Image
 from noria.childchain.hub.calls import create_call
 from noria.execution.spec.hub_parameters import LOCAL_HUB
 from noria.execution.system_contracts import CHAIN_HUB
+from noria.market.messages import JobActivity, MachineActivity, NativeUse, UnitTally, WaitGroup
 from noria.node.devnet.creation import NetworkPlan
+from noria.operate.network.group.activity import machine_row
 from tests.node.networks import QUICK
 from tests.pages.journals import waiting_job
 from tests.pages.scene import DEFUSED, HOSTILE, assert_accessible, running_scene
@@ -291,6 +295,36 @@ def check_a_waiting_job(tab, scene):
     tab.until("document.querySelectorAll('tbody tr').length === 3")
 
 
+def check_a_group_on_a_laptop(tab, scene):
+    job = JobActivity(1, bytes(20), True, UnitTally(), UnitTally(1, 2, 5), (WaitGroup("memory", 1, 36_000),))
+    answer = MachineActivity(
+        HOSTILE, 4, "", 0, [job], [], labels=("big",), native=NativeUse(2**33, 2**29, 0, 0)
+    )
+    row = machine_row(bytes(20), answer, Mock(people={}, machine=lambda _: HOSTILE)) | {"shown_name": HOSTILE}
+    tab.open(f"{scene.web}#/network")
+    tab.sees("This node")
+    tab.sees("My miner")
+    edit(tab, "noria_parameters", isGroup=True)
+    edit(tab, "noria_server", borrowed=True)
+    edit(tab, "group_activity", "message", result=[row])
+    for path in ("", "network"):
+        tab.open(f"{scene.web}#/{path}")
+        assert tab.text("h2") == "Machines"
+    (machine,) = tab.table("Machines")
+    assert (machine["Machine"], machine["Memory in use"], machine["Labels"]) == (
+        DEFUSED,
+        "0.5 of 8 GiB",
+        "big",
+    )
+    assert re.match(
+        "1 for free memorylatest start: .*, in 10 h", tab.table("Who runs what")[0]["Why they wait"]
+    )
+    tab.run("import('/menu.js').then((menu) => menu.loadMenu())")
+    assert "This node" not in tab.text()
+    assert "My miner" not in tab.text("nav")
+    tab.run("tap.edits = {}")
+
+
 def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
     """One test, so that pytest's workers do not each start a network."""
     check_chain(tab, scene)
@@ -302,6 +336,7 @@ def test_the_pages_show_the_data_of_the_node_and_the_journal(tab, scene):
     check_bad_answers(tab, scene)
     check_outputs(tab, scene)
     check_a_waiting_job(tab, scene)
+    check_a_group_on_a_laptop(tab, scene)
 
 
 @pytest.mark.soak
