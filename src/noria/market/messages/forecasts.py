@@ -31,7 +31,7 @@ class Gap(Message, frozen=True):
 
 
 class Start(Message, frozen=True):
-    """When a call would start. Unless that `is_certain`, later calls can get their turns first."""
+    """When a call would start, or 0 if it fits now. Unless that `is_certain`, other turns can come first."""
 
     at: Count
     is_certain: bool

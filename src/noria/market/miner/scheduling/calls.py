@@ -292,6 +292,8 @@ class CallQueue:
         else:
             has_turn = self._would_reserve(assignment, shape)
         is_certain = has_turn and timeline.is_certain and not self._is_overruled(assignment)
+        if not is_certain and timeline.at <= time.monotonic():
+            return Start(0, is_certain=False)
         return Start(math.ceil(timeline.at) + STOP_SECONDS, is_certain)
 
     def _would_reserve(self, assignment: Assignment, shape: Shape) -> bool:

@@ -4,8 +4,9 @@ Connections break, and miners restart or lie, so the state is kept apart from th
 continue where the last one has ended.
 
 `state.NativeAssignment` holds the *attempts*, the orders of units at this miner (`attempts`). It starts and
-withdraws them, and applies the miner's refusals. It has four parts:
+withdraws them, and applies the miner's refusals. It has five parts:
 
+- `forecast` says when large calls would start at the miner, and what room is idle until then.
 - `room` says what more the miner can take, by its offer and its latest report.
 - `outbox` says which order may leave next, and what must be uploaded before it.
 - `payment` counts what the calls reserve, and signs the vouchers.

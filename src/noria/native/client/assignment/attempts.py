@@ -53,6 +53,8 @@ class NativeUnit:
         When the job has got it.
     sleepers
         The sleeping machines for which it waits, because it fits no other.
+    least_waits
+        For each miner that it has left for a sooner one, the least wait that it still expects there.
     began_at, is_announced
         When it was first ordered, and whether its future is running. Until then, the user can cancel it.
     """
@@ -71,6 +73,7 @@ class NativeUnit:
     is_announced: bool = False
     expected_seconds: float = math.inf
     next_miner: NativeAssignment | None = None
+    least_waits: dict[Address, float] = field(default_factory=dict)
     failures: FunctionFailures | None = None
 
     @property
@@ -119,6 +122,8 @@ class Attempt:
         How often the miner has lost the call or its input.
     ran_seconds, queued_seconds, away_seconds
         How long the call has run, has waited for other people's calls, and has been out of reach.
+    promised_at
+        The time by which the miner has first promised to start it.
     result
         The paid result, whose files may not have arrived yet.
     spool, missing
@@ -143,6 +148,7 @@ class Attempt:
     ran_seconds: float = 0.0
     queued_seconds: float = 0.0
     away_seconds: float = 0.0
+    promised_at: float | None = None
     result: NativeResult | None = None
     spool: Path | None = None
     missing: dict[BlobId, int] = field(default_factory=dict)

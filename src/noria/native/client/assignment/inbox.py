@@ -133,6 +133,7 @@ class NativeInbox:
             recall=recalled if recalled and miner.takes_recalls else UNSET,
             gather_milliseconds=int(1000 * gather_seconds) if gathers else UNSET,
             wanted=miner.wanted,
+            forecast=miner.forecast.question,
         )
         miner.payment.on_poll(poll)
         return poll
@@ -150,6 +151,7 @@ class NativeInbox:
             return []
         miner = self._assignment
         miner.report = MinerReport.of(answer)
+        miner.forecast.on_answer(poll)
         downloads = [result for result in answer.results if self._on_result(result)]
         self.channel.on_answer(poll, answer)
         self.channel.consider_offers(answer)

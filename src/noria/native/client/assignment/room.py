@@ -90,10 +90,36 @@ class NativeRoom:
         memory_bytes = machine.memory_bytes * self._cores // max(1, machine.cores)
         return self._cores - sum(cores), memory_bytes - sum(memory)
 
+    @property
+    def has_any(self) -> bool:
+        """Whether some call may fit."""
+        return self.left()[0] > 0 or self._assignment.forecast.gap is not None
+
     def fits(self, call: Call) -> bool:
-        """Return whether this job's other calls leave enough of the miner for a call."""
+        """Return whether this job's other calls leave enough of the miner for a call, or its gap does."""
         cores, memory = self.left()
-        return call.cores <= cores and call.memory_bytes <= memory and self.has_gpus(call)
+        if call.cores <= cores and call.memory_bytes <= memory and self.has_gpus(call):
+            return True
+        return self.fits_gap(call)
+
+    def fits_gap(self, call: Call) -> bool:
+        """Return whether a call could start now in the room that is idle until a large call starts."""
+        miner = self._assignment
+        if miner.forecast.gap is None or miner.outbox.lacks_room:
+            return False
+        room = miner.forecast.room_in_gap(call)
+        if not (fits(shape_of(call), room) and self.takes_orders):
+            return False
+        calls = [each.unit.call for each in self.not_begun()]
+        rivals = [shape_of(each) for each in calls if fits(shape_of(each), miner.forecast.room_in_gap(each))]
+        return fits(shape_of(call), without(room, rivals))
+
+    def not_begun(self) -> list[Attempt]:
+        """Return the attempts that wait at the miner, or that its report does not know yet."""
+        report = self._assignment.report
+        pending = [each for each in self._assignment.pending if not each.is_released]
+        known = report.running + report.queued + report.held
+        return [each for each in pending[:known] if report.may_wait(each)] + pending[known:]
 
     def has_gpus(self, call: Call) -> bool:
         """Return whether this job's other calls leave enough of the miner's GPUs for a call."""
@@ -110,6 +136,8 @@ class NativeRoom:
         """Return whether no other job would delay a call, as far as the miner shows that."""
         miner = self._assignment
         report = miner.report
+        if self.fits_gap(call):
+            return True
         if report.queue is not None and report.queue.room.cores < call.cores:
             return False
         if report.queue is None or miner.outbox.lacks_room:

@@ -36,6 +36,7 @@ from noria.native.client.assignment.attempts import (
     OrderStage,
     OrderWithdrawal,
 )
+from noria.native.client.assignment.forecast import MinerForecast
 from noria.native.client.assignment.inbox import NativeInbox
 from noria.native.client.assignment.outbox import NativeOutbox
 from noria.native.client.assignment.payment import NativePayment
@@ -59,7 +60,7 @@ NO_MACHINE: Final = NativeOffer(0, 0, 0, [], False, [])
 
 
 class NativeAssignment:
-    """The client's state for one miner of a native job: its calls, and the four parts that serve them.
+    """The client's state for one miner of a native job: its calls, and the parts that serve them.
 
     `on_change` gets the unit whose attempts have changed, if any. Returned files arrive in `spool_folder`.
 
@@ -116,6 +117,7 @@ class NativeAssignment:
         self._closing_reason = ""
         self._has_stopped_cleanly = False
         self._lost_calls = LostCalls(self.claimant.miner)
+        self.forecast = MinerForecast(self)
         self.room = NativeRoom(self)
         self.outbox = NativeOutbox(self)
         self.payment = NativePayment(self)

@@ -2,7 +2,7 @@
 
 A call that waits for its turn loses that turn if it moves, so it leaves only for a miner that can start it
 now. A call is *stranded* if its turn will not come, because its miner is away, rests or works for its owner.
-Any other queue is then better.
+Any other queue is then better. A large call also leaves for a much sooner start: see `reserving`.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from __future__ import annotations
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.transfer.handover import HANDOVERS_MAX, quicker_miners
 from noria.native.client.assignment.ahead import AHEAD_SECONDS, OVERDUE_SECONDS
-from noria.native.client.assignment.attempts import MOVE_SECONDS, Attempt
+from noria.native.client.assignment.attempts import MOVE_SECONDS, Attempt, NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.connections.repeats import count_interruption
 from noria.native.client.job.candidates import by_preference, candidates
 from noria.native.client.job.funding import NativeFunding
+from noria.native.client.job.reserving import note_move, sooner_miner
 
 
 class CallMover:
@@ -29,12 +30,13 @@ class CallMover:
         """Move calls to better miners, the oldest first. Return the miners that await a recalled call."""
         awaited = self._awaited_targets()
         movable = [one for each in self._assignments for one in each.attempts.values() if one.should_move]
-        roomy = [each for each in self._assignments if movable and each.is_open and each.room.left()[0] > 0]
+        roomy = [each for each in self._assignments if movable and each.is_open and each.room.has_any]
         for attempt in sorted(movable, key=lambda each: each.unit.began_at or 0.0):
             unit = attempt.unit
             source = attempt.assignment
             miners = [each for each in roomy if each not in awaited]
-            for target, is_presumed_paid in self._better_miner(attempt, miners).items():
+            better = self._better_miner(attempt, miners) or self._sooner_miner(attempt, awaited)
+            for target, is_presumed_paid in better.items():
                 if source.is_open:
                     unit.moves += 1
                 source.left_at = self._lifecycle.clock()
@@ -83,10 +85,24 @@ class CallMover:
         if not targets:
             return {}
         fitting = [each for each in candidates(unit, self._assignments)[0] if each in targets]
-        roomy = by_preference(unit, fitting)
-        if not (payable := self._funding.payable(unit, roomy, 1)) and roomy:
+        return self._first_payable(unit, by_preference(unit, fitting))
+
+    def _sooner_miner(self, attempt: Attempt, awaited: set[NativeAssignment]) -> dict[NativeAssignment, bool]:
+        """Return at most one miner at which a large call would wait much less, in the form of `payable`."""
+        target = sooner_miner(attempt, self._assignments, self._lifecycle.clock())
+        if target is None or target in awaited:
+            return {}
+        if payable := self._first_payable(attempt.unit, [target]):
+            note_move(attempt, target)
+        return payable
+
+    def _first_payable(
+        self, unit: NativeUnit, miners: list[NativeAssignment]
+    ) -> dict[NativeAssignment, bool]:
+        """Return the first of the miners that the job can pay for a unit, or else ask for the money."""
+        if not (payable := self._funding.payable(unit, miners, 1)) and miners:
             self._funding.lacks_money = True
-            self._funding.request_money(unit, 1, roomy)
+            self._funding.request_money(unit, 1, miners)
         return payable
 
     def hand_over(self, free: list[NativeAssignment]) -> None:

@@ -17,6 +17,7 @@ from noria.native.client.job.candidates import by_preference, candidates
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.moves import CallMover
 from noria.native.client.job.recruiting import Recruiter
+from noria.native.client.job.reserving import ask_for_forecasts, places_to_reserve
 from noria.native.client.job.units import NativeUnitTable
 from noria.native.client.search import no_machine
 from noria.native.client.software import SoftwareSurvey
@@ -76,16 +77,26 @@ class NativePlacement:
             promised = self._mover.move()
             ready = [each for each in self._assignments if each.channel.is_ready]
             ready = [each for each in ready if each.is_open] or ready
-            for unit in self._units.first_in_line():
-                self._place(unit, promised)
-                if unit in self._units.waiting and all(_is_taken(each, promised) for each in ready):
-                    break
+            self._place_line(ready, promised)
             self._mover.hand_over([each for each in ready if each not in promised])
         for assignment in self._assignments:
             self._follow_queue(assignment)
             self._funding.fund(assignment)
 
-    def _place(self, unit: NativeUnit, promised: set[NativeAssignment]) -> None:
+    def _place_line(self, ready: list[NativeAssignment], promised: set[NativeAssignment]) -> None:
+        """Place the units in their order until all miners are taken, and then those that fit a gap."""
+        line = self._units.first_in_line()
+        units = iter(line)
+        for unit in units:
+            self._place(unit, promised, line)
+            if unit in self._units.waiting and all(_is_taken(each, promised) for each in ready):
+                break
+        if gaps := [each for each in ready if each.forecast.gap is not None]:
+            for unit in units:
+                if any(each.room.fits_gap(unit.call) for each in gaps):
+                    self._place(unit, promised, line)
+
+    def _place(self, unit: NativeUnit, promised: set[NativeAssignment], line: list[NativeUnit]) -> None:
         """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
         if not self._units.limit.admits(unit):
             return
@@ -103,7 +114,11 @@ class NativePlacement:
         others = [each for each in self._usable(unit, fitting, count) if each not in keepers]
         if unit.call.gpus:
             others = [each for each in others if each not in self._promised_gpus]
-        roomy = by_preference(unit, [each for each in others if each not in promised])
+        # A call in a gap ends before any older one could have that room, or stays beside the reservation.
+        free = [each for each in others if each not in promised or each.room.fits_gap(unit.call)]
+        roomy = by_preference(unit, free)
+        if (lacking := count - len(keepers) - len(roomy)) > 0:
+            roomy += places_to_reserve(unit, [each for each in free if each not in roomy], line)[:lacking]
         chosen = self._funding.payable(unit, [*keepers, *roomy], count)
         if unit.began_at is None:
             unit.expected_seconds = self._units.times.expected_seconds(unit)
@@ -180,6 +195,7 @@ class NativePlacement:
         for assignment in self._assignments:
             fitting = (unit for unit in units if assignment.may_take(unit))
             assignment.set_wanted(next((shape_of(unit.call) for unit in fitting), None))
+        ask_for_forecasts(self._assignments, units)
         if self._recruiter is not None:
             self._recruiter.tick(units)
 
