@@ -255,6 +255,7 @@ async def test_the_wait_ends_after_a_day_in_doubt_and_otherwise_after_patience(i
             assert 0 <= now() - call.submitted_at - seconds < HOUR
             assert isinstance(call.error, NoMachine)
             assert str(call.error).endswith(f"has not answered within the limit of {words}")
+        assert sorted("'slover'" in each for each in job.warnings) == [False, True]
 
 
 @virtual

@@ -129,6 +129,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
     patience
         Seconds without a running call after which the waiting ones raise `JobStalled`. By default that is
         300, but calls wait a week for their turn at busy miners, and for a group's sleeping machines.
+        If such a machine has slept ever since the job began, its calls then raise `NoMachine`.
     packages
         Installed packages that the miners install beside those that a call imports. A command gets these
         alone: their programs, and a ``python3`` that imports them.

@@ -10,7 +10,7 @@ A member that does not answer may fit or not, so its remembered answers decide:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -27,7 +27,7 @@ from noria.market.requester.units import WorkUnit
 from noria.native.calls import Call
 from noria.native.client.remembered import DAY_SECONDS, OfferMemory
 from noria.native.client.search import NOT_NATIVE, MinerOffer, NoNativeOffer, lacks
-from noria.native.client.software import has_software
+from noria.native.client.software import has_software, needs_of
 from noria.primitives.concurrency.background import loop_time
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
@@ -59,7 +59,7 @@ class AwaitedMachine:
 class Sleepers:
     """The members of a group that have not answered an executor's latest request for offers.
 
-    Calls wait up to `queue_seconds` for them. `warn` gets one message for each set of awaited machines.
+    Calls wait up to `queue_seconds` for them. `warn` gets one message for each command and set of machines.
     """
 
     def __init__(self, access: ChainAccess, queue_seconds: float, warn: Callable[[str], None]) -> None:
@@ -69,7 +69,7 @@ class Sleepers:
         self._warn = warn
         self._is_gone: dict[Address, bool] = {}
         """For each sleeper, whether the chain calls it inactive, as it does after a day without its votes."""
-        self._told = set[frozenset[Address]]()
+        self._told = set[Hashable]()
         self._first_seen = WeakKeyDictionary[WorkUnit, float]()
         """The units that have waited before the job's opening. Their limits count from that time."""
 
@@ -162,8 +162,10 @@ class Sleepers:
         sure = [each for each in left if each.is_sure]
         awaited = sure if len(sure) >= count else left
         miners = tuple(each.miner for each in awaited)
-        if frozenset(miners) not in self._told:
-            self._told.add(frozenset(miners))
+        # A mistyped command must not wait in silence, only because another call waits for the same machine.
+        topic = frozenset(miners), tuple(needs_of(call))
+        if topic not in self._told:
+            self._told.add(topic)
             self._warn(self._message(call, awaited))
         return miners
 
