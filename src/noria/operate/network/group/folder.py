@@ -238,8 +238,12 @@ def save_member(folder: Path, member: Member) -> None:
 
 def own_names(folder: Path) -> dict[Address, str]:
     """Return the names of the accounts that a member has invited."""
+    name = machine_name()
+    # The owner may be editing the file.
+    with suppress(InvalidConfiguration):
+        name = read_settings(folder / CONFIG).get("machine_name") or name
     try:
-        return IssuedInvitations(folder).names(f"owner of {machine_name()}")
+        return IssuedInvitations(folder).names(f"owner of {name}")
     except StoreUnusable:
         return {}  # The node logs this, and it must not block the owner's orders.
 
