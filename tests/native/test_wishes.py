@@ -28,7 +28,6 @@ from tests.market.requester.fakes import PREVIOUS, ROOT, TODAY, key_of
 from tests.native.detached.detached_group import group as group
 from tests.native.fake_miners import Chain, Miner, Network, Submitted, call_of, ended, native_job, now
 from tests.native.miner_world import World
-from tests.native.test_releases import RecordingMiner
 from tests.native.virtual_jobs import miner_of, virtual
 
 GPU = MachineWish(labels=frozenset(["gpu"]))
@@ -73,10 +72,15 @@ async def test_a_call_whose_label_no_miner_has_fails_and_lists_the_labels():
 @pytest.mark.parametrize("release", [TODAY, PREVIOUS])
 @virtual
 async def test_only_a_miner_of_this_release_is_asked_for_labels(release):
-    miner = RecordingMiner(1, release=release)
+    async def respond(request, *_):
+        requests.append(request)
+        return miner.machine
+
+    requests = []
+    miner = Miner(1, release=release, respond=respond)
     access = SimpleNamespace(genesis_root=ROOT, contact=Chain([miner]).contact)
     await NativeSearch(access, Network([miner], key_of(9).address), key_of(1)).offer_of(miner.address, "")
-    (request,) = miner.requests_seen
+    (request,) = requests
     assert (b"labels" in encode_message(request)) == (release == TODAY)
 
 

@@ -360,6 +360,7 @@ def test_a_member_names_no_stranger_to_an_invited_machine(tmp_path):
         group.memory.connect("stranger")
         node.spec = group.spec
         node.config.bootstrap = ()
+        node.config.machine_name = ""
         node.discovery = SimpleNamespace(nodes=node.transport.peers)
         welcome = await Reception(node, None, 1, None)._reply(Hello())
         assert welcome.running.peers == (f"/p2p/{other.peer}",)
