@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -95,6 +96,10 @@ def _at_miner(miner: NativeAssignment) -> Iterator[WaitView]:
     if not miner.channel.is_ready:
         return  # Nothing says whether its other calls wait or run.
     unexplained = miner.report.queued
+    for reason, count, seconds in miner.forecast.waits():
+        latest_start = None if seconds is None else round(time.time() + seconds)
+        yield WaitView(reason, count, names, latest_start, is_at_machine=True)
+        unexplained -= count
     # Short calls leave the queue before the miner says why they wait, but the job knows that itself.
     ahead = min(unexplained, sum(each.is_ahead and each.is_accepted for each in pending))
     if ahead > 0:
