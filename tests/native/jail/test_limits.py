@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -172,3 +173,10 @@ def test_a_long_log_keeps_its_start_and_its_end(bench):
     assert log.startswith(b"1\n2\n")
     assert without_usage(log).endswith(b"299999\n300000\n")
     assert log.count(b"[...]") == 1
+
+
+def test_a_run_says_when_its_time_limit_ends(bench):
+    before = time.monotonic()
+    run = bench.start("sleep 100", seconds=1)
+    assert run.result(100).status == Status.OUT_OF_FUEL
+    assert before + 1 < run.limit_ends_at < time.monotonic()

@@ -3,9 +3,10 @@
 import asyncio
 
 import pytest
-from msgspec import UNSET
+from msgspec import UNSET, ValidationError, msgpack
+from msgspec.structs import replace
 
-from noria.market.messages import Start
+from noria.market.messages import Forecast, Start, WaitGroup
 from noria.market.miner import request_handler
 from noria.market.miner.scheduling.backfill import STOP_SECONDS
 from noria.market.miner.scheduling.calls import CallQueue
@@ -220,3 +221,11 @@ async def test_a_miner_of_the_previous_release_is_asked_for_no_forecast(monkeypa
         assert miner.inbox.next_poll().forecast is UNSET
         assert miner.report.queue.forecast is UNSET
         await large.ended.wait()
+
+
+@pytest.mark.parametrize("field", ["starts", "waits"])
+def test_a_forecast_of_too_many_entries_is_malformed(field):
+    entry = Start(1, True) if field == "starts" else WaitGroup("cores", 1, None)
+    forecast = replace(Forecast(0, None, (), ()), **{field: (entry,) * 17})
+    with pytest.raises(ValidationError, match="length"):
+        msgpack.decode(msgpack.encode(forecast), type=Forecast)

@@ -29,7 +29,7 @@ STOP_SECONDS: Final = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class RoomClaim:
     """A waiting call that later ones must not delay, and the room that they must leave to it."""
 
     unit: OrderedUnit
@@ -42,7 +42,7 @@ class _Promise:
     passed: tuple[OrderedUnit, ...]
 
 
-class Backfill:
+class GapKeeper:
     """Finds one machine's gap, and holds the calls in it to their promises.
 
     `on_change` is called when a promise is due.
@@ -68,7 +68,7 @@ class Backfill:
                 stays[key] = Stay(ends_at, stay.shape, True)
         return Timeline(time.monotonic(), self._host.free, stays.values())
 
-    def gap(self, claims: Sequence[Claim]) -> Gap | None:
+    def gap(self, claims: Sequence[RoomClaim]) -> Gap | None:
         """Return the room that later calls may use without delaying any of these; None if there is none."""
         free = self._host.free
         # A call that the running calls leave room for only waits for the sandbox, or for a hold.
@@ -87,12 +87,12 @@ class Backfill:
             beside = common(beside, spare)
         return Gap(free, int(until), beside)
 
-    def promise(self, call: NativeOrder, claims: Sequence[Claim]) -> None:
+    def promise(self, call: NativeOrder, claims: Sequence[RoomClaim]) -> None:
         """Record that a call starts now in the room that earlier ones will need."""
         passed = tuple(each.unit for each in claims)
         self._promises[call.key] = _Promise(time.monotonic() + call.stay_seconds, passed)
 
-    def enforce(self, claims: Sequence[Claim]) -> None:
+    def enforce(self, claims: Sequence[RoomClaim]) -> None:
         """Stop the overdue calls that alone keep one of these from starting, and await the next promise."""
         if self._timer is not None:
             self._timer.cancel()

@@ -21,7 +21,7 @@ from typing import Final
 from noria.market.messages import UNIT_NUMBERS_MAX, Gap, QueueState, Shape, Start
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.native import NativeHost, NativeOrder
-from noria.market.miner.scheduling.backfill import STOP_SECONDS, Backfill, Claim
+from noria.market.miner.scheduling.backfill import STOP_SECONDS, GapKeeper, RoomClaim
 from noria.market.miner.scheduling.holds import Holds
 from noria.market.miner.scheduling.machine import MachineLoad, needs_no_cores
 from noria.market.miner.scheduling.turns import FairShare
@@ -56,7 +56,7 @@ class CallQueue:
         self._allowed_cores = allowed_cores
         self._is_within_quota = is_within_quota
         self._on_change = on_change
-        self._backfill = Backfill(host, on_change)
+        self._gaps = GapKeeper(host, on_change)
         self._loop = asyncio.get_running_loop()
         self._holds = Holds()
         self._timer: asyncio.TimerHandle | None = None
@@ -72,8 +72,8 @@ class CallQueue:
         self._turns = sorted(jobs, key=self._rank)
         calls = iter(self._turns)
         turns = [next(calls) if each.is_native else each for each in ready]
-        if self._backfill.has_promises:
-            self._backfill.enforce(self._claims())
+        if self._gaps.has_promises:
+            self._gaps.enforce(self._claims())
         in_turn = machine.with_cores(turns, self._host, self._reserver)
         if startable := [each for each in in_turn if self._may_start(each, each.next_call)]:
             return startable
@@ -173,28 +173,28 @@ class CallQueue:
 
     # ------------------------------------------------------------ backfill
 
-    def _claims(self) -> list[Claim]:
+    def _claims(self) -> list[RoomClaim]:
         """Return the calls that later ones must not delay.
 
         These are the first that lacks GPUs, the first other one, and the one with the reservation. The last
         two are the same unless the owner has a call.
         """
-        claims: dict[str, Claim] = {}
+        claims: dict[str, RoomClaim] = {}
         for each in self._turns:
             if (call := each.next_call) is None or call.is_known:
                 continue
             unit = each.next_unit
             if unit is not self._reserved and call.lacks_gpus:
-                claims.setdefault("gpus", Claim(unit, Shape(0, 0, call.shape.gpus)))
+                claims.setdefault("gpus", RoomClaim(unit, Shape(0, 0, call.shape.gpus)))
             elif unit is self._reserved:
-                claims["cores" if "cores" not in claims else "reservation"] = Claim(unit, call.shape)
+                claims["cores" if "cores" not in claims else "reservation"] = RoomClaim(unit, call.shape)
             elif not (call.gpus and "gpus" in claims):
-                claims.setdefault("cores", Claim(unit, call.shape))
+                claims.setdefault("cores", RoomClaim(unit, call.shape))
         return list(claims.values())
 
     def _fill_gap(self, machine: MachineLoad) -> list[Assignment]:
         """Find the first call in turn that may use the gap, and make it the next unit of its job."""
-        if not self._host.free.cores or (gap := self._backfill.gap(claims := self._claims())) is None:
+        if not self._host.free.cores or (gap := self._gaps.gap(claims := self._claims())) is None:
             return []
         now = time.monotonic()
         for assignment in self._turns:
@@ -214,7 +214,7 @@ class CallQueue:
                 if not self._may_start(assignment, call):
                     return []
                 if not fits(call.shape, gap.beside):
-                    self._backfill.promise(call, claims)
+                    self._gaps.promise(call, claims)
                 assignment.put_first(unit)
                 return [assignment]
         return []
@@ -261,7 +261,7 @@ class CallQueue:
 
     def gap_for(self, assignment: Assignment) -> Gap | None:
         """Return the gap, as far as holds and its quota leave it to a job."""
-        if not self._host.free.cores or (gap := self._backfill.gap(self._claims())) is None:
+        if not self._host.free.cores or (gap := self._gaps.gap(self._claims())) is None:
             return None
         room = without(gap.room, *self._holds_before(assignment).values())
         room = Shape(min(room.cores, self._allowed_cores(assignment)), room.memory_bytes, room.gpus)
@@ -283,7 +283,7 @@ class CallQueue:
         reserver = self._reserver
         if reserver is not None and reserver is not assignment and reserver.next_call is not None:
             earlier.insert(0, reserver.next_call)
-        timeline = self._backfill.timeline(waiting)
+        timeline = self._gaps.timeline(waiting)
         for call in earlier:
             timeline.run(call.shape, call.stay_seconds)
         timeline.wait_for(shape)
