@@ -14,7 +14,7 @@ The flow through the files:
 1. `service` connects the transport and the chain. `context` holds what all parts share.
 2. `request_handler` answers each message, with the checks in `admission`. `assignment_table` keeps the active
    assignments, and `assignment` is the state of one, without I/O.
-3. `storage` keeps the uploads, the large outputs and the journal.
+3. `storage` keeps the uploads, the large outputs and the journal. `replay` restores detached jobs' orders.
 4. `unit_scheduler` gives queued units to the workers, by the rules in `scheduling`.
 5. `payment` groups the receipts into batches and commits them on chain.
 
@@ -25,7 +25,8 @@ interfaces to the jail, the enclave and the language models, whose implementatio
 Invariants:
 
 - The receipts of an assignment have consecutive indices. Their price exceeds neither the voucher nor the cap.
-- A receipt is on disk before the requester sees it. Unreleased units are unpaid, and are not stored.
+- A receipt is on disk before the requester sees it. Unreleased units are unpaid, and only those of
+  detached jobs are stored.
 - The `agreement_hash` of its terms identifies an assignment, because a reorganisation can reuse a job's
   number.
 

@@ -39,6 +39,7 @@ from noria.market.miner.native import NativeOrder
 from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.inputs import AssignmentInputs, blob_sizes
 from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.storage.orders import AssignmentOrders
 from noria.market.miner.streams import OutputStream, Streams
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
@@ -110,6 +111,9 @@ class Assignment:
     is_detached, is_called_off
         Whether the requester has sent `Detach`; and whether it has then cancelled the job, which ends its
         running calls.
+    orders, awaits_chain
+        The stored orders of a detached native job; and whether they were restored, and do not start until
+        the miner knows that the job still runs.
     problem
         The reason why work is suspended although the job continues; normally empty.
     paid, credited
@@ -159,6 +163,8 @@ class Assignment:
         self.closing = False
         self.is_detached = False
         self.is_called_off = False
+        self.orders: AssignmentOrders | None = None
+        self.awaits_chain = False
         self.problem = ""
         self.flush = False
         self.unreleased_max = UNRELEASED_MAX
@@ -256,6 +262,25 @@ class Assignment:
         refused = self._check_capacity(unit) or self.check_limits(unit)
         if refused is not None:
             return refused
+        if self.orders is not None and native is not None:
+            manifest = folder.source.folder.manifest if isinstance(folder, HeldFolder) else None
+            if (refused := self.orders.check_room(unit, manifest)) is not None:
+                return refused
+            self.orders.add(unit, native.input, manifest)
+        self.enqueue(unit, digest, streamed=streamed, folder=folder, native=native)
+        return None
+
+    def enqueue(
+        self,
+        unit: Unit,
+        digest: bytes,
+        *,
+        streamed: bool = False,
+        folder: HeldFolder | FolderSource | None = None,
+        native: NativeOrder | None = None,
+    ) -> OrderedUnit:
+        """Queue a unit that has passed the checks of `order`, now or before a restart."""
+        number = unit.number
         entry = OrderedUnit(
             self, number, unit.fuel_limit, tuple(unit.parts), digest, inline_bytes(unit), unit.sealed
         )
@@ -277,7 +302,12 @@ class Assignment:
             self._queue.appendleft(entry)  # It needs no cores, so it waits for no other call.
         else:
             self._queue.append(entry)
-        return None
+        return entry
+
+    @property
+    def stored(self) -> int:
+        """Number of unreleased calls that would survive a restart."""
+        return 0 if self.orders is None else len(self.orders)
 
     def check_limits(self, unit: Unit) -> Refused | None:
         """Return a refusal if a unit exceeds the fuel or input limit of this kind of job."""
@@ -392,7 +422,7 @@ class Assignment:
     @property
     def has_credit(self) -> bool:
         """Whether the miner risks the work of another unit."""
-        if not self._is_accepting:
+        if not self._is_accepting or self.awaits_chain:
             return False
         # The machine's cores bound the running native calls.
         unreleased = self.unreleased - (self.running if self.is_native else 0)
@@ -417,6 +447,8 @@ class Assignment:
         unit.begun_seconds = time.monotonic()
         self.running += 1
         self.streams.add(unit)
+        if self.orders is not None:
+            self.orders.on_begin(unit)
         return unit
 
     def finish(self, unit: OrderedUnit, finished: FinishedUnit) -> None:
@@ -466,8 +498,12 @@ class Assignment:
 
     def fail(self, unit: OrderedUnit, reason: str, message: str) -> None:
         """Record that this miner could not run a unit."""
-        if self._mark_stopped(unit):
-            self._drop(unit, reason, message)
+        if not self._mark_stopped(unit):
+            return
+        self._drop(unit, reason, message)
+        # A stop may be the cause. The miner then reports no failure, and runs the call after its next start.
+        if self.orders is not None and not self.orders.is_stopping:
+            self.orders.delete(unit.number)
 
     def put_back(self, unit: OrderedUnit) -> None:
         """Undo `begin` for a unit that no worker has started, unless it was cancelled meanwhile."""
@@ -530,6 +566,8 @@ class Assignment:
         """
         running = []
         for number in numbers:
+            if self.orders is not None:
+                self.orders.delete(number)
             unit = self.units.get(number)
             if unit is None or unit.state is UnitStage.RELEASING:
                 continue
@@ -610,6 +648,8 @@ class Assignment:
             self.inputs.weigh(blob_sizes(unit.parts), record.index)
         if unit.native is not None:
             unit.native.mark_paid()
+        if self.orders is not None:
+            self.orders.delete(unit.number, has_receipt=True)
         unit.state = UnitStage.RELEASING
         self._abandoned.offset(unit.priced_cores * unit.spent_seconds)
         self._paid_seconds += unit.spent_seconds

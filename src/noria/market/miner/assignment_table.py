@@ -23,6 +23,7 @@ from noria.market.miner.self_check import SelfCheck
 from noria.market.miner.storage import journal_records
 from noria.market.miner.storage.journal import MinerJournalError
 from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
+from noria.market.miner.storage.orders import StoredOrders
 from noria.market.miner.terms import agreement_hash
 from noria.market.miner.unit_scheduler import UnitScheduler
 from noria.market.miner.units import OrderedUnit, ReceiptSigner
@@ -61,6 +62,8 @@ class AssignmentTable:
     ----------
     scheduler
         Submits the units of all assignments to the pool.
+    orders
+        The stored orders of detached jobs.
     """
 
     def __init__(self, context: MinerContext) -> None:
@@ -77,6 +80,7 @@ class AssignmentTable:
             self._pause.on_rest = self.scheduler.fill
         if context.agent_check is not None:
             context.agent_check.discard = self._discard
+        self.orders = StoredOrders(context.journal)
         self._active: dict[int, ActiveAssignment] = {}
         self._by_job: dict[tuple[int, int], ActiveAssignment] = {}
         self._releasing: dict[int, asyncio.Task[None]] = {}
@@ -134,10 +138,18 @@ class AssignmentTable:
             self.release(active.assignment)
             active.settler.interval.skip()
         self._is_stopping = True
+        self._keep_orders()
         await self._until_committed(STOP_APPROVAL_SECONDS)
         for active in self:
             active.settler.is_stopping = True
         await self._until_committed(STOP_COMMIT_SECONDS)
+
+    def _keep_orders(self) -> None:
+        """Record a clean stop for the calls of detached jobs, which run again after the next start."""
+        self.orders.is_stopping = True
+        for active in self:
+            if active.assignment.orders is not None:
+                active.assignment.orders.on_stop()
 
     async def _until_committed(self, seconds: float) -> None:
         with suppress(TimeoutError):
@@ -148,7 +160,8 @@ class AssignmentTable:
                     await asyncio.sleep(PAUSE_SECONDS)
 
     async def stop(self) -> None:
-        """Stop all work. Journal writes complete; requesters must order unreleased units again."""
+        """Stop all work. Journal writes complete; only detached jobs keep their unreleased units."""
+        self._keep_orders()
         await self.scheduler.close()
         for active in self:
             self._end_streams(active.assignment, SHUTTING_DOWN)
@@ -316,6 +329,8 @@ class AssignmentTable:
     def _remove(self, active: ActiveAssignment) -> None:
         record = active.assignment.record
         self.scheduler.remove(active.assignment)
+        if active.assignment.orders is not None:
+            active.assignment.orders.delete_all()
         self._active.pop(record.id, None)
         if self._by_job.get((record.job, record.k)) is active:
             del self._by_job[record.job, record.k]
@@ -389,7 +404,9 @@ class AssignmentTable:
         """React to fresh chain state: continue the job, or stop its units if it is over."""
         assignment = settler.assignment
         assignment.inputs.on_committed(assignment.on_chain.next_index)
-        if assignment.closing or not (assignment.is_canonical or settler.is_expected_back):
+        # A restarted node may lack the job only because it is behind.
+        may_return = settler.is_expected_back or assignment.awaits_chain
+        if assignment.closing or not (assignment.is_canonical or may_return):
             reason = "closing"
             message = "the job is over"
             if not assignment.closing:

@@ -20,7 +20,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.admission import Declined
 from noria.primitives.types import Address
-from noria.work.units.ids import UnitId
+from noria.work.units.ids import BlobId, UnitId
 
 if TYPE_CHECKING:
     from noria.market.miner.assignment import Assignment
@@ -45,6 +45,10 @@ class NativeOrder(Protocol):
     @property
     def unit(self) -> UnitId:
         """The unit's id."""
+
+    @property
+    def input(self) -> BlobId:
+        """The id of the unit's joined input."""
 
     @property
     def key(self) -> Hashable:
@@ -170,8 +174,13 @@ class NativeHost(Protocol):
     async def offer(self, account: Address, command: str, connect: tuple[str, ...] = ()) -> NativeOffer:
         """Return the offer for a member whose calls need these destinations, or raise `Declined`."""
 
-    async def prepare(self, assignment: Assignment, unit: Unit) -> NativeOrder | Refused:
-        """Check and identify a unit whose input is stored and within the limits."""
+    async def prepare(
+        self, assignment: Assignment, unit: Unit, stored_input: BlobId | None = None
+    ) -> NativeOrder | Refused:
+        """Check and identify a unit whose input is stored and within the limits.
+
+        A restored order brings the id of its input, so that a start need not hash thousands of inputs.
+        """
 
     async def read_output(self, account: Address, unit: bytes, offset: int, size: int) -> bytes:
         """Return up to `size` bytes of a kept output, or raise `Declined`."""

@@ -200,16 +200,24 @@ class WorkRequestHandler:
                     answer = await self._outputs.answer(message, active.assignment)
                     self.activity.reads += 1
                 case Detach():
-                    self._authorised(request.peer, message).assignment.is_detached = True
+                    self._assignments.orders.detach(self._authorised(request.peer, message).assignment)
                     answer = Detached()
                 case TailLogs():
                     active = self._authorised(request.peer, message)
                     answer = await self._tails.answer(message, active.assignment)
+            if isinstance(message, Hello | Order | Collect | Detach):
+                await self._until_stored(message.job, message.k)
         except ChainAccessError as error:
             raise Declined("busy", f"this miner cannot read the chain: {error}") from error
         except MinerJournalError as error:
             raise Declined("busy", "this miner cannot write its journal") from error
         return encode_message(answer)
+
+    async def _until_stored(self, job: int, k: int) -> None:
+        """Hold back a finished answer until a power cut cannot undo what it tells a detached job."""
+        active = self._assignments.at(job, k)
+        if active is not None and active.assignment.orders is not None:
+            await active.assignment.orders.until_written()
 
     async def _put(self, put: Put | PutChunks, active: ActiveAssignment) -> Stored:
         record = active.assignment.record
@@ -382,6 +390,8 @@ class WorkRequestHandler:
                 check = partial(self._check_takes_folders, assignment, is_streamed=streamed)
                 inputs = OrderInputs(self._uploads_of(assignment), assignment, check, uses)
                 lacks = [await inputs.hold(unit) for unit in order.units]
+                if assignment.orders is not None:
+                    lacks = await inputs.sync(order.units, lacks)
                 calls = await self._calls(assignment, order.units, lacks)
                 refusal = self._assignments.refusal(order.job, order.k, assignment.record.agreement_hash)
                 for unit, call in zip(order.units, calls, strict=True):
@@ -409,16 +419,9 @@ class WorkRequestHandler:
         return [
             lack
             or assignment.check_limits(unit)
-            or self._within_quota(unit, await host.prepare(assignment, unit))
+            or self._assignments.scheduler.within_quota(unit, await host.prepare(assignment, unit))
             for unit, lack in zip(units, lacks, strict=True)
         ]
-
-    def _within_quota(self, unit: Unit, call: NativeOrder | Refused) -> NativeOrder | Refused:
-        quota = self._assignments.scheduler.cores_per_member
-        if not quota or isinstance(call, Refused) or call.is_known or call.cores <= quota:
-            return call
-        message = f"the call needs {call.cores} cores, and this miner gives each member at most {quota}"
-        return Refused(unit.number, "machine", message)
 
     def _check_new(
         self, assignment: Assignment, unit: Unit, call: NativeOrder | Refused | None, refusal: str | None
@@ -467,8 +470,12 @@ class WorkRequestHandler:
         record = assignment.record
         record.voucher_total = held.total
         record.voucher_signature = held.signature
-        # No need to wait: the journal writes the voucher before the receipts that depend on it.
-        self._journal.write_soon(journal_records.update_voucher(record.id, held.total, held.signature))
+        statement = journal_records.update_voucher(record.id, held.total, held.signature)
+        if assignment.orders is None:
+            # No need to wait: the journal writes the voucher before the receipts that depend on it.
+            self._journal.write_soon(statement)
+        else:
+            assignment.orders.write(statement)
 
     # ------------------------------------------------------------ results
 
@@ -511,6 +518,7 @@ class WorkRequestHandler:
         assignment.reveal(collect.open)
         assignment.recall(collect.recall or ())
         self._assignments.scheduler.cancel(assignment, collect.cancel)
+        assignment.awaits_chain = False  # A requester that polls has cancelled what it no longer wants.
         written = self._assignments.release(assignment)
         self._assignments.scheduler.fill()
         if collect.approvals and await active.settler.approve(collect.approvals):

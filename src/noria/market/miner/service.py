@@ -26,6 +26,7 @@ from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.context import MinerContext
 from noria.market.miner.payment.days import DaySums
 from noria.market.miner.payment.earnings import Earnings, MarketStatus, report
+from noria.market.miner.replay import OrderReplay
 from noria.market.miner.request_handler import WorkRequestHandler
 from noria.network.transport import Request, TransportProtocol
 from noria.primitives.concurrency.background import BackgroundTasks
@@ -83,7 +84,11 @@ class MinerService:
         self._handler.ask_price = await self._context.chain.ask_price()
         await self._refresh_models()
         await self._assignments.start()
+        replay = OrderReplay(self._context, self._assignments)
+        await replay.restore()
         head = await self._context.access.head()
+        self._tasks.spawn(replay.resume(lambda: bool(self._transport.peers())))
+        self._tasks.spawn(self._assignments.orders.keep_erasing())
         self._tasks.spawn(self._follow(head.number))
         self._transport.serve(self._protocol, self.answer)
 
@@ -92,7 +97,7 @@ class MinerService:
         await self._assignments.commit_before_stop()
 
     async def stop(self) -> None:
-        """Stop all work. Journal writes complete; requesters must order unreleased units again."""
+        """Stop all work. Journal writes complete; only detached jobs keep their unreleased units."""
         self._handler.stop()
         await self._assignments.stop()
         await self._tasks.stop()

@@ -31,12 +31,14 @@ from noria.market.messages import (
     BlobPart,
     Forecast,
     QueueState,
+    Refused,
     Shape,
+    Unit,
 )
 from noria.market.miner.assignment import UNRELEASED_MAX, Assignment
 from noria.market.miner.context import MinerContext
 from noria.market.miner.model_offers import OfferedModel
-from noria.market.miner.native import NativeHost
+from noria.market.miner.native import NativeHost, NativeOrder
 from noria.market.miner.scheduling.calls import CallQueue
 from noria.market.miner.scheduling.cluster import COLD_WORKERS, WAITING, ClusterLoad
 from noria.market.miner.scheduling.machine import MachineLoad, lacks_gpus
@@ -245,6 +247,14 @@ class UnitScheduler:
             return self.native is not None and self.native.has_storage(assignment.job.requester)
         has_room = self._is_for_cluster(assignment) or self._lane(assignment).has_room
         return has_room and self._has_storage(assignment)
+
+    def within_quota(self, unit: Unit, call: NativeOrder | Refused) -> NativeOrder | Refused:
+        """Return a unit's call, or a refusal if it needs more cores than a member may ever have."""
+        quota = self.cores_per_member
+        if not quota or isinstance(call, Refused) or call.is_known or call.cores <= quota:
+            return call
+        message = f"the call needs {call.cores} cores, and this miner gives each member at most {quota}"
+        return Refused(unit.number, "machine", message)
 
     def _is_within_quota(self, assignment: Assignment, cores: int) -> bool:
         quota = self.cores_per_member

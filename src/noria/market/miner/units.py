@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -93,6 +94,10 @@ class OrderedUnit:
     has_input: bool = True
     """False once `parts` is dropped. The unit then has no weight, even if its job's rules change."""
     native: NativeOrder | None = None
+    starts: int = 0
+    """How often the call of a stored order has begun before the miner's latest start."""
+    start_written: asyncio.Future[None] | None = None
+    """Completes when the journal has counted the present start of a stored order."""
     ordered_seconds: float = field(default_factory=time.monotonic)
 
     @property

@@ -274,11 +274,13 @@ class Host:
 
     # ------------------------------------------------------------ orders
 
-    async def prepare(self, assignment: Assignment, unit: Unit) -> CallOrder | Refused:
+    async def prepare(
+        self, assignment: Assignment, unit: Unit, stored_input: BlobId | None = None
+    ) -> CallOrder | Refused:
         """Check and identify a unit whose input is stored and within the limits."""
         try:
             call = _header_of(unit)
-            pieces = await load_parts(self.uploads, unit.parts)
+            pieces = [] if stored_input else await load_parts(self.uploads, unit.parts)
         except InvalidCall as error:
             return Refused(unit.number, "machine", str(error))
         except BlobStoreError as error:
@@ -288,7 +290,7 @@ class Host:
         places = self._places()
 
         def inspect() -> tuple[str, BlobId]:
-            return unfit_reason(places, call), joined_blob_id(pieces)
+            return unfit_reason(places, call), stored_input or joined_blob_id(pieces)
 
         # A turn in another thread takes longer than hashing a little data. A command is sought on the disk.
         is_quick = not call.command and len(places) == 1 and sum(map(len, pieces)) <= JOIN_BYTES_MAX

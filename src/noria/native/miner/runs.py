@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Callable, Hashable, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -24,6 +24,7 @@ from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.market.miner.units import FinishedUnit, OrderedUnit
 from noria.native.calls import Call
+from noria.native.connections.repeats import with_repeat
 from noria.native.gpus.devices import choose_gpus, sizes_of
 from noria.native.jail.process import JailInterrupted
 from noria.native.machine import Machine, MachineSettings, Run
@@ -388,6 +389,9 @@ class Runs:
         """Return whether the call has an outcome, which a stopped one has not."""
         call = running.call.as_replica() if unit.assignment.job.replicas > 1 else running.call
         record = unit.assignment.record
+        # Most first runs need not wait: if a crash loses their count, the call only gets one further run.
+        if unit.start_written is not None and (unit.starts or call.connect):
+            await asyncio.wait([unit.start_written])
         pieces = await load_parts(self._uploads, unit.parts[1:])
         # A turn in another thread takes longer than copying or hashing a little data.
         is_small = sum(map(len, pieces)) <= JOIN_BYTES_MAX
@@ -411,6 +415,8 @@ class Runs:
                 return False  # type: ignore[unreachable]
             raise MachineFailure("this miner has stopped the call")
         ended = outcome.result()
+        if unit.starts and call.connect:
+            ended = replace(ended, log=with_repeat(ended.log))
         fits_row = len(ended.output) + len(ended.log) <= ROW_BYTES_MAX and not spool.exists()
         offset = (
             0 if fits_row else await asyncio.to_thread(self.kept.complete, spool, ended.output, ended.log)

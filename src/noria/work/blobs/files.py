@@ -18,7 +18,8 @@ import re
 import secrets
 import stat
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,6 +36,8 @@ from noria.work.units.ids import BlobId, InvalidId, blob_id
 
 QUARANTINED_MAX: Final = 8
 """The number of damaged files kept for inspection."""
+SYNC_THREADS: Final = 16
+"""A file system lets concurrent syncs share one write of its journal."""
 INDEX: Final = "index.sqlite"
 
 _INDEX_FILES: Final = {INDEX + suffix for suffix in ("", "-wal", "-shm", "-journal")}
@@ -98,6 +101,8 @@ class BlobFiles:
         self.quarantine = folder / "quarantine"
         self._durable = durable
         self._synced_folders: set[Path] = set()
+        self.synced: set[BlobId] = set()
+        """The blobs whose present files `sync` has covered."""
         _make_private(folder)
         for child in (self.blobs, self.partials, self.quarantine):
             child.mkdir(mode=0o700, exist_ok=True)
@@ -219,6 +224,7 @@ class BlobFiles:
 
     def commit(self, partial: str, blob: BlobId, *, sync: bool = True) -> None:
         """Rename a partial file to its blob's path, replacing any existing file."""
+        self.synced.discard(blob)
         path = self._text_path(blob)
         try:
             os.replace(partial, path)  # noqa: PTH105
@@ -233,8 +239,17 @@ class BlobFiles:
                 self._sync(self.blobs)
                 self._synced_folders.add(folder)
 
+    def sync(self, blobs: Sequence[BlobId]) -> None:
+        """Put committed files and their names on disk. A missing file is left to its reader."""
+        if self._durable:
+            paths = [self.path(blob) for blob in blobs]
+            with ThreadPoolExecutor(SYNC_THREADS, "noria-sync") as threads:
+                list(threads.map(_sync_path, [*paths, *{path.parent for path in paths}, self.blobs]))
+        self.synced.update(blobs)
+
     def remove(self, blob: BlobId) -> None:
         """Remove a blob's file, if there is one."""
+        self.synced.discard(blob)
         self.path(blob).unlink(missing_ok=True)
 
     def has(self, blob: BlobId) -> bool:
@@ -308,6 +323,18 @@ def _relative_path(blob: BlobId) -> str:
         raise InvalidId(f"a blob id must be {HASH_BYTES} bytes, not {ascii(blob)[:80]}")
     name = blob.hex()
     return f"{name[:2]}/{name[2:]}"
+
+
+def _sync_path(path: Path) -> None:
+    with suppress(FileNotFoundError):
+        if path.is_dir():
+            sync_folder(path)
+            return
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+        try:
+            sync_descriptor(descriptor)
+        finally:
+            os.close(descriptor)
 
 
 def _read_all(descriptor: int, size_max: int) -> bytes:

@@ -190,6 +190,15 @@ class BlobStore:
                 if blob.file is not None:
                     blob.file.unlink(missing_ok=True)
 
+    def unsynced(self, blobs: Iterable[BlobId]) -> list[BlobId]:
+        """Return the blobs that this object's `sync` has not covered since they were written, at once."""
+        return [blob for blob in blobs if blob not in self._files.synced]
+
+    def sync(self, blobs: Sequence[BlobId]) -> None:
+        """Make blobs that were stored without `sync` survive a power cut, or raise `BlobStoreError`."""
+        with named_errors(self.folder):
+            self._files.sync(blobs)
+
     def get(self, blob: BlobId) -> bytes:
         """Return a blob's data, verified against its id.
 

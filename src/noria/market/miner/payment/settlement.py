@@ -35,7 +35,7 @@ from noria.market.miner.payment.batching import (
     next_action,
     pay_gas,
 )
-from noria.market.miner.storage import journal_records
+from noria.market.miner.storage import journal_records, order_records
 from noria.market.miner.storage.journal_records import BatchRecord, ReceiptRecord
 from noria.market.miner.terms import agreement_hash
 from noria.primitives.types import Hash32, Signature
@@ -265,7 +265,9 @@ class Settler:
             _log.warning("work_unpaid", job=record.job, k=record.k, receipts=lost, state=state, reason=reason)
         record.state = state
         await self._journal.write(
-            journal_records.update_income(record), *journal_records.delete_receipts(record.id)
+            journal_records.update_income(record),
+            *journal_records.delete_receipts(record.id),
+            *order_records.delete_detached(record.id),
         )
         self.finished = True
         assignment.notify()

@@ -1,7 +1,7 @@
 """What a miner stores: its journal, uploaded inputs and folders, and large outputs.
 
 Strangers upload the data, so each assignment gets only a share of the disk. Claims to payment must survive a
-crash, whereas a requester can always upload its data again.
+crash, and so must the orders of detached jobs. Any other requester can upload its data again.
 
 A *blob* is a byte string that its hash identifies. A *pinned* blob counts against an assignment's share and
 stays in the blob store. An unpinned one is only cached. A *folder* is the set of files that a unit sees: its
@@ -13,6 +13,7 @@ work certificate may still need it, and *idle* if nothing needs it.
 - `uploads` receives blobs, manifests and programs, and enforces the share. `pieces` joins their pieces, and
   `blob_cache` keeps the latest blobs in memory.
 - `inputs`, `folders` and `outputs` keep the accounts of the three kinds of data within that share.
+- `orders` keeps the orders of detached jobs in the journal, with the statements of `order_records`.
 - `order_inputs` holds all that the units of one order need, while the miner handles the order.
 
 Invariants:

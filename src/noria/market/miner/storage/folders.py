@@ -276,7 +276,7 @@ class FolderStore:
         self._bytes_max = bytes_max
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="noria-folders")
         self._assignments: dict[int, AssignmentFolders] = {}
-        # No unit survives a restart, so no folder needs its pins.
+        # Only stored orders survive a restart, and they open their folders again.
         store.release_all(_HOLDERS)
 
     def close(self) -> None:

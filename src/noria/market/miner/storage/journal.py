@@ -1,8 +1,8 @@
 """A miner's durable state: payment vouchers, receipts, unacknowledged results, batches and earnings.
 
 The journal is one SQLite file with group commit: a write returns once it is on disk. The miner writes data
-before it sends or relies on it. Unreleased units are not stored, because they are unpaid and the requester
-orders them again after a restart.
+before it sends or relies on it. Unreleased units are stored only for detached jobs. Any other requester is
+there to order them again after a restart.
 
 While the disk is full, writes wait in their order. The file then lags behind memory, but has no gaps.
 """
@@ -22,6 +22,7 @@ import structlog
 
 from noria.bindings.market.values import FUEL_MAX
 from noria.market.miner.payment import days
+from noria.market.miner.storage import order_records
 from noria.market.miner.storage.journal_records import (
     ASSIGNMENT_COLUMNS,
     RECEIPT_COLUMNS,
@@ -32,6 +33,7 @@ from noria.market.miner.storage.journal_records import (
     assignment_of,
 )
 from noria.primitives.disk.databases import open_database, run_script, transaction
+from noria.primitives.disk.files import PRIVATE
 from noria.primitives.disk.storage_faults import StorageFault, database_files, is_damaged, may_pass, remedy
 from noria.primitives.types import Hash32
 
@@ -159,6 +161,7 @@ class MinerJournal:
         self._path.parent.mkdir(parents=True, exist_ok=True)
         connection = self._write_to = open_database(self._path, synchronous="FULL")
         connection.execute("PRAGMA wal_autocheckpoint = 2000")
+        connection.execute("PRAGMA secure_delete = ON")
         with transaction(connection):
             (version,) = connection.execute("PRAGMA user_version").fetchone()
             if version not in (0, SCHEMA):
@@ -175,7 +178,13 @@ class MinerJournal:
                 )
             _add_enclave_column(connection)
             days.prepare(connection)
+            order_records.disarm(connection)
             _prune_assignments(connection)
+            order_records.prepare(connection)
+        # Orders hold secrets. SQLite gives later logs the mode of the database.
+        for suffix in ("", "-wal", "-shm"):
+            with suppress(OSError):
+                Path(f"{self._path}{suffix}").chmod(PRIVATE)
 
     def _open_to_read(self) -> None:
         self._read_from = open_database(self._path, synchronous="FULL")
@@ -269,6 +278,21 @@ class MinerJournal:
             for text, values in statements:
                 connection.execute(text, values)
 
+    async def erase_deleted(self) -> bool:
+        """Empty the write-ahead log, which has old copies of deleted rows; return whether that has worked.
+
+        Raises `MinerJournalError` as `write` does.
+        """
+        await self.write()
+        return await asyncio.get_running_loop().run_in_executor(self._writer, self._empty_log)
+
+    def _empty_log(self) -> bool:
+        with suppress(sqlite3.Error):
+            if self._write_to is not None:
+                is_blocked, *_ = self._write_to.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+                return not is_blocked
+        return False
+
     # ------------------------------------------------------------ reading
 
     async def _read(self, function: Callable[[sqlite3.Connection], T]) -> T:
@@ -344,6 +368,16 @@ class MinerJournal:
     async def kept_results(self) -> list[tuple[bytes, bytes, bytes]]:
         """Return the requester, the unit id and the encoded row of each kept native result."""
         return await self._select(lambda *row: row, "SELECT requester, unit, result FROM kept")
+
+    async def detached_assignments(self) -> list[tuple[int, bytes]]:
+        """Return the id and the requester of each detached assignment."""
+        return await self._select(lambda *row: row, "SELECT place, requester FROM detached")
+
+    async def stored_orders(
+        self, assignment_id: int
+    ) -> tuple[list[order_records.OrderRecord], dict[bytes, bytes]]:
+        """Return an assignment's orders and manifests; see `order_records.read`."""
+        return await self._read(lambda connection: order_records.read(connection, assignment_id))
 
     async def totals(self) -> dict[str, int]:
         """Return lifetime totals: ``earned``, ``paid``, ``gas`` (wei), ``fuel``, ``credited``, ``jobs``."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from noria.market.inline_folders import unpack_inline
 from noria.market.messages import FOLDER_MISSING, FOLDER_REFUSED, NO_ROOM, InlineFolder, Refused, Unit
-from noria.market.miner.admission import Declined, check_blobs
+from noria.market.miner.admission import Declined, check_blobs, inline_bytes
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.inputs import blob_sizes
@@ -61,6 +61,26 @@ class OrderInputs:
             if refused is None:
                 self._uses.push(own.pop_all())
             return refused
+
+    async def sync(self, units: Sequence[Unit], lacks: Sequence[Refused | None]) -> list[Refused | None]:
+        """Put the held inputs of a detached job on disk. Return `lacks`, with refusals if that fails."""
+        orders = self._assignment.orders
+        assert orders is not None
+        held = [unit for unit, lack in zip(units, lacks, strict=True) if lack is None]
+        if not held:
+            return list(lacks)
+        blobs = {blob for unit in held for blob in blob_sizes(unit.parts)}
+        journal_bytes = sum(map(inline_bytes, held))
+        for folder in (each.source.folder for each in self._opened.values()):
+            if not orders.has_manifest(folder.id):
+                blobs.update(folder.chunks)
+                journal_bytes += len(folder.manifest)
+        try:
+            await self._uploads.sync(blobs, journal_bytes)
+        except Declined as declined:
+            pairs = zip(units, lacks, strict=True)
+            return [lack or Refused(unit.number, declined.kind, declined.explanation) for unit, lack in pairs]
+        return list(lacks)
 
     def folder_of(self, unit: Unit) -> HeldFolder | FolderSource | None:
         """Return the open folder or the inline files of a unit that `hold` has accepted."""

@@ -47,6 +47,9 @@ REFUSED_MAX: Final = 1_024
 """Size of the cache of programs that the sandbox rejected. Evicted programs are checked again."""
 RESERVE_BYTES: Final = 256 << 20
 """Jobs leave this much of the disk free, because a miner with a full disk can neither import nor vote."""
+SYNC_SECONDS: Final = 10.0
+SYNC_BLOBS: Final = 256
+"""An order waits this long for the disk, which gets this many blobs at a time. Its repetition continues."""
 
 
 class _StoreFull(Declined):
@@ -73,7 +76,7 @@ class UploadStore:
     folder_bytes_max
         Size limit for one folder.
     syncs_inputs
-        Whether an upload waits for the disk. Only a work certificate needs an input after a power failure.
+        Whether an upload waits for the disk. Without that, only `sync` protects it from a power failure.
     """
 
     def __init__(
@@ -326,6 +329,12 @@ class UploadStore:
         folder = held.source.folder
         return Stored(len(folder.manifest), True, missing_bits(folder.chunks, held.owner.absent))
 
+    async def restore_manifest(self, assignment_id: int, folder: bytes, manifest: bytes) -> None:
+        """Take the manifest of a stored order, as if it had been uploaded. Raises as `put` does."""
+        async with self._turn(assignment_id):
+            if self._folders.of(assignment_id).get(folder) is None:
+                await self._folders.add(assignment_id, manifest)
+
     async def _put_chunk(self, assignment_id: int, request: Put) -> Stored:
         folders = self._folders.of(assignment_id)
         if request.blob in folders.absent:
@@ -418,6 +427,28 @@ class UploadStore:
         if not self._store.pin_present({blob: None}, _holder(assignment_id), is_private=is_output_holder):
             raise BlobMissing(f"blob {blob.hex()} has not been uploaded")
         return self._store.get(blob)
+
+    async def sync(self, blobs: Iterable[bytes], further_bytes: int) -> None:
+        """Make pinned blobs survive a power cut, and check that the disk has room for `further_bytes`.
+
+        The pins need no sync: a start pins the inputs of stored orders before anything can evict them.
+
+        Raises
+        ------
+        Declined
+            ``busy`` if the disk is full or fails, and ``full`` if it needs more time.
+        """
+        waiting = self._store.unsynced(BlobId(Hash32(blob)) for blob in blobs)
+        now = asyncio.get_running_loop().time
+        end = now() + SYNC_SECONDS
+        try:
+            await asyncio.to_thread(self._store.keep_reserve, further_bytes)
+            for first in range(0, len(waiting), SYNC_BLOBS):
+                if first and now() > end:
+                    raise Declined("full", "this miner is still writing the call's files: order it again")
+                await asyncio.to_thread(self._store.sync, waiting[first : first + SYNC_BLOBS])
+        except BlobStoreError as error:
+            raise _storage_refusal(error) from error
 
     def cached(self, blob: bytes) -> bytes | None:
         """Return a blob's bytes if they are in memory."""
