@@ -204,7 +204,7 @@ def test_each_waiting_call_is_explained_within_80_columns(journal: JobJournal, r
     )
     add(journal, 5, "running", view(is_native=True, waits=waits, problem="y" * 500), pid=os.getpid())
     shown = run("explain").stdout
-    assert "- 1 call waits at ws1 for free cores; latest start in 2 d.\n" in shown
+    assert "- 1 call waits at ws1 for free cores; latest start in 2 d 1 h.\n" in shown
     assert "2 calls wait in the script for a machine that does not answer" in shown
     assert "calls wait at ws2 for an unknown reason" in shown
     assert max(map(len, shown.splitlines())) <= 80

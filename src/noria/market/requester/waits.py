@@ -6,13 +6,14 @@ and to the members who ask. In the script, only the job knows it. The job's snap
 
 from __future__ import annotations
 
+import math
 import time
 from typing import Final
 
 import msgspec
 
 from noria.primitives.formatting import count_of
-from noria.primitives.times import format_duration
+from noria.primitives.times import DAY_SECONDS, format_duration
 
 UNKNOWN: Final = "unknown"
 WAITS_AT_MACHINE: Final = {
@@ -81,5 +82,8 @@ class WaitView(msgspec.Struct, frozen=True):
 
 def describe_wait(text: str, latest_start: int | None) -> str:
     """Add the latest start, in Unix seconds or None if it is unknown, to the words for a reason."""
-    latest = UNKNOWN if latest_start is None else f"in {format_duration(latest_start - time.time())}"
-    return f"{text}; latest start {latest}"
+    if latest_start is None or (seconds := latest_start - time.time()) < 0:
+        return f"{text}; latest start unknown"
+    # A duration shows only two units, and a bound must not look earlier than it is.
+    step = 3_600 if seconds > DAY_SECONDS else 60 if seconds > 3_600 else 1
+    return f"{text}; latest start in {format_duration(math.ceil(seconds / step) * step)}"

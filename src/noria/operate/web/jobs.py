@@ -21,11 +21,13 @@ from noria.bindings.market.job_on_chain import JobOnChain, chain_values
 from noria.client.disputes.reading import read_disputes, unread_disputes
 from noria.client.disputes.report import dispute_values
 from noria.client.logs.following import last_lines
+from noria.client.machines.known import recall_names
 from noria.client.stored_jobs import store as job_store
 from noria.client.stored_jobs.chain import read_on_chain
 from noria.client.stored_jobs.charges import with_chain
 from noria.market.requester.job_summary import JobSummary
 from noria.market.requester.journal import JobJournal, JournalError, StoredJob, journal_path
+from noria.market.requester.machine_names import machine_of
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
 from noria.native.client.reports import without_reports
 from noria.operate.web.images import NoImage, read_image
@@ -83,8 +85,11 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     shown = with_chain(stored, found)
     latest = await _read(lambda journal: job_store.find_job(journal, stored.number))
     summary = await _read_units(job, UnitListing.summary)
+    row = _job_row(shown, summary)
+    for place in row.get("places", ()):
+        place["shown_name"] = machine_of(place["miner"])
     return {
-        **_job_row(shown, summary),
+        **row,
         **_forecast(stored),
         "explanation": asdict(job_store.explain_job(shown, found, problem)),
         "chain": found and chain_values(found),
@@ -202,6 +207,7 @@ async def _stored(job: int) -> StoredJob | None:
         for stored in journal.jobs(limit=1, before=min(job + 1, _NO_ROW)):
             if stored.id == job:
                 job_store.view_of(stored)  # Reports a damaged snapshot.
+                recall_names(stored.chain)
                 return stored
         return None
 

@@ -160,10 +160,12 @@ function checks(job) {
 }
 
 function miners(job) {
+  const machine = ({ miner, shown_name: name }) =>
+    name === miner ? addressLink(miner) : link(`address/${miner}`, untrusted(name));
   return listing("Miners", job.places ?? [], {
     empty: "No miner has been assigned.",
     columns: [
-      ["Miner", (place) => addressLink(place.miner)],
+      ["Miner", machine],
       ["State", (place) => [state(place), " ", untrusted(place.reason || place.note)], "prose"],
       ["Price per core-hour", (place) => hourlyPrice(place.price_wei), "number"],
       ["Units", (place) => count(place.units), "number"],
