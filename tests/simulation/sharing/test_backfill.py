@@ -125,6 +125,27 @@ async def test_a_large_call_reserves_where_the_limits_end_first(slow, is_same_jo
 
 
 @virtual
+async def test_a_large_call_behind_its_own_jobs_calls_reserves_and_leaves_them_the_gap():
+    async with shared_lab(BRISK) as lab:
+        machines = [await lab.machine(2), await lab.machine(2)]
+        job = lab.job("ada")
+        for seconds in (DAY, 300):
+            job.submit(seconds, limit=seconds)
+            await asyncio.sleep(10)
+        soonest = job.calls[-1].runs[0].machine
+        large = job.submit(5, cores=2)
+        short = job.sweep(20, 100, limit=100)
+        await asyncio.sleep(10)
+        latest = announced(soonest, large)
+        await large.ended.wait()
+
+        assert {call.runs[0].machine for call in job.calls[:2]} == set(machines)
+        assert large.runs[0].started_at <= latest < 400
+        assert len(overtakers(large)) == 2
+        assert set(overtakers(large)) < set(short)
+
+
+@virtual
 async def test_a_call_that_overstays_in_the_gap_gives_way_and_runs_again(monkeypatch):
     """It stands for all that a limit leaves out: packages, files, pauses and restarts."""
     thaw = TimedRun.thaw
