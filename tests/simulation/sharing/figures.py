@@ -1,6 +1,7 @@
 """How well a lab is shared, judged by its jails, its miners' queues and the outcomes of its calls."""
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Iterable
 
@@ -54,6 +55,8 @@ class Figures:
         were too few for each waiting call. In the remaining idle part, a call could have started.
     failing
         The core hours that the failing machines would add to `wanted`.
+    announced
+        For each call of several cores, the earliest time that a miner has ever given as its latest start.
     shares, blind_shares
         How the users with single-core calls waiting have shared the machines. The first counts a user only
         at the machines that such a call fits, and the second at all. A machine counts for nobody while its
@@ -62,6 +65,7 @@ class Figures:
 
     def __init__(self, lab: SharedLab, interval_seconds: float = 293) -> None:
         self.wanted = self.working = self.reserved = self.too_few = self.failing = 0.0
+        self.announced: dict[UserCall, float] = {}
         self.shares = Shares()
         self.blind_shares = Shares()
         self._lab = lab
@@ -76,11 +80,18 @@ class Figures:
             kinds = {_kind_of(call): call for call in waiting}.values()
             for machine in self._lab.machines.values():
                 fitting = [call for call in kinds if machine.fits(call.header)]
+                if machine.is_up.is_set() and any(call.header.cores > 1 for call in fitting):
+                    self._note_announcements(machine)
                 if machine.is_awake and fitting:
                     self._sample_cores(machine, fitting)
                 if machine.is_up.is_set() and not machine.fails:
                     self._sample_users(self.shares, machine, fitting)
                     self._sample_users(self.blind_shares, machine, kinds)
+
+    def _note_announcements(self, machine: Workstation) -> None:
+        for call, seconds in machine.latest_starts():
+            if call.header.cores > 1 and not call.runs:
+                self.announced[call] = min(now() + seconds, self.announced.get(call, math.inf))
 
     def _sample_cores(self, machine: Workstation, fitting: list[UserCall]) -> None:
         if machine.fails:
@@ -108,6 +119,12 @@ class Figures:
         return self.working / self.wanted if self.wanted else 1
 
     @property
+    def late(self) -> list[UserCall]:
+        """The calls that had not started by their announced time."""
+        starts = {call: call.runs[0].started_at if call.runs else now() for call in self.announced}
+        return [call for call, start in starts.items() if start > self.announced[call]]
+
+    @property
     def lost_hours(self) -> float:
         """The core hours of the runs that were stopped, or whose call got its result from another run."""
         lost = 0.0
@@ -119,6 +136,7 @@ class Figures:
     def lines(self) -> list[str]:
         calls = self._lab.calls.values()
         done = [call for call in calls if call.miner]
+        large = [call for call in calls if call.header.cores > 1]
         errors = [call.error for call in calls if call.error]
         unpaid = sum(isinstance(error, BudgetSpent | NotFunded) for error in errors)
         wanted = self.wanted or 1
@@ -143,8 +161,9 @@ class Figures:
                 f"  {user}: {self.shares.received[user]:,.0f} core hours, {share:.2f} of an equal share"
                 for user, share in self.shares.ratios.items()
             ),
-            "Calls for a whole machine:",
-            *(f"  {_describe_large(call)}" for call in calls if call.header.cores > 1),
+            f"Calls for a whole machine: {len(large)}, of which {len(self.announced)} had a start announced; "
+            f"{len(self.late)} were late",
+            *(f"  {_describe_large(call, self.announced.get(call))}" for call in large),
         ]
 
 
@@ -165,8 +184,10 @@ def overtakers(call: UserCall) -> list[UserCall]:
     return [run.call for run in first.machine.runs if call.submitted_at < run.started_at < first.started_at]
 
 
-def _describe_large(call: UserCall) -> str:
+def _describe_large(call: UserCall, announced: float | None) -> str:
     title = f"{call.user} at hour {call.submitted_at / HOUR:.0f}"
+    if announced is not None:
+        title += f", promised within {(announced - call.submitted_at) / HOUR:.1f} h"
     if not call.runs:
         return f"{title}: {'failed' if call.error else 'still waits'}"
     first = call.runs[0]

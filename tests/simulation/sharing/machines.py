@@ -100,7 +100,10 @@ class TimedJails:
         assert header.cores <= machine.free_cores, "the miner overbooks its cores"
         assert header.memory_bytes + reserved <= machine.memory, "the miner overbooks its memory"
         assert self.has_command(header.command[0]), "the miner starts a command that it lacks"
-        return TimedRun(machine, self._calls[header.command[1].encode()])
+        return TimedRun(machine, self.call_of(header))
+
+    def call_of(self, header):
+        return self._calls[header.command[1].encode()]
 
     def release(self, owner) -> None:
         """No jail stays warm."""
@@ -152,6 +155,15 @@ class Workstation:
         """The headers of the calls that wait here."""
         units = (unit for each in self.service.status().assignments for unit in each.units.values())
         return [unit.native.call for unit in units if unit.state is UnitStage.QUEUED]
+
+    def latest_starts(self) -> list[tuple]:
+        """Return the waiting calls for which status gives a latest start, with the seconds until then."""
+        return [
+            (self._jails.call_of(each.units[wait.number].native.call), wait.latest_seconds)
+            for each in self.service.status().assignments
+            for wait in self.service._assignments.scheduler.waits(each)
+            if wait.latest_seconds is not None
+        ]
 
     async def start(self) -> None:
         stack = self._stack

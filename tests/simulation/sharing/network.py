@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from msgspec import msgpack
 
-from noria.market.messages import Collect, decode_request
+from noria.market.messages import Collect, Native, decode_request
 from noria.network.errors import DialFailed, PeerNotConnected, Refusal, RequestRefused
 from noria.network.transport import Request
 
@@ -64,9 +64,12 @@ class Port:
             async with asyncio.timeout(None) as line:
                 self._open[line] = None
                 await asyncio.sleep(LATENCY_SECONDS)
-                if self._holds_polls and isinstance(message := decode_request(request.data), Collect):
+                message = decode_request(request.data) if self._holds_polls else None
+                if isinstance(message, Collect):
                     return await self._poll(message.job, request)
-                self.stir()
+                # A request for an offer changes nothing at the miner.
+                if not isinstance(message, Native):
+                    self.stir()
                 return await self._handler(request)
         except Refusal as refusal:
             raise RequestRefused(str(refusal)) from None

@@ -7,6 +7,8 @@ Any other queue is then better. A large call also leaves for a much sooner start
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+
 from noria.market.requester.lifecycle.job import JobLifecycle
 from noria.market.requester.transfer.handover import HANDOVERS_MAX, quicker_miners
 from noria.native.client.assignment.ahead import AHEAD_SECONDS, OVERDUE_SECONDS
@@ -16,6 +18,7 @@ from noria.native.client.connections.repeats import count_interruption
 from noria.native.client.job.candidates import by_preference, candidates
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.reserving import note_move, sooner_miner
+from noria.native.client.job.units import likeness
 
 
 class CallMover:
@@ -31,10 +34,15 @@ class CallMover:
         awaited = self._awaited_targets()
         movable = [one for each in self._assignments for one in each.attempts.values() if one.should_move]
         roomy = [each for each in self._assignments if movable and each.is_open and each.room.has_any]
+        suited: dict[Hashable, set[NativeAssignment]] = {}
         for attempt in sorted(movable, key=lambda each: each.unit.began_at or 0.0):
             unit = attempt.unit
             source = attempt.assignment
-            miners = [each for each in roomy if each not in awaited]
+            # A machine that suits none of a sweep's calls always has room, so it is ruled out only once.
+            if (key := likeness(unit)) not in suited:
+                holders = [each.assignment for each in unit.attempts]
+                suited[key] = {*candidates(unit, self._assignments)[0], *holders} if roomy else set()
+            miners = [each for each in roomy if each in suited[key] and each not in awaited]
             better = self._better_miner(attempt, miners) or self._sooner_miner(attempt, awaited)
             for target, is_presumed_paid in better.items():
                 if source.is_open:

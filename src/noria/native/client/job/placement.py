@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from concurrent.futures import CancelledError
 from typing import Final
 
@@ -18,7 +18,7 @@ from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.moves import CallMover
 from noria.native.client.job.recruiting import Recruiter
 from noria.native.client.job.reserving import ask_for_forecasts, places_to_reserve
-from noria.native.client.job.units import NativeUnitTable
+from noria.native.client.job.units import NativeUnitTable, likeness
 from noria.native.client.search import no_machine
 from noria.native.client.software import SoftwareSurvey
 from noria.native.shapes import shape_of
@@ -50,6 +50,8 @@ class NativePlacement:
         self._is_paused = is_paused
         self._promised_gpus = set[NativeAssignment]()
         """The miners whose next free GPUs go to an older unit."""
+        self._without_room = set[Hashable]()
+        """The `likeness` of the units whose miners are all taken in this pass."""
 
     async def run(self) -> None:
         """Make a pass after each change, until cancelled."""
@@ -73,6 +75,7 @@ class NativePlacement:
         if not self._is_paused():
             self._funding.lacks_money = False
             self._promised_gpus.clear()
+            self._without_room.clear()
             # These miners are saving their free cores for an older unit, so younger ones must not take them.
             promised = self._mover.move()
             ready = [each for each in self._assignments if each.channel.is_ready]
@@ -84,17 +87,18 @@ class NativePlacement:
             self._funding.fund(assignment)
 
     def _place_line(self, ready: list[NativeAssignment], promised: set[NativeAssignment]) -> None:
-        """Place the units in their order until all miners are taken, and then those that fit a gap."""
+        """Place the units in their order. Those whose miners are all taken can only go into a gap."""
         line = self._units.first_in_line()
-        units = iter(line)
-        for unit in units:
-            self._place(unit, promised, line)
-            if unit in self._units.waiting and all(_is_taken(each, promised) for each in ready):
-                break
-        if gaps := [each for each in ready if each.forecast.gap is not None]:
-            for unit in units:
+        gaps = [each for each in ready if each.forecast.gap is not None]
+        are_all_taken = False
+        for unit in line:
+            is_urgent = unit not in self._units.waiting
+            if are_all_taken or (not is_urgent and likeness(unit) in self._without_room):
                 if any(each.room.fits_gap(unit.call) for each in gaps):
                     self._place(unit, promised, line)
+                continue
+            self._place(unit, promised, line)
+            are_all_taken = unit in self._units.waiting and all(_is_taken(each, promised) for each in ready)
 
     def _place(self, unit: NativeUnit, promised: set[NativeAssignment], line: list[NativeUnit]) -> None:
         """Give a unit to as many miners as it lacks, or else keep some of them from younger units."""
@@ -111,7 +115,8 @@ class NativePlacement:
             self._units.fail(unit, no_machine(problems, self._lifecycle.config.replicas))
             return
         keepers = [each for each in fitting if unit.work.unit_id in each.kept]
-        others = [each for each in self._usable(unit, fitting, count) if each not in keepers]
+        usable = self._usable(unit, fitting, count)
+        others = [each for each in usable if each not in keepers]
         if unit.call.gpus:
             others = [each for each in others if each not in self._promised_gpus]
         # A call in a gap ends before any older one could have that room, or stays beside the reservation.
@@ -128,6 +133,8 @@ class NativePlacement:
             self._wait(unit, kept, keepers, promised)  # Another miner would charge for the call again.
         elif len(chosen) + len(ahead) < count:
             self._wait(unit, count, fitting, promised)
+            if promised and not unit.attempts and all(_is_taken(each, promised) for each in usable):
+                self._without_room.add(likeness(unit))
         elif chosen and not self._units.begin(unit):
             self._units.fail(unit, CancelledError())
         else:
@@ -192,8 +199,11 @@ class NativePlacement:
         movable = (one.unit for each in self._assignments for one in each.pending if one.should_move)
         oldest = sorted(movable, key=lambda unit: unit.began_at or 0.0)
         units = [] if self._is_paused() else [*oldest, *self._units.first_in_line()]
+        unlike: dict[Hashable, NativeUnit] = {}
+        for unit in units:
+            unlike.setdefault((likeness(unit), *(each.assignment for each in unit.attempts)), unit)
         for assignment in self._assignments:
-            fitting = (unit for unit in units if assignment.may_take(unit))
+            fitting = (unit for unit in unlike.values() if assignment.may_take(unit))
             assignment.set_wanted(next((shape_of(unit.call) for unit in fitting), None))
         ask_for_forecasts(self._assignments, units)
         if self._recruiter is not None:

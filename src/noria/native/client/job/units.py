@@ -52,6 +52,17 @@ def _needs(unit: NativeUnit) -> Hashable:
     return size, call.python, tuple(needs_of(call)), unit.work.wish, unit.failures
 
 
+def likeness(unit: NativeUnit) -> Hashable:
+    """Return a key that units share only if the same machines suit them.
+
+    Finding those looks at every miner, so a pass over a sweep does it for one unit of each key.
+    """
+    if unit.problems or unit.work.failed_on:
+        return unit
+    folder = unit.work.folder
+    return _needs(unit), unit.call.connect, 0 if folder is None else folder.folder.size
+
+
 class NativeUnitTable:
     """The units of a native job that have not ended. Miners have those with the `kept` ids from earlier jobs.
 

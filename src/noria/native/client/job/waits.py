@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from typing import Final
 
 from noria.market.requester.lifecycle.job import JobLifecycle
@@ -15,7 +15,7 @@ from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.state import NativeAssignment
 from noria.native.client.job.candidates import candidates
 from noria.native.client.job.funding import NativeFunding
-from noria.native.client.job.units import NativeUnitTable
+from noria.native.client.job.units import NativeUnitTable, likeness
 
 REFRESH_SECONDS: Final = 1.0
 JUDGED_UNITS_MAX: Final = 256
@@ -46,8 +46,12 @@ class JobWaits:
     def _in_script(self) -> Iterator[WaitView]:
         """Yield the calls that have no miner, apart from those that `JobView.held_back` counts."""
         counts = Counter[tuple[str, tuple[str, ...]]]()
+        verdicts: dict[Hashable, tuple[str, tuple[str, ...]]] = {}
         for unit in self._units.first_in_line()[:JUDGED_UNITS_MAX]:
-            counts[self._judge(unit, is_first=not counts)] += 1
+            key = unit if unit.attempts else likeness(unit), unit.sleepers, not counts
+            if key not in verdicts:
+                verdicts[key] = self._judge(unit, is_first=not counts)
+            counts[verdicts[key]] += 1
         left = self._units.unplaced - self._units.held_back
         for (reason, machines), count in counts.items():
             if left > 0:
