@@ -5,6 +5,8 @@ from importlib.metadata import version
 from types import SimpleNamespace
 
 import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
 
 from noria.market.messages import Collect, Hello, Native, decode_request
 from noria.market.requester.errors import NoMachine
@@ -41,7 +43,7 @@ def test_the_fake_miners_move_with_each_release():
     assert [abilities_of(each).is_too_old for each in (TODAY, PREVIOUS, TOO_OLD)] == [False, False, True]
 
 
-def test_a_miner_of_the_previous_release_gets_the_same_requests(tmp_path):
+def test_a_miner_of_the_previous_release_gets_the_same_requests_without_the_forecast(tmp_path):
     some_calls = [call_of(2), *calls(8, 0.02)]
 
     async def requests_to(release):
@@ -51,7 +53,8 @@ def test_a_miner_of_the_previous_release_gets_the_same_requests(tmp_path):
         return miner.requests_seen
 
     requests = run_virtually(requests_to(TODAY))
-    assert requests == run_virtually(requests_to(PREVIOUS))
+    older = [replace(each, forecast=UNSET) if isinstance(each, Collect) else each for each in requests]
+    assert requests != older == run_virtually(requests_to(PREVIOUS))
     assert any(isinstance(each, Collect) and each.gather_milliseconds for each in requests)
 
 
