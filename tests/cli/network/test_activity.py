@@ -10,7 +10,9 @@ from queue import SimpleQueue
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
+from noria.cli.network import detached_work
 from noria.cli.network.activity import machine_lines
 from noria.cli.network.stopping import DrainOptions, StopGuard
 from noria.cli.shared import confirmation
@@ -24,7 +26,7 @@ from noria.operate.miner import draining, owner
 from noria.operate.network.group import activity, leaving, process
 from noria.operate.network.group.folder import Member, load_member, save_member
 from noria.primitives.errors import BadArgument, OperationError
-from tests.cli.command import LIMIT_SECONDS, noria
+from tests.cli.command import LIMIT_SECONDS, noria, unwrapped
 from tests.cli.network.computers import computer, line_with  # noqa: F401
 from tests.native.jails import require_jail
 
@@ -114,6 +116,26 @@ def test_only_a_terminal_is_asked_and_a_no_changes_nothing(
         process.change_settings(*arguments)
         assert stopped == [tmp_path]
     assert "Ada\n    job 12: 2 calls running" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("is_detached", "at_stop", "at_end"),
+    [
+        (True, "3 detached calls (2 running, 1 waiting) of job 12", "nowhere until their requester returns"),
+        (None, "It drops their calls when it stops", "If this one is, its calls run nowhere"),
+        (False, None, None),
+    ],
+)
+def test_an_owner_learns_what_becomes_of_detached_calls(
+    tmp_path, monkeypatch, capsys, is_detached, at_stop, at_end
+):
+    jobs = activity.job_rows([replace(JOB, is_detached=is_detached)], {})
+    monkeypatch.setattr(owner, "read_own_work", AsyncMock(return_value=jobs))
+    StopGuard(DrainOptions(), is_sure=True)([tmp_path])
+    said = unwrapped(capsys.readouterr().err)
+    ended = unwrapped(" ".join(detached_work.after_ending(jobs)))
+    assert (at_stop in said and at_end in ended) if at_stop else "detached" not in said + ended
+    assert ("keeps them" in said) == bool(detached_work.after_start(jobs)) == bool(is_detached)
 
 
 def test_a_silent_node_can_be_stopped_but_never_counts_as_drained(tmp_path, capsys):

@@ -1,6 +1,7 @@
 """Scripts that detach, and the job commands, on a real node."""
 
 import json
+import os
 import re
 import signal
 import subprocess
@@ -84,6 +85,79 @@ def test_a_killed_script_finds_its_collected_results_and_files():
     assert (shown["job"], shown["state"], shown["done"]) == (collected["job"], "closed", 6)
     assert shown["spent_wei"] == collected["spent_wei"] != "0"
     NativeExecutor(resume="sweep").shutdown()
+
+
+HELD_LINES = """
+touch waiting; until [ -e go ]; do sleep 0.05; done; rm go
+if [ "$1" = bad ]; then echo "no such scene" >&2; exit 3; fi
+echo "$(cat greeting.txt) $1" | tee "$1.txt"
+"""
+
+
+def detach_lines(*lines, options=(), detach=("--detach", "1d")):
+    Path("map.txt").write_text("\n".join(lines))
+    limits = ("--memory", "256MiB", "--time-limit", "5min", "--budget", "100 NOR")
+    files = ("--files", "greeting.txt", "--output-dir", "out", "--map", "map.txt")
+    command = ("sh", "-c", HELD_LINES, "sh", "{}")
+    return noria("job", "run", "--native", *detach, *limits, *files, *options, "--", *command)
+
+
+def release_lines(count):
+    """Let so many of the calls that wait in their jails go on."""
+    network = Path(os.environ["NORIA_NODE"])
+    for _ in range(count):
+        waiting = wait_for("a held call", lambda: next(network.rglob("waiting"), None), 90)
+        waiting.rename(waiting.with_name("go"))
+
+
+def test_a_detached_command_is_collected_as_it_would_have_run(monkeypatch):
+    Path("greeting.txt").write_text("hello")
+    left = detach_lines("bad", "a", "b")
+    assert (left.returncode, left.stdout) == (0, ""), left
+    assert "You can leave" in left.stderr
+    assert f"Run the command again, or `noria job collect {Path.cwd() / 'out'}`" in left.stderr
+    assert_one_line_error(noria("job", "collect", "out"), 1, "3 open lines", "--wait")
+    assert_one_line_error(detach_lines("bad", "a", "b", detach=()), 2, "3 prepaid calls", "add --detach")
+    Path("greeting.txt").write_text("goodbye")
+    assert_one_line_error(detach_lines("bad", "a", "b"), 2, "other contents of --files")
+    release_lines(3)
+    out = Path("out").absolute()
+    monkeypatch.chdir("/")
+    # The second time, the failure comes from the record, and does not run again.
+    for _ in range(2):
+        collected = noria("job", "collect", out, "--wait")
+        assert_one_line_error(collected, 1, "1 of 3 lines failed")
+        assert collected.stdout == "hello a\nhello b\n"
+        assert "| no such scene" in collected.stderr
+    assert (out / "b.txt").read_text() == "hello b\n"
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("options", [(), ("--checkpoint", "state")])
+def test_a_repeated_detached_command_gives_the_status_of_its_only_call(options):
+    Path("greeting.txt").write_text("hello")
+    assert detach_lines("bad", options=options).returncode == 0
+    release_lines(1)
+    assert_one_line_error(detach_lines("bad", options=options), 11, "the only call failed")
+    assert_one_line_error(noria("job", "collect", "out"), 11, "the only call failed")
+    # As after an attached run, the next command tries the line again.
+    assert "You can leave" in detach_lines("bad", options=options).stderr
+    release_lines(1)
+    assert_one_line_error(noria("job", "collect", "out", "--wait"), 11, "the only call failed")
+
+
+@pytest.mark.soak
+def test_a_detached_command_returns_files_to_their_places():
+    Path("greeting.txt").write_text("hello")
+    options = ("--writes", "a.txt", "--writes", "b.txt")
+    assert detach_lines("a", "b", options=options).returncode == 0
+    release_lines(2)
+    collected = noria("job", "collect", "out", "--wait", "--json")
+    assert [json.loads(line)["input"] for line in collected.stdout.splitlines()] == ["a", "b"], collected
+    assert Path("b.txt").read_text() == "hello b\n"
+    repeated = detach_lines("a", "b", options=options)
+    assert (repeated.returncode, repeated.stdout) == (0, "hello a\nhello b\n")
+    assert "nothing was spent" in repeated.stderr
 
 
 @pytest.mark.soak

@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from noria import NativeExecutor
 from noria.client.stored_jobs import store
-from noria.market.requester.detached_view import DetachedView
+from noria.market.requester.detached_view import DetachedView, leaving_lines
 from noria.market.requester.status import JobView
 from noria.native.client.detached.announcer import LeaveAnnouncer
 from noria.native.client.detached.book import OrderBook, OrderBookError
 from noria.primitives.types import NOR
+from tests.cli.command import assert_one_line_error, noria_here
 
 HELD = DetachedView("sweep", 86_400, 1_000, 4, 0, str(6_000 * NOR), str(1_500 * NOR), "0", 3_600.0, "")
 
@@ -36,6 +37,31 @@ def test_an_impossible_option_is_refused_before_anything_is_made(tmp_path, optio
             **{"resume": tmp_path / "sweep", "detach": "3d", "node": "http://127.0.0.1:1"} | options
         )
     assert not (tmp_path / "sweep").exists()
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--detach 3d", "--detach needs --native"),
+        ("--native --detach 3d", "add --output-dir"),
+        ("--native --output-dir out --detach 15d", "--detach must be a time of up to 14 days"),
+        ("--native --output-dir out --detach 1h", "lower --time-limit"),
+        *[
+            (f"--native --output-dir out --detach 3d {each}", f"error: {each.split()[0]} ")
+            for each in ("--local", "--jobs 2", "--halt now", "--retries 1", "--replicas 2", "--deadline 1h")
+        ],
+        ("--native --output-dir out --detach 3d --files table --writes table", "lines in turn"),
+    ],
+)
+def test_a_command_refuses_what_cannot_detach(tmp_path, monkeypatch, capsys, options, words):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "table").write_text("a\nb\n")
+    outcome = noria_here(capsys, "job", "run", *options.split(), "--map", "table", "--", "echo", "{}")
+    assert_one_line_error(outcome, 2, words)
+
+
+def test_the_permission_to_leave_has_the_remarks_about_machines():
+    assert "Left out: ws3" in leaving_lines(17, replace(HELD, remarks=("Left out: ws3",)), 0)
 
 
 def test_this_machine_cannot_detach():

@@ -44,6 +44,10 @@ class Ending(msgspec.Struct, frozen=True):
     error: str | None = None
     kept: str | None = None
     """The folder with a failed call's files of ``--keep-on-failure``."""
+    status: int | None = None
+    """The status of a failed unit."""
+    details: tuple[str, ...] = ()
+    """What the user reads below a failure. A later command of a detached run repeats it."""
 
 
 class _SavedRun(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -74,11 +78,11 @@ class RunRecord:
         These would change the other lines' units, so that no miner would find the results that it has kept.
         """
         path = self._lines.with_name("folders")
-        given = _read(path, list[str])
+        given = read_value(path, list[str])
         if given is not None:
             files = (name for ending in _endings(self._lines) for name in ending.files)
             present -= {step for name in files for step in steps_of(name)}.difference(given)
-        _write(path, sorted(present))
+        write_value(path, sorted(present))
         return present
 
     def nonce(self, line: Line, attempt: int) -> bytes:
@@ -92,11 +96,11 @@ class RunRecord:
 
     def read(self, line: Line) -> Ending | None:
         """Return a line's latest ending."""
-        return _read(self._lines / line.key, Ending)
+        return read_value(self._lines / line.key, Ending)
 
     def write(self, line: Line, ending: Ending) -> None:
         """Store a line's ending, so that it survives a power loss."""
-        _write(self._lines / line.key, ending)
+        write_value(self._lines / line.key, ending)
 
 
 @contextmanager
@@ -127,7 +131,7 @@ def opened_record(
             f"process {holder} is running a command in {output_dir}: wait, or choose another --output-dir"
         )
     with lock:
-        earlier = _read(folder / "run", _SavedRun)
+        earlier = read_value(folder / "run", _SavedRun)
         zone = earlier.zone if earlier else command_zone()
         run_id = earlier.id if earlier else os.urandom(16)
         run = _SavedRun(run_id, tuple(command), files_id, connect, zone, mirrored, packages)
@@ -138,7 +142,7 @@ def opened_record(
                     f"{output_dir} has results {_difference(earlier, run)}: undo the change to resume, or "
                     f"begin anew with another --output-dir, or delete {output_dir}"
                 )
-            _write(folder / "run", run)
+            write_value(folder / "run", run)
         # A run that was killed while it saved a file has left its beginning.
         for partial in output_dir.rglob(".noria-*.partial") if earlier else ():
             with writing(partial):
@@ -147,7 +151,7 @@ def opened_record(
 
 
 def _endings(lines: Path) -> Iterator[Ending]:
-    return filter(None, (_read(path, Ending) for path in lines.iterdir() if "." not in path.name))
+    return filter(None, (read_value(path, Ending) for path in lines.iterdir() if "." not in path.name))
 
 
 def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
@@ -165,7 +169,8 @@ def _difference(earlier: _SavedRun | None, run: _SavedRun) -> str:
     return "from other --files, or from before a change to them"
 
 
-def _read(path: Path, kind: type[T]) -> T | None:
+def read_value(path: Path, kind: type[T]) -> T | None:
+    """Return a stored value, or None if there is none. Raise `OperationError` if it is damaged."""
     try:
         return msgspec.msgpack.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:
@@ -174,6 +179,7 @@ def _read(path: Path, kind: type[T]) -> T | None:
         raise OperationError(f"{path} is damaged: delete it, and pay again for what it recorded") from error
 
 
-def _write(path: Path, value: Ending | _SavedRun | list[str]) -> None:
+def write_value(path: Path, value: msgspec.Struct | list[str]) -> None:
+    """Store a value, so that it survives a power loss."""
     with writing(path):
         write_atomically(path, msgspec.msgpack.encode(value), sync="folder")

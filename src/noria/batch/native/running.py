@@ -2,33 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import Any, cast
+
+import msgspec
 
 from noria.batch.folder import UnitFolder, file_errors
 from noria.batch.halt import Halt, When
 from noria.batch.job.batch_job import BatchJob
+from noria.batch.native.detached import (
+    DetachedCommandExecutor,
+    DetachedRun,
+    Detachment,
+    RunTerms,
+    forget_run,
+    unfinished_run,
+)
 from noria.batch.native.lines import Line
 from noria.batch.native.map import IN_FLIGHT_MAX, CommandMap
-from noria.batch.native.record import NAME, Ending, opened_record
+from noria.batch.native.record import NAME, Ending, RunRecord, opened_record
 from noria.client.dispatch.options import (
     ExecutorKind,
     options_of,
 )
 from noria.client.files.hub.cache import is_model
+from noria.client.files.places import versions_in
+from noria.client.files.turns import DETACHED
 from noria.market.requester.errors import BudgetSpent, TopUpRefused
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.commands.packages import pinned_versions
 from noria.native.client.connections.option import owner_list
+from noria.native.client.detached.option import detach_seconds
 from noria.native.client.executor import NativeExecutor
-from noria.native.client.limits import NativeCallOptions
+from noria.native.client.limits import NativeCallOptions, limits_of
 from noria.native.client.requirements import PackageResolver
-from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.errors import BadArgument, InvalidOption, OperationError
 from noria.primitives.system import require_linux
 
 
@@ -60,6 +74,8 @@ class NativeCommand:
         Whether the calls run in this machine's jail, so that the job never begins.
     halt
         Whether and how the first failure ends the run.
+    detach
+        The time for which the calls go on without the command, such as ``"3d"``.
     """
 
     template: Sequence[str]
@@ -73,6 +89,18 @@ class NativeCommand:
     options: NativeCallOptions = field(default_factory=NativeCallOptions)
     is_local: bool = False
     halt: When | None = field(default=None, kw_only=True)
+    detach: str | None = field(default=None, kw_only=True)
+
+    @property
+    def connect(self) -> tuple[str, ...]:
+        """The destinations in their canonical form."""
+        return tuple(map(str, owner_list(self.options.connect).entries))
+
+    @property
+    def keeps_attempts(self) -> bool:
+        """Whether each line has an `AttemptRecord` in the output folder."""
+        needs_record = self.options.retries or self.options.checkpoint or self.connect
+        return self.output_dir is not None and bool(needs_record)
 
 
 def run_lines(
@@ -82,6 +110,8 @@ def run_lines(
     on_finished: Callable[[CommandMap], None] = lambda _: None,
 ) -> None:
     """Run each line that the output folder lacks. If it lacks none, the job does not begin.
+
+    A detached run returns once its calls need it no more. When it is repeated, it waits for their results.
 
     Parameters
     ----------
@@ -93,12 +123,13 @@ def run_lines(
     Raises
     ------
     BadArgument
-        If the job has an option that needs the sandbox.
+        If the job has an option that needs the sandbox, or one that cannot detach.
     OperationError
         If a line has failed, the budget is spent, or the folder belongs to another run.
     NeedsLinux
         If the calls are local, on any other system.
     """
+    detachment = _detachment(job, command)
     if command.is_local:
         require_linux("--native with --local")
     # A seed reaches only Python's generators. `public` is left alone, because a native job never is.
@@ -110,41 +141,35 @@ def run_lines(
     is_resumable = output_dir is not None
     if command.options.checkpoint and not (command.options.retries or is_resumable):
         raise BadArgument("no attempt would get the checkpoint: add --retries, or --output-dir to resume")
-    connect = tuple(map(str, owner_list(command.options.connect).entries))
-    keeps_attempts = is_resumable and bool(command.options.retries or command.options.checkpoint or connect)
     with file_errors(), ExitStack() as stack:
-        folder = UnitFolder(
-            command.files,
-            output_dir,
-            writes=command.writes,
-            mirror=command.mirror,
-            native_bytes=FOLDER_BYTES_MAX,
-            reporter=job.reporter,
-        )
-        place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
-        if is_resumable:
-            folder.log_edits(place / NAME / "edits")
+        folder = unit_folder(job, command)
         files_id = folder.inputs_id + folder.models_digest
-        mirrored = str(Path.cwd()) if command.mirror else ""
         pins = pinned_versions(PackageResolver(command.packages)) if command.packages else ()
-        record = stack.enter_context(
-            opened_record(place, command.template, files_id, connect, mirrored, pins)
-        )
-        if folder.places is not None:
-            folder.give_folders(record.steady_folders(folder.places.folders()))
+        terms = None if detachment is None else _terms(command, folder, files_id, pins)
+        # This comes first, because opening the record adopts a changed command if no line has succeeded.
+        run = None if output_dir is None else unfinished_run(output_dir, terms)
+        place = output_dir or Path(stack.enter_context(TemporaryDirectory()))
+        record = stack.enter_context(open_run(place, command, folder, files_id, pins))
         jobs = job.options.get("max_running")
         halt = Halt(command.halt, jobs and jobs // _replicas(job, command))
-        calls = CommandMap(command.template, command.lines, record, folder, on_ending, job.reporter, halt)
+        earlier = None if run is None else run.first_attempts
+        calls = CommandMap(
+            command.template, command.lines, record, folder, on_ending, job.reporter, halt, earlier
+        )
+        if terms is None:
+            forget_run(place)
+        elif run is None:
+            run = DetachedRun(terms, {line.key: attempt for line, attempt in calls.due if attempt})
+            run.save(place)
+        calls.holds_back = run is not None and run.stage == "new"
         try:
             calls.deliver_ready()
             if calls.due:
-                with job.executor(partial(_connect, job, command), folder) as executor:
-                    executor._serve_command_line()
-                    executor._use_zone(record.zone)
-                    executor._use_details(folder.details)
-                    if folder.line is not None:
-                        executor._use_line(folder.line)
-                    calls.run(executor, is_resumable=is_resumable, keeps_attempts=keeps_attempts)
+                with command_executor(job, command, folder, record, detachment) as executor:
+                    _run_due(calls, executor, command)
+            calls.finish(is_resumable=is_resumable)
+            if run is not None and (calls.is_complete or (calls.has_left and not calls.has_fatal_error)):
+                msgspec.structs.replace(run, stage="done" if calls.is_complete else "left").save(place)
             calls.check(is_resumable=is_resumable)
         except KeyboardInterrupt:
             again = "; run the same command again to resume" if is_resumable else ""
@@ -159,11 +184,117 @@ def run_lines(
             on_finished(calls)
 
 
+def _run_due(calls: CommandMap, executor: NativeExecutor, command: NativeCommand) -> None:
+    is_resumable = command.output_dir is not None
+    run = partial(calls.run, executor, is_resumable=is_resumable, keeps_attempts=command.keeps_attempts)
+    if not isinstance(executor, DetachedCommandExecutor):
+        run()
+        return
+    # The miners must get all calls before the user can leave.
+    run(window=len(calls.due), may_leave=executor.may_leave if calls.holds_back else bool)
+    if calls.has_left:
+        executor.leave()
+
+
+def unit_folder(job: BatchJob, command: NativeCommand) -> UnitFolder:
+    """List and hash a command's files."""
+    folder = UnitFolder(
+        command.files,
+        command.output_dir,
+        writes=command.writes,
+        mirror=command.mirror,
+        native_bytes=FOLDER_BYTES_MAX,
+        reporter=job.reporter,
+    )
+    if command.output_dir is not None:
+        folder.log_edits(command.output_dir / NAME / "edits")
+    return folder
+
+
+@contextmanager
+def open_run(
+    place: Path, command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tuple[str, ...]
+) -> Iterator[RunRecord]:
+    """Lock a command's record, and give the calls the folders that they had in earlier runs."""
+    mirrored = str(Path.cwd()) if command.mirror else ""
+    with opened_record(place, command.template, files_id, command.connect, mirrored, pins) as record:
+        if folder.places is not None:
+            folder.give_folders(record.steady_folders(folder.places.folders()))
+        yield record
+
+
+@contextmanager
+def command_executor(
+    job: BatchJob,
+    command: NativeCommand,
+    folder: UnitFolder,
+    record: RunRecord,
+    detachment: Detachment | None,
+) -> Iterator[NativeExecutor]:
+    """Begin the job, and give its executor the command's files."""
+    with job.executor(partial(_connect, job, command, detachment), folder) as executor:
+        executor._serve_command_line()
+        executor._use_zone(record.zone)
+        executor._use_details(folder.details)
+        if folder.line is not None:
+            if detachment is not None:
+                folder.line.refusal = DETACHED
+            executor._use_line(folder.line)
+        yield executor
+
+
+def _detachment(job: BatchJob, command: NativeCommand) -> Detachment | None:
+    """Return how a command detaches, if it does, or raise `BadArgument`."""
+    if command.detach is None:
+        return None
+    if command.output_dir is None:
+        raise BadArgument("--detach needs a folder for its orders and results: add --output-dir FOLDER")
+    conflicts = {
+        "--local": (command.is_local, "runs the calls in this command"),
+        "--jobs": (job.options.get("max_running"), "needs this command to begin each call"),
+        "--halt": (command.halt, "needs this command to see the first failure"),
+        "--retries": (command.options.retries, "needs this command to order each further attempt"),
+        "--replicas": (_replicas(job, command) > 1, "needs this command to compare the results"),
+        "--deadline": (job.options.get("deadline"), "follows from --detach"),
+    }
+    for option, (is_given, reason) in conflicts.items():
+        if is_given:
+            raise BadArgument(f"{option} {reason}: remove it, or remove --detach")
+    try:
+        limit = limits_of(None, None, command.options.time_limit).seconds
+        seconds = detach_seconds(command.detach, command.output_dir, limit, None, None)
+    except InvalidOption as error:
+        raise BadArgument(error.for_flag().replace("time_limit", "--time-limit")) from None
+    return Detachment(command.output_dir, seconds)
+
+
+def _terms(command: NativeCommand, folder: UnitFolder, files_id: bytes, pins: tuple[str, ...]) -> RunTerms:
+    """Return the terms of a detached command, or raise `BadArgument` if its lines may have to take turns."""
+    if len(command.lines) > 1 and folder.places is not None and folder.inputs is not None:
+        for name in filter(folder.places.covers, versions_in(folder.inputs.folder)):
+            raise BadArgument(
+                f"--writes lets each line edit {name!r} of --files, so this command would have to run the "
+                "lines in turn: keep --writes and --files apart, or remove --detach"
+            )
+    return RunTerms(
+        os.fsencode(Path.cwd()),
+        tuple(command.template),
+        tuple(command.lines),
+        tuple(command.files),
+        files_id,
+        tuple(command.writes),
+        command.mirror,
+        pins,
+        tuple(command.labels),
+        cast("dict[str, Any]", command.options.keywords()),
+    )
+
+
 def _replicas(job: BatchJob, command: NativeCommand) -> int:
     return 1 if command.is_local else job.options.get("replicas") or 1
 
 
-def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
+def _connect(job: BatchJob, command: NativeCommand, detachment: Detachment | None) -> NativeExecutor:
     # Without a limit, a job orders short calls ahead. A halt could then not tell which of them have begun.
     least_limit = IN_FLIGHT_MAX * _replicas(job, command) if command.halt else None
     of_calls: dict[str, Any] = {
@@ -181,7 +312,8 @@ def _connect(job: BatchJob, command: NativeCommand) -> NativeExecutor:
     if command.is_local:
         return NativeExecutor.local(**of_calls)
     options = job.options
-    return NativeExecutor(
+    make = NativeExecutor if detachment is None else partial(DetachedCommandExecutor, detachment)
+    return make(
         budget=job.budget,
         node=options.get("node"),
         replicas=options.get("replicas"),

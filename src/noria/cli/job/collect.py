@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import warnings
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from noria.cli.shared.command import command
+from noria.cli.shared.command import JsonOption, command
 from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import NodeOption, address_option
@@ -33,17 +34,24 @@ ForgetOption = Annotated[
 
 @command(app, "collect", examples=["noria job collect sweep", "noria job collect sweep --wait"])
 def collect(
-    folder: Annotated[Path, typer.Argument(help="The folder that the script names in resume=.")],
+    folder: Annotated[
+        Path, typer.Argument(help="The script's resume= folder, or the command's --output-dir.")
+    ],
     wait: Annotated[bool, typer.Option("--wait", help="Also wait for the unfinished calls.")] = False,
     forget: ForgetOption = None,
     node: NodeOption = None,
     yes: YesOption = False,
-) -> CliOutput:
+    json_output: JsonOption = False,
+) -> CliOutput | None:
     """Fetch the results of a detached job into its folder.
 
     Calls that a miner has lost are ordered again, and the job closes once all results are here. Run the
     script again to read them.
+
+    After `noria job run --detach`, this saves the finished lines' files. Once all lines have ended, it prints
+    their output and exits as that command would have; before that, it exits with 1.
     """
+    from noria.batch.native.detached import is_of_command
     from noria.cli.shared.paid_chain import name_chain
     from noria.native.client.detached import collecting
 
@@ -54,7 +62,13 @@ def collect(
     forgotten = [address_option(each, "--forget") for each in forget or ()]
     if forget:
         asyncio.run(announce_step(f"this gives up the calls and results at {', '.join(forget)}", yes))
-    return _report(collecting.collect(folder, node, waits=wait, forgotten=forgotten, on_connected=announce))
+    fetch = partial(collecting.collect, node=node, waits=wait, forgotten=forgotten, on_connected=announce)
+    if not is_of_command(folder):
+        return _report(fetch(folder))
+    from noria.cli.native.collecting import collect_command
+
+    collect_command(folder, fetch, as_json=json_output)
+    return None
 
 
 def _report(found: CollectSummary) -> CliOutput:

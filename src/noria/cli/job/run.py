@@ -35,6 +35,7 @@ app = typer.Typer()
         "noria job run program.wasm --input one.bin --input two.bin --output-dir results",
         "noria job run --native --files a.blend --output-dir frames --map frames.txt "
         "-- blender -b a.blend -f {}",
+        "noria job run --native --detach 3d --output-dir results --map seeds.txt -- simulate {}",
     ],
 )
 def run(
@@ -91,6 +92,8 @@ def run(
 
     **With `--native`**, members of your group run the command after `--`, and nothing verifies the results. A
     line of `--map` replaces `{}` in its arguments. With `--output-dir`, repeat the command to resume.
+    With `--detach`, the command returns once the miners have all calls. Repeat it, or run `noria job
+    collect`, to get the results.
 
     Ctrl-C cancels the job: the miners stop and the unspent budget is refunded. If a job is waiting, `noria
     job explain` shows why.

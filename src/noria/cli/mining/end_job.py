@@ -8,6 +8,7 @@ import typer
 
 from noria.cli.mining.account import ConfigOption, DirOption, MinerChoice
 from noria.cli.network.activity import work_lines
+from noria.cli.network.detached_work import after_ending
 from noria.cli.shared.command import command
 from noria.cli.shared.output import CliOutput
 from noria.operate.miner.folder import known_folders, sole_folder
@@ -32,6 +33,7 @@ async def end_job(
     """End anybody's job on this machine, and take no more of its calls.
 
     The ended calls cost nothing. Their requester gets your reason, and the job goes on with its other miners.
+    The calls of a detached job start elsewhere only when their requester returns.
     """
     from noria.operate.miner import owner
 
@@ -46,4 +48,5 @@ async def end_job(
     outcome = "This work has ended:" if ended else "It had none here."
     lines = [f"This machine takes no more work of job {number}. {outcome}"]
     lines += [f"  {line}" for line in work_lines(ended)]
+    lines += after_ending(ended)
     return CliOutput("\n".join(lines), {"job": number, "ended": ended})

@@ -163,6 +163,16 @@ class CallOptions:
             rich_help_panel=_PANEL,
         ),
     ] = False
+    detach: Annotated[
+        str | None,
+        typer.Option(
+            metavar="DURATION",
+            help="Prepay all calls, and return while they go on for up to this long, such as 3d. Needs "
+            "--output-dir.",
+            show_default=False,
+            rich_help_panel=_PANEL,
+        ),
+    ] = None
 
     def check(self) -> None:
         """Raise `BadArgument` for a limit without ``--native``."""
@@ -181,6 +191,7 @@ class CallOptions:
             "--signal": self.signal,
             "--connect": self.connect or None,
             "--mirror": self.mirror or None,
+            "--detach": self.detach,
         }
         for option, value in limits.items():
             if value is not None and not self.native:

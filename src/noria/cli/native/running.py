@@ -6,6 +6,7 @@ import fcntl
 import sys
 import termios
 import warnings
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -46,8 +47,7 @@ def run_command(
     as_json: bool,
 ) -> None:
     """Run a command once for each line that the output folder lacks, and print the outputs and the costs."""
-    configure_logging("warning")
-    warnings.showwarning = _show_warning
+    show_command_warnings()
     template = (files.script, *(files.arguments or ()))
     try:
         kept = kept_paths(native.keep_on_failure)
@@ -77,9 +77,10 @@ def run_command(
         ),
         is_local=is_local,
         halt=halt,
+        detach=native.detach,
     )
     job = terminal_job(budget, options)
-    if files.map_file is not None and files.output_dir is None and not is_local:
+    if files.map_file is not None and files.output_dir is None and not (is_local or native.detach):
         advise_saving("--output-dir")
     if has_input := _has_unread_input():
         show_warning(NO_INPUT)
@@ -93,8 +94,18 @@ def run_command(
         elif is_local or not calls.due:
             note(f"{calls}; nothing was spent, and the results are not verified")
 
-    print_ending = partial(_print_ending, with_log=not options.get("logs"))
-    run_lines(job, command, _print_report if as_json else print_ending, summarise)
+    run_lines(job, command, ending_printer(as_json=as_json, with_log=not options.get("logs")), summarise)
+
+
+def show_command_warnings() -> None:
+    """Print warnings in single lines, with the names of the command's options."""
+    configure_logging("warning")
+    warnings.showwarning = _show_warning
+
+
+def ending_printer(*, as_json: bool, with_log: bool = True) -> Callable[[Line, Ending], None]:
+    """Return the function that prints a line's result."""
+    return _print_report if as_json else partial(_print_ending, with_log=with_log)
 
 
 def _print_report(line: Line, ending: Ending) -> None:

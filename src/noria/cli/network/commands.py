@@ -21,7 +21,7 @@ from noria.cli.network.group.options import ForegroundOption, ScienceOption
 from noria.cli.network.local_output import announce, print_nodes
 from noria.cli.network.output import note, printer
 from noria.cli.network.reporter_programs import ReporterProgramOption, install_programs
-from noria.cli.network.stopping import DrainOptions, StopGuard
+from noria.cli.network.stopping import DrainOptions, StopGuard, name_detached_work
 from noria.cli.network.upgrade.commands import network_app
 from noria.cli.node.gateway import GatewayOptions, NoGatewayOption
 from noria.cli.shared.columns import fitted_text
@@ -184,7 +184,10 @@ def _up_member(
     from noria.operate.network.group import process
 
     member = process.change_settings(folder, member, settings, printer(as_json), programs, guard)
-    return operating.up(folder, member, foreground=foreground, as_json=as_json)
+    output = operating.up(folder, member, foreground=foreground, as_json=as_json)
+    if not foreground:
+        name_detached_work(folder)
+    return output
 
 
 @command(app, "status", examples=["noria network status", "noria network status --json"])

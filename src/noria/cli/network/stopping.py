@@ -6,7 +6,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -14,6 +14,7 @@ from typing import Annotated
 import typer
 
 from noria.cli.network.activity import work_lines
+from noria.cli.network.detached_work import after_start, after_stop
 from noria.cli.network.output import note, printer
 from noria.cli.shared.confirmation import confirm
 from noria.cli.shared.output import warn
@@ -96,6 +97,16 @@ class StopGuard:
             self._rests.enter_context(resting(miners))
 
 
+def name_detached_work(path: Path) -> None:
+    """Print how many detached calls a miner has after its start. A silent node has not failed to start."""
+    from noria.operate.miner.local_miner import miner_at
+    from noria.operate.miner.owner import read_own_work
+
+    with suppress(Error, OSError):
+        for line in after_start(asyncio.run(read_own_work(miner_at(path)))):
+            note(line)
+
+
 async def _name_work(miners: Sequence[Path]) -> bool:
     """Print the miners' work, and return whether any of it may be running."""
     from noria.operate.miner.local_miner import miner_at
@@ -110,6 +121,8 @@ async def _name_work(miners: Sequence[Path]) -> bool:
         if jobs:
             note(f"Work on {'this machine' if len(miners) == 1 else path.stem}:")
             note("\n".join(f"  {line}" for line in work_lines(jobs)))
+        for line in after_stop(jobs):
+            note(line)
         return any(job["running"]["count"] for job in jobs)
 
     return any(await asyncio.gather(*map(name, miners)))

@@ -73,7 +73,8 @@ class NativeUse(Message, frozen=True):
 class JobActivity(Message, frozen=True, omit_defaults=True):
     """One job's unfinished units on one machine.
 
-    Only `AskDetails` gets the `waits` of its native calls. Their times are seconds from now.
+    Only `AskDetails` gets the `waits` of its native calls. Their times are seconds from now. It alone also
+    learns whether the job `is_detached`, so that its requester may be away for days.
     """
 
     job: Count
@@ -82,6 +83,7 @@ class JobActivity(Message, frozen=True, omit_defaults=True):
     running: UnitTally
     waiting: UnitTally
     waits: Annotated[tuple[WaitGroup, ...], Meta(max_length=WAIT_GROUPS_MAX)] = ()
+    is_detached: bool | None = None
 
 
 class AccountName(Message, frozen=True):

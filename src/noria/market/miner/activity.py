@@ -114,7 +114,11 @@ class ActivityServer:
         waits = defaultdict[int, list[CallWait]](list)
         for active in self._assignments:
             waits[active.assignment.record.job] += self._assignments.scheduler.waits(active.assignment)
-        jobs = [replace(each, waits=grouped(waits[each.job], now=0)) for each in activity.jobs]
+        detached = {each.assignment.record.job for each in self._assignments if each.assignment.is_detached}
+        jobs = [
+            replace(each, waits=grouped(waits[each.job], now=0), is_detached=each.job in detached)
+            for each in activity.jobs
+        ]
         use = None if host is None else host.use
         return replace(activity, jobs=jobs, labels=self._context.labels, native=use)
 

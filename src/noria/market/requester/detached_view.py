@@ -10,8 +10,8 @@ from noria.primitives.amounts import short_amount
 from noria.primitives.times import format_duration, format_time
 
 NOT_FINAL: Final = (
-    "The job's payments are not final. Return within a day: if the group undoes them, the calls wait for the "
-    "script, and the miners keep the results only that long."
+    "The job's payments are not final. Return within a day: if the group undoes them, the calls wait for "
+    "you, and the miners keep the results only that long."
 )
 
 
@@ -23,7 +23,7 @@ class DetachedView(msgspec.Struct, frozen=True):
     Attributes
     ----------
     folder
-        The resume folder, quoted for a shell.
+        The resume folder, or a command's output folder, quoted for a shell.
     deadline
         The Unix time at which the job ends.
     calls, miners
@@ -40,6 +40,10 @@ class DetachedView(msgspec.Struct, frozen=True):
         Why the client cannot leave yet; empty if it can.
     skips_finality
         Whether leaving no longer waits for the payments' finality, because the group stalls.
+    remarks
+        Sentences about the machines that rest, are left out, or would drop their calls at a restart.
+    is_command
+        Whether the calls come from ``noria job run``.
     """
 
     folder: str
@@ -53,6 +57,13 @@ class DetachedView(msgspec.Struct, frozen=True):
     longest_seconds: float
     obstacle: str
     skips_finality: bool = False
+    remarks: tuple[str, ...] = ()
+    is_command: bool = False
+
+    @property
+    def origin(self) -> str:
+        """The word for what the user runs again to get the results."""
+        return "command" if self.is_command else "script"
 
     @property
     def can_leave(self) -> bool:
@@ -66,7 +77,8 @@ def leaving_lines(job: int | None, view: DetachedView, now: float) -> list[str]:
     lines = [
         f"job {job}: {prefix}{describe_calls_and_prepayment(view)}. You can leave.",
         f"A miner could take its whole share without working: at most {short_amount(int(view.largest))}.",
-        "Retries, and the calls of a miner that restarts, wait for your return.",
+        *view.remarks,
+        *([] if view.is_command else ["Retries wait for your return."]),
         describe_how_to_collect(job, view),
     ]
     if view.skips_finality:
@@ -88,6 +100,6 @@ def describe_calls_and_prepayment(view: DetachedView, *, is_past: bool = False) 
 def describe_how_to_collect(job: int | None, view: DetachedView) -> str:
     """Say how to collect the results, and how to stop the job."""
     return (
-        f"Run the script again, or `noria job collect {view.folder}`, before {format_time(view.deadline)}. "
-        f"`noria job cancel {job}` stops the job."
+        f"Run the {view.origin} again, or `noria job collect {view.folder}`, before "
+        f"{format_time(view.deadline)}. `noria job cancel {job}` stops the job."
     )

@@ -271,15 +271,7 @@ class NativeExecutor(BudgetFirst, futures.Executor):
         seconds = detach_seconds(detach, resume, native.limits.seconds, replicas, deadline)
         run = run_of(resume, changed, native.files, native.streams, settings.choice)
         native.send_initargs(run.folder if run else None)
-        if seconds and run is not None:
-            from noria.native.client.detached.thread import DetachedThread
-
-            self._detached = DetachedThread(
-                settings, run.folder.path, seconds, locks_budget=budget is not None, connect=per_call.connect
-            )
-            run.withdraw = self._detached.withdraw
-        else:
-            refuse_prepaid(run)
+        self._detached = self._detached_thread(settings, run, seconds, per_call.connect)
         job = self._detached or _job_thread(settings, native.files, patience, per_call.connect)
         native.wish = job.wish
         native.executor_wish = job.wish
@@ -291,6 +283,22 @@ class NativeExecutor(BudgetFirst, futures.Executor):
                 native.files.line.refusal = DETACHED
         self._hired_for = per_call.connect
         self.job = JobHandle(job, Corrections(), self._backend.calls.graph)
+
+    def _detached_thread(
+        self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
+    ) -> DetachedThread | None:
+        """Adopt or prepare the resume folder's detached job, if the calls detach for some `seconds`."""
+        if not seconds or run is None:
+            refuse_prepaid(run)
+            return None
+        from noria.native.client.detached.thread import DetachedThread
+
+        locks_budget = not settings.has_default_budget
+        thread = DetachedThread(
+            settings, run.folder.path, seconds, locks_budget=locks_budget, connect=connect
+        )
+        run.withdraw = thread.withdraw
+        return thread
 
     @classmethod
     def local(

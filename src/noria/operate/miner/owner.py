@@ -8,6 +8,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from noria.bindings.access import MinerContact
 from noria.client.machines.asking import ask_activity
 from noria.client.providers.rpc_access import RpcAccess
@@ -105,12 +107,15 @@ async def end_job(miner: LocalMiner, job: int, reason: str) -> list[dict[str, An
     async with owner_link(miner) as link:
         people = await _people(miner, link)
         try:
+            # The answer to the order lacks this detail.
+            detached = {each.job: each.is_detached for each in (await link.activity()).jobs}
             before = await link.end_job(job, reason)
         except MinerRefused as refusal:
             raise OperationError(f"nothing has ended ({refusal}): `noria status` lists the work") from refusal
         except NotReachable as error:
             raise OperationError(f"the node has not confirmed the order ({error}): repeat it") from error
-    return job_rows([each for each in before.jobs if each.job == job], people)
+    ended = [replace(each, is_detached=detached.get(job)) for each in before.jobs if each.job == job]
+    return job_rows(ended, people)
 
 
 async def _people(miner: LocalMiner, link: OwnerLink) -> Mapping[bytes, str]:

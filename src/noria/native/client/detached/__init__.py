@@ -19,7 +19,8 @@ Terms:
 
 The flow:
 
-- `thread.DetachedThread` opens the `book.OrderBook`, and tells the user when to leave (`announcer.py`).
+- `thread.DetachedThread` opens the `book.OrderBook`, and tells the user when to leave (`announcer.py`), and
+  which machines will not work meanwhile (`remarks.py`).
 - `runner.DetachedRunner` answers units from the book (`waiters.py`), and runs one job after another.
 - `hiring.DetachedOpener` finds the folder's job on chain, or plans its successor.
 - At each tick, `job.DetachedJob` deals calls (`scheduler.py`), raises caps (`funding.py`), and checks for

@@ -71,6 +71,6 @@ def parting_line(view: JobView, abandoned: int, *, has_expired: bool = False) ->
     if has_expired or view.state != "parked":
         return f"job {view.job} is over: `noria job collect {held.folder}` fetches its results within a day."
     unplaced = abandoned + held.waiting
-    rest = f" {unplaced:,} further calls wait for the script." if unplaced else ""
+    rest = f" {unplaced:,} further calls wait for the {held.origin}." if unplaced else ""
     summary = describe_calls_and_prepayment(held)
     return f"job {view.job} goes on: {summary}.{rest} {describe_how_to_collect(view.job, held)}"

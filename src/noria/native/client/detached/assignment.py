@@ -34,13 +34,21 @@ class PrepaidInbox(NativeInbox):
     ----------
     has_caught_up
         Whether the results that the miner had finished at some time since its greeting are all saved.
+    has_report
+        Whether the miner has answered a poll since its greeting. Only such an answer shows that it rests.
     """
 
     has_caught_up = False
+    has_report = False
+
+    def _poll_milliseconds(self) -> int:
+        # Dealing waits for the first answer.
+        return super()._poll_milliseconds() if self.has_report else 0
 
     def on_collected(self, poll: Collect, answer: Collected) -> list[Result]:
         """Apply the answer to a poll, and return the results whose output must be downloaded."""
         downloads = super().on_collected(poll, answer)
+        self.has_report = True
         # All remaining calls still run or wait, so no finished result is left to fetch.
         if len(self._attempts) <= answer.running + answer.queued:
             self.has_caught_up = True
@@ -75,6 +83,10 @@ class PrepaidAssignment(NativeAssignment):
         For how long it has been unreachable or full.
     presumed_seconds
         For how long it has had calls that are presumed paid.
+    unreported_seconds
+        For how long it has been connected without answering a poll.
+    is_last_resort
+        Whether it has got a call while it rested, because no working machine could take that.
     """
 
     def __init__(
@@ -95,6 +107,8 @@ class PrepaidAssignment(NativeAssignment):
         self.window = 0
         self.blocked_seconds = 0.0
         self.presumed_seconds = 0.0
+        self.unreported_seconds = 0.0
+        self.is_last_resort = False
         self._last_saved = 0
 
     def restore(self, order: OpenOrder) -> None:
@@ -125,6 +139,16 @@ class PrepaidAssignment(NativeAssignment):
     def takes_calls(self) -> bool:
         """Whether the miner may get further calls now."""
         return self.channel.is_ready and not (self.is_closing or self.outbox.lacks_room)
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether the miner says that it starts none of this job's calls for the present."""
+        return self.report.queue is not None and self.report.queue.is_closed
+
+    @property
+    def keeps_orders(self) -> bool:
+        """Whether the miner keeps its unfinished calls through a restart. One of release 0.7.0 does not."""
+        return self.channel.abilities.is_current
 
     def takes(self, unit: NativeUnit) -> bool:
         """Return whether the miner may get a unit now. A closing one is still asked for a kept result."""
@@ -158,6 +182,10 @@ class PrepaidAssignment(NativeAssignment):
             self.blocked_seconds = 0.0
         elif is_online:
             self.blocked_seconds += seconds
+        if self.inbox.has_report:
+            self.unreported_seconds = 0.0
+        elif self.channel.is_ready:
+            self.unreported_seconds += seconds
         if not self.payment.has_presumed:
             self.presumed_seconds = 0.0
         elif is_online:
@@ -182,6 +210,7 @@ class PrepaidAssignment(NativeAssignment):
             return
         self.window = min(welcome.window, NATIVE_WINDOW)
         self.inbox.has_caught_up = False
+        self.inbox.has_report = False
         self.payment.confirmed_total = 0
         super().on_welcome(welcome)
 

@@ -84,6 +84,8 @@ class JobRecord(msgspec.Struct, frozen=True):
     budget
         The wei that its vouchers may add up to, including `unlocked` and the user's top-ups. It is None while
         the job tops itself up, and in a record of release 0.7.0 or earlier.
+    left_out
+        The machines that it could have used but has not hired, each with the reason at that time.
     """
 
     parked: ParkedJob
@@ -101,6 +103,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     highest_budget: int = 0
     tops_up: bool = False
     budget: int | None = None
+    left_out: tuple[tuple[Address, str], ...] = ()
 
 
 class _StoredOrderInput(msgspec.Struct, frozen=True):
@@ -404,9 +407,13 @@ class OrderBook:
         """Return the number of results that no script has taken."""
         return int(self._database.query("select count(*) from results")[0][0])
 
+    def result_nonces(self) -> set[bytes]:
+        """Return the nonces of these results."""
+        return {nonce for (nonce,) in self._database.query("select nonce from results")}
+
     def failure_count(self) -> int:
         """Return how many of these results are exceptions, crashes or reached limits."""
-        results = (self.result(nonce) for (nonce,) in self._database.query("select nonce from results"))
+        results = (self.result(nonce) for nonce in self.result_nonces())
         return sum(each.status != Status.OK or has_raised(each.output[4:32]) for each in results if each)
 
     def result(self, nonce: bytes) -> NativeResult | None:

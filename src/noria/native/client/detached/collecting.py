@@ -35,6 +35,8 @@ class CollectSummary:
         The job's last snapshot.
     absences
         A message for each miner that has calls, but did not answer.
+    node
+        The node that was asked, unless it is the default one.
     """
 
     fetched: int
@@ -43,6 +45,7 @@ class CollectSummary:
     failures: int
     view: JobView
     absences: list[str]
+    node: str | None = None
 
 
 def collect(
@@ -52,10 +55,12 @@ def collect(
     waits: bool,
     forgotten: Sequence[Address],
     on_connected: Callable[[str, ChainFacts], None] = lambda *_: None,
+    output_dir: Path | None = None,
 ) -> CollectSummary:
     """Save the finished results, order the lost calls again, and close the job if nothing is left.
 
-    `on_connected` gets the node and its chain before anything is paid.
+    `on_connected` gets the node and its chain before anything is paid. For `output_dir`, see
+    `DetachedThread`.
 
     Raises
     ------
@@ -74,10 +79,10 @@ def collect(
             public=False,
             logs=False,
             wallet=open_wallet(create=False),
-            title=f"collect {folder.path.name}",
+            title=f"collect {(output_dir or folder.path).name}",
         )
         settings = settings_of(plan.budget, options, warns_of_waits=True)
-        thread = DetachedThread(settings, path, record.seconds, collects=True)
+        thread = DetachedThread(settings, path, record.seconds, collects=True, output_dir=output_dir)
         try:
             on_connected(thread.url, thread.facts)
             absences = thread.collect(waits=waits)
@@ -87,7 +92,7 @@ def collect(
             saved = book.result_count()
             remaining = sum(book.order_counts().values())
             return CollectSummary(
-                saved - before, saved, remaining, book.failure_count(), thread.view(), absences
+                saved - before, saved, remaining, book.failure_count(), thread.view(), absences, settings.node
             )
 
 

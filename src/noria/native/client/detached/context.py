@@ -22,7 +22,9 @@ class DetachedContext:
     journal
         The database of all the user's jobs on this machine. The `book` belongs to one resume folder.
     folder
-        The resume folder, quoted for a shell.
+        The folder that the user knows, quoted for a shell.
+    is_command
+        Whether the calls come from ``noria job run``, so that advice must not speak of a script.
     flush
         Writes to disk what the program needs to read the results of the calls that it has submitted.
     survey
@@ -35,5 +37,6 @@ class DetachedContext:
     book: OrderBook
     notices: JobNotices
     folder: str
+    is_command: bool = False
     flush: Callable[[], None] = lambda: None
     survey: SoftwareSurvey = field(default_factory=SoftwareSurvey)

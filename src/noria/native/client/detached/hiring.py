@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -68,6 +68,8 @@ class DetachedOpener:
         Returns a hired miner's offer for this program's destinations, given the stored offer.
     locks_budget
         Whether a new job locks its whole budget at once, and not only what its calls reserve.
+    left_out
+        Returns why the latest `choose` has not taken each of the other machines.
     """
 
     context: DetachedContext
@@ -78,6 +80,7 @@ class DetachedOpener:
     fund: Callable[[Wei], Awaitable[object]]
     renew: Callable[[Address, NativeOffer], Awaitable[NativeOffer]]
     locks_budget: bool = True
+    left_out: Callable[[], Mapping[Address, str]] = dict
 
     async def find(self) -> tuple[JobConfig, JobRecord] | None:
         """Return the folder's job if it still runs. Close it if its deadline has passed."""
@@ -282,6 +285,7 @@ class DetachedOpener:
             highest_budget=max(highest_budget, budget),
             tops_up=config.tops_up,
             budget=self._limit(budget, locked),
+            left_out=tuple(each for each in self.left_out().items() if each[0] not in offers),
         )
         return parked.configure(config), record
 

@@ -31,6 +31,7 @@ from noria.native.client.detached.book import JobRecord, OpenOrder, OrderBookErr
 from noria.native.client.detached.context import DetachedContext
 from noria.native.client.detached.finality import CapFinality
 from noria.native.client.detached.funding import DetachedFunding
+from noria.native.client.detached.remarks import machine_remarks
 from noria.native.client.detached.scheduler import DetachedScheduler, queue_seconds
 from noria.native.client.detached.session import DetachedSession
 from noria.native.client.detached.waiters import AwaitedUnits
@@ -322,7 +323,9 @@ class DetachedJob:
         self._context.flush()
         scheduler = DetachedScheduler(self._assignments, self.lifecycle.budget.available)
         for attempt in unsent:
-            if (miner := scheduler.choose(attempt.unit, self._candidates(attempt.unit)[0])) is not None:
+            fitting, _ = self._candidates(attempt.unit)
+            fitting = scheduler.without_resting(attempt.unit, fitting, may_lock=self._funding.may_lock)
+            if (miner := scheduler.choose(attempt.unit, fitting)) is not None:
                 attempt.assignment.cancel(attempt)
                 scheduler.give(attempt.unit, miner)
         # Each tick skips only so many calls that find no miner, because thousands may wait.
@@ -350,6 +353,7 @@ class DetachedJob:
         for each in fitting:
             unit.work.match_kept(each.kept)
         fitting = [each for each in fitting if unit.work.unit_id in each.kept] or fitting
+        fitting = scheduler.without_resting(unit, fitting, may_lock=self._funding.may_lock)
         if (miner := scheduler.choose(unit, fitting)) is not None:
             if self._waiters.begin(unit.call.nonce):
                 del self._waiting[unit]
@@ -493,10 +497,10 @@ class DetachedJob:
             count = len(self._unpaid) + sum(
                 len(each.pending) for each in self._assignments if each.payment.slack < 0
             )
-            return (
-                f"the budget cannot prepay {count:,} calls: "
-                f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
-            )
+            remedy = f'executor.top_up("{exact_amount(missing)}") would, or a lower time_limit'
+            if self._context.is_command:
+                remedy = f"a new job would need {exact_amount(missing)} more, or a lower --time-limit"
+            return f"the budget cannot prepay {count:,} calls: {remedy}"
         if absences := self.watchdog.absences():
             return absences[0]
         if unplaced and any(each.is_full for each in self._assignments):
@@ -516,6 +520,7 @@ class DetachedJob:
         unplaced = max(0, len(self._units) - sum(counts))
         advances = [max(0, each.budget.allowed - each.budget.received) for each in self._assignments]
         limits = (unit.call.seconds for unit in self._units.values())
+        unit = next(iter(self._units.values()), None)
         detached = DetachedView(
             folder=self._context.folder,
             deadline=self.record.parked.plan.deadline,
@@ -530,6 +535,8 @@ class DetachedJob:
             if self.lifecycle.ended.is_set()
             else self._blocking_reason(unplaced),
             skips_finality=not (self._awaits_finality or self._is_final),
+            remarks=() if unit is None else machine_remarks(self._assignments, self.record, unit),
+            is_command=self._context.is_command,
         )
         done = sum(each.done for each in view.assignments)
         return replace(
@@ -547,12 +554,14 @@ class DetachedJob:
 def _is_awaited(assignment: PrepaidAssignment) -> bool:
     """Return whether dealing must wait for a miner.
 
-    One that is about to connect would stay idle. One with calls of an earlier job may still ask for money,
-    which new calls must not take first.
+    One that is about to connect would stay idle, and one that has not reported may rest. One with calls of an
+    earlier job may still ask for money, which new calls must not take first.
     """
     channel = assignment.channel
     if channel.is_over or assignment.blocked_seconds > BLOCKED_SECONDS:
         return False
+    if not assignment.inbox.has_report and assignment.unreported_seconds < BLOCKED_SECONDS:
+        return True
     return not channel.is_ready or (
         assignment.payment.has_presumed and assignment.presumed_seconds < PRESUMED_SECONDS
     )

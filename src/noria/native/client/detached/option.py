@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from noria.primitives.errors import InvalidOption
@@ -44,15 +45,19 @@ def detach_seconds(
     return seconds
 
 
-def refuse_prepaid(run: ResumeSession | None) -> None:
-    """Raise `InvalidOption` if an executor that does not detach would run a folder's prepaid calls again."""
-    if run is None or not (path := run.folder.private / BOOK).exists():
-        return
+def prepaid_count(path: Path) -> int:
+    """Return the number of calls in an order book that are at miners, or whose results nobody has read."""
+    if not path.exists():
+        return 0
     from noria.native.client.detached.book import OrderBook
 
     with closing(OrderBook(path)) as book:
-        count = sum(book.order_counts().values()) + book.result_count()
-    if count:
+        return sum(book.order_counts().values()) + book.result_count()
+
+
+def refuse_prepaid(run: ResumeSession | None) -> None:
+    """Raise `InvalidOption` if an executor that does not detach would run a folder's prepaid calls again."""
+    if run is not None and (count := prepaid_count(path := run.folder.private / BOOK)):
         raise InvalidOption(
             "resume",
             f"has {count:,} prepaid calls of a detached job, which would run again: use NativeExecutor with "

@@ -42,6 +42,18 @@ class DetachedScheduler:
         """Return whether a miner's cap covers a call's whole limit, or can be raised to do so."""
         return self._missing(unit, miner) <= self._spare
 
+    def without_resting(
+        self, unit: NativeUnit, miners: Sequence[PrepaidAssignment], *, may_lock: bool
+    ) -> list[PrepaidAssignment]:
+        """Return the miners that fit a call, without the resting ones unless only these can have it.
+
+        A rest may outlast the deadline, and a sent call never moves. So a call rather waits for room at a
+        working miner, and for its money if the job `may_lock` more.
+        """
+        if any(each.is_open and (may_lock or self.can_pay(unit, each)) for each in miners):
+            return [each for each in miners if not each.is_resting]
+        return list(miners)
+
     def choose(self, unit: NativeUnit, miners: Sequence[PrepaidAssignment]) -> PrepaidAssignment | None:
         """Return the miner that would finish a call first, among those with room and money.
 
@@ -61,6 +73,7 @@ class DetachedScheduler:
         self._spare -= self._missing(unit, miner)
         self._slack[miner] -= _reservation(unit, miner)
         self._seconds[miner] += machine_seconds(unit.call, miner.machine)
+        miner.is_last_resort |= miner.is_resting and unit.work.unit_id not in miner.kept
         miner.start(unit)
 
     def _missing(self, unit: NativeUnit, miner: PrepaidAssignment) -> int:

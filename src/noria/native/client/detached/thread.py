@@ -6,9 +6,10 @@ import asyncio
 import math
 import shlex
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -23,6 +24,7 @@ from noria.client.job.warnings import BudgetRunsOut, MachineTrouble
 from noria.client.network_futures import AnyNetworkFuture
 from noria.client.resume.errors import ResumeError
 from noria.client.resume.folder import open_folder
+from noria.market.requester.job_contract import JobPlan
 from noria.market.requester.journal import JobJournal
 from noria.market.requester.lifecycle.notices import JobNotices
 from noria.market.requester.lifecycle.workload import TICK_SECONDS
@@ -35,13 +37,15 @@ from noria.native.client.detached.hiring import DetachedOpener
 from noria.native.client.detached.option import BOOK
 from noria.native.client.detached.runner import DetachedRunner, nonce_of
 from noria.native.client.future import NativeFuture
-from noria.native.client.search import NativeSearch
+from noria.native.client.search import MinerOffer, NativeSearch
 from noria.native.client.thread import NativeJobThread
 from noria.primitives.concurrency.background import BackgroundTasks
 from noria.primitives.errors import InvalidOption
+from noria.primitives.types import Address
 
 QUIET_SECONDS: Final = 1.0
 """A program that has submitted a call within this time is probably about to submit more."""
+SURPLUS: Final = "exceeds the job's number of miners"
 
 
 class DetachedThread(NativeJobThread):
@@ -50,13 +54,15 @@ class DetachedThread(NativeJobThread):
     It is a `NativeJobThread` whose calls outlive it for `seconds`.
 
     A thread that `collects` has no units of its own, and prints only warnings. Unless it `locks_budget`,
-    its jobs lock only what their calls reserve.
+    its jobs lock only what their calls reserve. ``noria job run`` hides its folder in an `output_dir`, which
+    messages then name instead.
 
     An earlier run may have left a job, so `_begin` starts the runner without waiting for a unit, and
     `_new_runner` is never called. The class overrides these hooks of its base classes:
 
     - `_run_job` neither funds nor guards a job, because the `DetachedRunner` does both for the jobs that it
       opens. It also starts the announcements that tell the user when to leave.
+    - `_choose` notes the machines that a new job leaves out, because it hires none later.
     - `add` notes each call's time and retries, because further calls would need this process.
     - `view` reports such further calls as an obstacle to leaving, because the runner cannot know of them.
     - `_end_threads` closes the book and the folder last, because the threads use them until they end.
@@ -76,7 +82,10 @@ class DetachedThread(NativeJobThread):
         collects: bool = False,
         locks_budget: bool = True,
         connect: tuple[str, ...] = (),
+        output_dir: Path | None = None,
     ) -> None:
+        self._output_dir = output_dir
+        self._left_out: dict[Address, str] = {}
         self.graph: TaskGraph | None = None
         self._seconds = seconds
         self._collects = collects
@@ -121,7 +130,8 @@ class DetachedThread(NativeJobThread):
                 budget=partial(self._warn, kind=BudgetRunsOut),
                 miners=self._warn_network,
             ),
-            folder=shlex.quote(str(self._folder.path)).encode(errors="replace").decode(),
+            folder=shlex.quote(str(self._output_dir or self._folder.path)).encode(errors="replace").decode(),
+            is_command=self._output_dir is not None,
         )
         config = await job_config(connected, self.program, self.settings)
         record = self.book.job()
@@ -135,6 +145,7 @@ class DetachedThread(NativeJobThread):
             choose=partial(self._hire, config.plan),
             fund=self._fund,
             locks_budget=self._locks_budget,
+            left_out=lambda: self._left_out,
             renew=NativeSearch(connected.access, self._transport, self.wallet.key, self._connect).renew,
         )
         self._detached = DetachedRunner(opener, partial(guarded, self.wallet, journal=self._journal))
@@ -149,6 +160,17 @@ class DetachedThread(NativeJobThread):
         tasks.spawn(self._recover_orphans(self._journal))
         tasks.spawn(self._keep_announcing())
         await self._detached.run()
+
+    def _choose(
+        self,
+        plan: JobPlan,
+        units: Sequence[WorkUnit],
+        offers: dict[Address, MinerOffer],
+        problems: dict[Address, str],
+    ) -> tuple[dict[Address, MinerOffer], WorkUnit]:
+        chosen, first = super()._choose(plan, units, offers, problems)
+        self._left_out = problems | {miner: SURPLUS for miner in offers if miner not in chosen}
+        return chosen, first
 
     # ------------------------------------------------------------ units
 

@@ -98,6 +98,7 @@ def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[d
             "account": checksum_address(Address(each.account)),
             "name": one_line(people.get(each.account, "")),
             "native": each.is_native,
+            "detached": each.is_detached,
             "running": msgspec.to_builtins(each.running),
             "waiting": msgspec.to_builtins(each.waiting),
             "waits": _wait_rows(each),

@@ -1,0 +1,184 @@
+"""``--detach``: what a later command needs to finish a run whose calls go on without it.
+
+``.noria-run/detached`` holds a `DetachedRun`, and ``.noria-run`` is also the resume folder of the job's order
+book. The book knows a call by its line's nonce, which does not cover the command or its files. So neither may
+change while the book has calls, or a line would get the result of another command.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+import msgspec
+
+from noria.batch.native.lines import Line
+from noria.batch.native.record import NAME, read_value, write_value
+from noria.client.job.settings import JobThreadSettings
+from noria.client.resume.folder import NAME as RESUME
+from noria.native.client.detached.option import BOOK, prepaid_count
+from noria.native.client.executor import NativeExecutor
+from noria.primitives.disk.storage_faults import writing
+from noria.primitives.errors import BadArgument
+
+if TYPE_CHECKING:
+    from noria.client.resume.run import ResumeSession
+    from noria.native.client.detached.thread import DetachedThread
+
+FILE: Final = "detached"
+
+
+class RunTerms(msgspec.Struct, frozen=True):
+    """All that decides a run's calls and the places of their files. See `NativeCommand`.
+
+    `options` holds the keywords of `NativeCallOptions`, and `pins` the versions of the `packages`.
+    """
+
+    folder: bytes
+    template: tuple[str, ...]
+    lines: tuple[Line, ...]
+    files: tuple[str, ...]
+    files_id: bytes
+    writes: tuple[str, ...]
+    mirror: bool
+    pins: tuple[str, ...]
+    labels: tuple[str, ...]
+    options: dict[str, int | float | str | tuple[str, ...] | None]
+
+
+DIFFERENCES: Final = {
+    "folder": "another current folder",
+    "template": "another command",
+    "lines": "other lines of --map",
+    "files": "other --files",
+    "files_id": "other contents of --files",
+    "writes": "other --writes",
+    "mirror": "another choice of --mirror",
+    "pins": "other --packages",
+    "labels": "other --labels",
+    "options": "other limits or options for each call",
+}
+
+
+class DetachedRun(msgspec.Struct, frozen=True):
+    """One pass over the lines, which may take several commands.
+
+    Attributes
+    ----------
+    first_attempts
+        The attempt with which the pass began each line, by its key, unless that is 0. A failure of that
+        attempt is the line's result in this pass, and an earlier one is not.
+    stage
+        ``left`` once a command has left the calls to the miners, and ``done`` once one has given all results.
+    """
+
+    terms: RunTerms
+    first_attempts: dict[str, int]
+    stage: Literal["new", "left", "done"] = "new"
+
+    def save(self, output_dir: Path) -> None:
+        """Store the run, so that it survives a power loss."""
+        write_value(output_dir / NAME / FILE, self)
+
+
+def read_run(output_dir: Path) -> DetachedRun | None:
+    """Return an output folder's latest run, if that was detached."""
+    return read_value(output_dir / NAME / FILE, DetachedRun)
+
+
+def is_of_command(folder: Path) -> bool:
+    """Return whether a folder's detached job is a command's. That of a script takes precedence."""
+    return (folder / NAME / FILE).exists() and not (folder / RESUME / BOOK).exists()
+
+
+def forget_run(output_dir: Path) -> None:
+    """Note that the folder's latest run is not detached."""
+    with writing(output_dir):
+        (output_dir / NAME / FILE).unlink(missing_ok=True)
+
+
+def unfinished_run(output_dir: Path, terms: RunTerms | None) -> DetachedRun | None:
+    """Return the run that a detached command with these terms continues. An attached one has no terms.
+
+    Raises
+    ------
+    BadArgument
+        If the folder has prepaid calls that this command would mistake for its own, or pay again.
+    """
+    run = read_run(output_dir)
+    if run is not None and run.stage == "done":
+        return None
+    if run is not None and run.terms == terms:
+        return run
+    if not (count := prepaid_count(_book_path(output_dir))):
+        return None
+    collect = f"`noria job collect {shlex.quote(str(output_dir))} --wait`"
+    if run is None:
+        problem = f"whose description is lost: run `noria job cancel`, and delete {output_dir / NAME}"
+    elif terms is None:
+        problem = f"which would run again: add --detach, or get their results with {collect}"
+    else:
+        problem = (
+            f"from {difference(run.terms, terms)}: undo the change, choose another --output-dir, or first "
+            f"run {collect}. `noria job cancel` ends the calls sooner"
+        )
+    raise BadArgument(f"{output_dir} has {count:,} prepaid calls of a detached job, {problem}")
+
+
+def difference(earlier: RunTerms, terms: RunTerms) -> str:
+    """Name the first way in which unequal terms differ."""
+    return next(text for name, text in DIFFERENCES.items() if getattr(earlier, name) != getattr(terms, name))
+
+
+def with_results(output_dir: Path, nonces: Iterable[bytes]) -> set[bytes]:
+    """Return those nonces whose results the folder's book has."""
+    from noria.native.client.detached.book import OrderBook
+
+    with closing(OrderBook(_book_path(output_dir))) as book:
+        return book.result_nonces().intersection(nonces)
+
+
+def _book_path(output_dir: Path) -> Path:
+    return output_dir / NAME / RESUME / BOOK
+
+
+@dataclass(frozen=True, slots=True)
+class Detachment:
+    """The output folder of a detached job, the time until its deadline, and whether it only `collects`."""
+
+    output_dir: Path
+    seconds: float
+    collects: bool = False
+
+
+class DetachedCommandExecutor(NativeExecutor):
+    """A detached `NativeExecutor` without ``resume``, because the run's record keeps the results."""
+
+    def __init__(self, detachment: Detachment, **options: Any) -> None:
+        self._detachment = detachment
+        super().__init__(**options)
+
+    def _detached_thread(
+        self, settings: JobThreadSettings, run: ResumeSession | None, seconds: float, connect: tuple[str, ...]
+    ) -> DetachedThread:
+        from noria.native.client.detached.thread import DetachedThread
+
+        output_dir = self._detachment.output_dir.absolute()
+        return DetachedThread(
+            replace(settings, may_lower_budget=False),
+            output_dir / NAME,
+            self._detachment.seconds,
+            collects=self._detachment.collects,
+            locks_budget=not settings.has_default_budget,
+            connect=connect,
+            output_dir=output_dir,
+        )
+
+    def may_leave(self) -> bool:
+        """Return whether the miners have calls, and need this process no more."""
+        held = self.stats().detached
+        return held is not None and held.can_leave and held.calls > 0

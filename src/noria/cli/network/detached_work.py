@@ -1,0 +1,62 @@
+"""Tell a machine's owner what becomes of the calls whose requesters may be away for days.
+
+Each function takes the rows of `job_rows`, and returns lines of at most 80 columns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from noria.cli.shared.columns import fitted
+from noria.primitives.formatting import count_of
+
+UNKNOWN: Final = "This node does not say which jobs are detached."
+
+
+def after_stop(jobs: Sequence[dict[str, Any]]) -> list[str]:
+    """Say what a stop means for detached calls."""
+    if _may_have_detached(jobs):
+        # Only a node of release 0.7.0 does not say it.
+        return _lines(
+            f"{UNKNOWN} It drops their calls when it stops, also with --drain, and they run only when their "
+            "requesters return."
+        )
+    return _about_detached(
+        jobs,
+        "This machine keeps them, and goes on if it starts again before their job's deadline. A call that "
+        "the stop ends begins anew. No other machine takes them over meanwhile.",
+    )
+
+
+def after_start(jobs: Sequence[dict[str, Any]]) -> list[str]:
+    """Say that a node has detached calls."""
+    return _about_detached(jobs, "They go on here.")
+
+
+def after_ending(jobs: Sequence[dict[str, Any]]) -> list[str]:
+    """Say what becomes of the calls of a job that the owner has ended."""
+    fate = "run nowhere until their requester returns, so tell that person."
+    if _may_have_detached(jobs):
+        return _lines(f"{UNKNOWN} If this one is, its calls {fate}")
+    return _about_detached(jobs, f"They {fate}")
+
+
+def _may_have_detached(jobs: Sequence[dict[str, Any]]) -> bool:
+    return any(job["native"] and job["detached"] is None for job in jobs)
+
+
+def _about_detached(jobs: Sequence[dict[str, Any]], fate: str) -> list[str]:
+    detached = [job for job in jobs if job["detached"]]
+    running = sum(job["running"]["count"] for job in detached)
+    waiting = sum(job["waiting"]["count"] for job in detached)
+    if not running + waiting:
+        return []
+    numbers = ", ".join(str(job["job"]) for job in detached)
+    whose = f"job {numbers}, whose requester" if len(detached) == 1 else f"jobs {numbers}, whose requesters"
+    calls = count_of(running + waiting, "detached call")
+    return _lines(f"{calls} ({running:,} running, {waiting:,} waiting) of {whose} may be away. {fate}")
+
+
+def _lines(text: str) -> list[str]:
+    return list(fitted(text))
