@@ -69,8 +69,10 @@ def collect_lines(
         calls.keep_only(partial(with_results, output_dir), keeps_attempts=command.keeps_attempts)
         try:
             if calls.due:
-                with command_executor(job, command, folder, record, Detachment(output_dir, 0, True)) as each:
-                    calls.run(each, is_resumable=True, keeps_attempts=command.keeps_attempts)
+                # No job opens, so none needs a deadline.
+                detachment = Detachment(output_dir, seconds=0, collects=True)
+                with command_executor(job, command, folder, record, detachment) as executor:
+                    calls.run(executor, is_resumable=True, keeps_attempts=command.keeps_attempts)
         finally:
             calls.finish(is_resumable=True)
         if calls.is_complete:

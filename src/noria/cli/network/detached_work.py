@@ -24,8 +24,8 @@ def after_stop(jobs: Sequence[dict[str, Any]]) -> list[str]:
         )
     return _about_detached(
         jobs,
-        "This machine keeps them, and goes on if it starts again before their job's deadline. A call that "
-        "the stop ends begins anew. No other machine takes them over meanwhile.",
+        "The node keeps them in its folder, and goes on if it starts again before their job's deadline. A "
+        "call that the stop ends begins anew. No other machine takes them over meanwhile.",
     )
 
 
