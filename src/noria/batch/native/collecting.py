@@ -20,6 +20,7 @@ from noria.batch.native.record import Ending
 from noria.batch.native.running import NativeCommand, command_executor, open_run, unit_folder
 from noria.native.client.limits import NativeCallOptions
 from noria.primitives.errors import OperationError
+from noria.primitives.times import DAY_SECONDS
 
 
 def collect_lines(
@@ -69,8 +70,8 @@ def collect_lines(
         calls.keep_only(partial(with_results, output_dir), keeps_attempts=command.keeps_attempts)
         try:
             if calls.due:
-                # No job opens, so none needs a deadline.
-                detachment = Detachment(output_dir, seconds=0, collects=True)
+                # A job opens only if the folder's own has expired since the fetching.
+                detachment = Detachment(output_dir, DAY_SECONDS, collects=True)
                 with command_executor(job, command, folder, record, detachment) as executor:
                     calls.run(executor, is_resumable=True, keeps_attempts=command.keeps_attempts)
         finally:

@@ -93,10 +93,10 @@ def run(
     **With `--native`**, members of your group run the command after `--`, and nothing verifies the results. A
     line of `--map` replaces `{}` in its arguments. With `--output-dir`, repeat the command to resume.
     With `--detach`, the command returns once the miners have all calls. Repeat it, or run `noria job
-    collect`, to get the results.
+    collect`, to get the results. Only `noria job cancel` ends such a job.
 
-    Ctrl-C cancels the job: the miners stop and the unspent budget is refunded. If a job is waiting, `noria
-    job explain` shows why.
+    Ctrl-C cancels any other job: the miners stop and the unspent budget is refunded. If a job is waiting,
+    `noria job explain` shows why.
 
     **Exit codes**: 0 success; 1 the job or an input failed; 2 usage error; 11 to 15 the only unit of a
     program or command failed (see `noria run --help`); 130 interrupted.
