@@ -1,9 +1,11 @@
 """Small labs whose figures can be calculated by hand."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
+from noria.native.client.job import placement
 from tests.native.virtual_jobs import virtual
 from tests.simulation.sharing.figures import Figures, delay_seconds
 from tests.simulation.sharing.lab import EXACT, HOUR, QUICK, shared_lab
@@ -55,3 +57,33 @@ async def test_a_call_leaves_a_suspended_machine_and_its_work_there_is_lost():
 
         assert {run.machine for run in call.runs} == machines
         assert Figures(lab).lost_hours * HOUR == pytest.approx(20, abs=3)
+
+
+@virtual
+async def test_idle_cores_count_only_where_a_waiting_call_fits():
+    async with shared_lab(QUICK) as lab:
+        used = await lab.machine(1, commands={"blast"})
+        await lab.machine(3, commands={"blast"})
+        await lab.machine(8)
+        await lab.machine(2, commands={"blast"}, fails=True)
+        lab.job("ada", miners=[used.key.address]).sweep(2, 600, command="blast")
+        await asyncio.sleep(300)
+        figures = Figures(lab, 10)
+        await asyncio.sleep(100)
+
+        assert figures.use == pytest.approx(1 / 4)
+        assert figures.failing == pytest.approx(figures.wanted / 2)
+
+
+@virtual
+async def test_a_pass_judges_few_calls_of_a_sweep_that_one_machine_cannot_run():
+    async with shared_lab(QUICK) as lab:
+        await lab.machine(1, commands={"blast"})
+        await lab.machine(1)
+        job = lab.job("ada")
+        job.sweep(60, HOUR, command="blast")
+        await asyncio.sleep(600)
+        with patch.object(placement, "candidates", wraps=placement.candidates) as judge:
+            job.runner._placement._fill()
+
+        assert judge.call_count == 1
