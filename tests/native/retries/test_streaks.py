@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from noria.native.client.job.streaks import Outcomes, StreakTable, streak_chance
+from noria.native.client.job.streaks import CallTally, StreakTable, streak_chance
 
 MACHINES = [bytes([number]) * 20 for number in range(4)]
 
@@ -14,8 +14,8 @@ def is_excluded(table, miner):
 
 
 def test_the_chance_of_a_streak_follows_the_rule_of_succession():
-    assert streak_chance(3, Outcomes()) == pytest.approx(1 / 2 * 2 / 3 * 3 / 4)
-    assert streak_chance(2, Outcomes(1, 9)) == pytest.approx(2 / 12 * 3 / 13)
+    assert streak_chance(3, CallTally()) == pytest.approx(1 / 2 * 2 / 3 * 3 / 4)
+    assert streak_chance(2, CallTally(1, 9)) == pytest.approx(2 / 12 * 3 / 13)
 
 
 @pytest.mark.parametrize("rate", [0.01, 0.1, 0.5, 0.9, 1])

@@ -39,7 +39,7 @@ from noria.market.miner.native import NativeOrder
 from noria.market.miner.storage.folders import HeldFolder
 from noria.market.miner.storage.inputs import AssignmentInputs, blob_sizes
 from noria.market.miner.storage.journal_records import AssignmentRecord, ReceiptRecord
-from noria.market.miner.storage.orders import AssignmentOrders
+from noria.market.miner.storage.orders import DurableOrders
 from noria.market.miner.streams import OutputStream, Streams
 from noria.market.miner.terms import HeldVoucher
 from noria.market.miner.units import (
@@ -163,7 +163,7 @@ class Assignment:
         self.closing = False
         self.is_detached = False
         self.is_called_off = False
-        self.orders: AssignmentOrders | None = None
+        self.orders: DurableOrders | None = None
         self.awaits_chain = False
         self.problem = ""
         self.flush = False

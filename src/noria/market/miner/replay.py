@@ -30,7 +30,7 @@ from noria.market.miner.native import NativeHost
 from noria.market.miner.storage import order_records
 from noria.market.miner.storage.order_inputs import OrderInputs
 from noria.market.miner.storage.order_records import OrderRecord
-from noria.market.miner.storage.orders import AssignmentOrders
+from noria.market.miner.storage.orders import DurableOrders
 from noria.market.miner.terms import agreement_hash
 from noria.primitives.types import Address, Hash32
 from noria.work.units.ids import BlobId
@@ -72,7 +72,7 @@ class OrderReplay:
 
     async def _restore_all(self, host: NativeHost, assignment: Assignment, requester: Address) -> None:
         record = assignment.record
-        orders = AssignmentOrders(self._assignments.orders, record.id, requester)
+        orders = DurableOrders(self._assignments.orders, record.id, requester)
         assignment.orders = orders
         assignment.is_detached = True
         assignment.awaits_chain = True

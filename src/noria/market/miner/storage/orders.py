@@ -66,7 +66,7 @@ class StoredOrders:
         assignment.is_detached = True
         if assignment.is_native and assignment.orders is None:
             requester = assignment.job.requester
-            assignment.orders = AssignmentOrders(self, assignment.record.id, requester)
+            assignment.orders = DurableOrders(self, assignment.record.id, requester)
             assignment.orders.write(order_records.insert_detached(assignment.record.id, requester))
 
     async def keep_erasing(self) -> None:
@@ -80,7 +80,7 @@ class StoredOrders:
                     self.has_deleted.set()
 
 
-class AssignmentOrders:
+class DurableOrders:
     """The stored orders of one assignment. Its `Assignment` reports when a unit begins or ends."""
 
     def __init__(self, everyone: StoredOrders, assignment_id: int, requester: bytes) -> None:

@@ -19,7 +19,7 @@ ASLEEP_SECONDS: Final = 20.0
 """A hired miner counts as asleep after this long, which spares the user a message for a quick restart."""
 
 
-class Absences:
+class SleeperWait:
     """Lets such calls wait without any money or room, and fails them when nobody is left to wait for."""
 
     def __init__(

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 ABSENT_SECONDS: Final = 15.0
 """How long calls wait for a better machine that is out of reach or closed. That covers a reconnection, but a
-call with a bug must not need a weekend to report it. It ends before `Absences` takes the machine to sleep."""
+call with a bug must not need a weekend to report it. It ends before the machine counts as asleep."""
 EXCLUDED: Final = (
     "{machine} gets no more calls like {label} while another machine fits them: its last {length:,} have "
     "failed, and meanwhile {successes:,} have succeeded elsewhere. Ask its owner what it lacks. Its last "

@@ -12,7 +12,7 @@ from noria.native.client.assignment.ahead import may_go_ahead, takes_ahead
 from noria.native.client.assignment.attempts import NativeUnit
 from noria.native.client.assignment.room import UNITS_MAX
 from noria.native.client.assignment.state import NativeAssignment
-from noria.native.client.job.absences import Absences
+from noria.native.client.job.absences import SleeperWait
 from noria.native.client.job.candidates import by_preference, candidates
 from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.moves import CallMover
@@ -45,7 +45,7 @@ class NativePlacement:
         self._funding = funding
         self._mover = CallMover(lifecycle, funding)
         self._recruiter = recruiter
-        self._absences = None if recruiter is None else Absences(lifecycle, units, recruiter)
+        self._absences = None if recruiter is None else SleeperWait(lifecycle, units, recruiter)
         self._survey = survey
         self._is_paused = is_paused
         self._promised_gpus = set[NativeAssignment]()

@@ -29,7 +29,7 @@ from noria.native.client.job.funding import NativeFunding
 from noria.native.client.job.placement import NativePlacement
 from noria.native.client.job.recruiting import LateHiring, Recruiter
 from noria.native.client.job.units import NativeUnitTable
-from noria.native.client.job.waits import JobWaits
+from noria.native.client.job.waits import WaitReasons
 from noria.native.client.job.watchdog import QUEUE_SECONDS, NativeWatchdog
 from noria.native.client.software import SoftwareSurvey
 from noria.primitives.types import Address
@@ -84,7 +84,7 @@ class NativeJob:
         self._placement = NativePlacement(
             self.lifecycle, self._units, self._funding, recruiter, self._survey, is_paused
         )
-        self._waits = JobWaits(self.lifecycle, self._units, self._funding)
+        self._waits = WaitReasons(self.lifecycle, self._units, self._funding)
         self._watchdog = NativeWatchdog(
             self.lifecycle,
             self._units,

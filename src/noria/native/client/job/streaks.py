@@ -44,14 +44,14 @@ TRIAL_SECONDS: Final = 30.0
 otherwise idle them until its single call has ended."""
 
 
-class Outcomes(NamedTuple):
+class CallTally(NamedTuple):
     """How many calls have failed, and how many have succeeded."""
 
     failures: int = 0
     successes: int = 0
 
 
-def streak_chance(length: int, known: Outcomes) -> float:
+def streak_chance(length: int, known: CallTally) -> float:
     """Return the chance that the next `length` calls all fail, if they fail as often as the `known` ones.
 
     This is Laplace's rule of succession: after f failures in n calls, the next fails with the chance
@@ -77,7 +77,7 @@ class Streak:
         The length and the end of the latest pause.
     """
 
-    before: dict[Address, Outcomes]
+    before: dict[Address, CallTally]
     length: int = 0
     witnesses: int = 0
     seen_successes: int = 0
@@ -91,7 +91,7 @@ class Streak:
 class StreakTable:
     """The outcomes of one function's calls on each machine, and the streaks among them."""
 
-    outcomes: dict[Address, Outcomes] = field(default_factory=dict)
+    outcomes: dict[Address, CallTally] = field(default_factory=dict)
     streaks: dict[Address, Streak] = field(default_factory=dict)
 
     def note_failure(self, miner: Address, now: float) -> None:
@@ -100,8 +100,8 @@ class StreakTable:
             self.streaks[miner] = Streak(dict(self.outcomes))
         streak = self.streaks[miner]
         streak.length += 1
-        failures, successes = self.outcomes.get(miner, Outcomes())
-        self.outcomes[miner] = Outcomes(failures + 1, successes)
+        failures, successes = self.outcomes.get(miner, CallTally())
+        self.outcomes[miner] = CallTally(failures + 1, successes)
         seen = self.elsewhere(miner).successes
         if seen > streak.seen_successes:
             streak.witnesses += 1
@@ -117,8 +117,8 @@ class StreakTable:
     def note_success(self, miner: Address, now: float, failed_on: Iterable[Address] = ()) -> None:
         """Record that a call has succeeded on a machine, after it had `failed_on` others."""
         self.streaks.pop(miner, None)
-        failures, successes = self.outcomes.get(miner, Outcomes())
-        self.outcomes[miner] = Outcomes(failures, successes + 1)
+        failures, successes = self.outcomes.get(miner, CallTally())
+        self.outcomes[miner] = CallTally(failures, successes + 1)
         self._review(miner, now)
         for other in self.streaks.keys() & failed_on:
             self.streaks[other].witnesses += 1
@@ -136,16 +136,16 @@ class StreakTable:
         """Return whether the latest call on a machine has succeeded."""
         return miner in self.outcomes and miner not in self.streaks
 
-    def elsewhere(self, miner: Address) -> Outcomes:
+    def elsewhere(self, miner: Address) -> CallTally:
         """Return the outcomes on the machines with which a streak is compared, since it began."""
         return _total(self._controls(miner).values())
 
-    def _controls(self, miner: Address) -> dict[Address, Outcomes]:
+    def _controls(self, miner: Address) -> dict[Address, CallTally]:
         """Leave out the machines that fail too, because two of them would otherwise excuse each other."""
         controls = {}
         for other, total in self.outcomes.items():
-            before = self.streaks[miner].before.get(other, Outcomes())
-            since = Outcomes(total.failures - before.failures, total.successes - before.successes)
+            before = self.streaks[miner].before.get(other, CallTally())
+            since = CallTally(total.failures - before.failures, total.successes - before.successes)
             if other != miner and (since.successes or not self.is_failing(other)):
                 controls[other] = since
         return controls
@@ -157,9 +157,9 @@ class StreakTable:
         """
         streak = self.streaks[miner]
         controls = self._controls(miner)
-        credit = Outcomes(0, presumed)
+        credit = CallTally(0, presumed)
         recent = _total([credit, *controls.values()])
-        earlier = streak.before.get(miner, Outcomes())
+        earlier = streak.before.get(miner, CallTally())
         overall = _total([credit, earlier, *(self.outcomes[each] for each in controls)])
         return max(streak_chance(streak.length, recent), streak_chance(streak.length, overall))
 
@@ -184,5 +184,5 @@ class StreakTable:
             streak.is_excluded = True
 
 
-def _total(parts: Iterable[Outcomes]) -> Outcomes:
-    return Outcomes(*map(sum, zip(*parts, strict=True)))
+def _total(parts: Iterable[CallTally]) -> CallTally:
+    return CallTally(*map(sum, zip(*parts, strict=True)))

@@ -22,7 +22,7 @@ JUDGED_UNITS_MAX: Final = 256
 """Judging a unit looks at every miner, so the units behind this many only count as waiting in line."""
 
 
-class JobWaits:
+class WaitReasons:
     """Keeps `views` up to date. The user's thread reads them, so they are prepared on the job's loop."""
 
     def __init__(
