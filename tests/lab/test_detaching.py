@@ -64,10 +64,7 @@ def test_each_call_is_charged_once_although_a_miner_restarts(tmp_path: Path, sig
             wait_for("more calls than a miner runs unpaid", lambda: calls(restarted, "ended") > before + 70)
             restarted.noria("network down").finish()
             restarted.noria("network up").finish()
-            wait_for(
-                "the other miners' calls", lambda: all(calls(each, "ended") >= 333 for each in founders[:2])
-            )
-            assert ended() < CALLS - 2, "the restart has lost a part of the queue"
+            wait_for("all calls, also the restarted miner's", lambda: ended() >= CALLS)
         if signal == "STOP":
             # nsenter has stopped with its child, and wakes it too.
             script.process.send_signal(SIGCONT)

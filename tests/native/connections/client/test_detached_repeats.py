@@ -6,6 +6,7 @@ import pytest
 
 from noria import CallRetried
 from noria.native.connections.destinations import AllowList
+from noria.native.connections.repeats import with_repeat
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.native.detached.detached_group import group  # noqa: F401
 from tests.native.detached.world import until
@@ -31,8 +32,10 @@ async def test_only_the_call_that_a_restart_has_lost_warns(group, recwarn, has_e
     if has_expired:
         group.pass_deadline()
     await group.miners[0].start()
-    await group.collect([0, 1], connect=LIST)
+    results = await group.collect([0, 1], connect=LIST)
     assert [run.call.nonce for run in machine.runs] == [b"0", b"1", b"1"]
     said = [str(each.message) for each in recwarn if each.category is CallRetried]
-    assert said
+    # While the job is open, the miner repeats the call by itself, and says so in the call's log.
+    notes = [results[name].log.endswith(with_repeat(b"")) for name in (0, 1)]
+    assert (bool(said), notes) == (has_expired, [False, not has_expired])
     assert all("may have begun lost()" in each for each in said)
