@@ -27,6 +27,7 @@ async def test_a_sweep_with_files_finishes_without_its_script_and_its_cancelled_
     machine.file = b"picture"
     async with group.client(range(6), folder=with_details(source, b'{"data":[1,false]}', 1 << 20)) as client:
         await client.can_leave()
+        client.runner.stop(client.units[4])
         client.runner.withdraw(b"4")
         await client.until(lambda: client.held.can_leave and client.held.calls == 5)
     (tmp_path / "data").unlink()

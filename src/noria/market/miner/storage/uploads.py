@@ -47,6 +47,8 @@ REFUSED_MAX: Final = 1_024
 """Size of the cache of programs that the sandbox rejected. Evicted programs are checked again."""
 RESERVE_BYTES: Final = 256 << 20
 """Jobs leave this much of the disk free, because a miner with a full disk can neither import nor vote."""
+CHECKED_BYTES: Final = 256 << 10
+"""One look at the free disk covers this many further bytes of orders, because it takes a turn in a thread."""
 SYNC_SECONDS: Final = 10.0
 SYNC_BLOBS: Final = 256
 """An order waits this long for the disk, which gets this many blobs at a time. Its repetition continues."""
@@ -92,6 +94,7 @@ class UploadStore:
         syncs_inputs: bool = True,
     ) -> None:
         self._syncs_inputs = syncs_inputs
+        self._checked_bytes = 0
         self.share_bytes = quota_bytes // 4 if share_bytes is None else share_bytes
         self._early = EarlyPieces()
         self._programs = folder / "programs"
@@ -442,7 +445,10 @@ class UploadStore:
         now = asyncio.get_running_loop().time
         end = now() + SYNC_SECONDS
         try:
-            await asyncio.to_thread(self._store.keep_reserve, further_bytes)
+            if further_bytes > self._checked_bytes:
+                await asyncio.to_thread(self._store.keep_reserve, further_bytes + CHECKED_BYTES)
+                self._checked_bytes = further_bytes + CHECKED_BYTES
+            self._checked_bytes -= further_bytes
             for first in range(0, len(waiting), SYNC_BLOBS):
                 if first and now() > end:
                     raise Declined("full", "this miner is still writing the call's files: order it again")
