@@ -11,7 +11,7 @@ an acknowledgement.
 
 The schema bounds every number and length, and the decoder builds only the types that it names.
 
-`offers` and `activity` have the messages that need no session, and `requests` and `responses` the others.
+`offers`, `activity` and `drivers` have the messages without a session, `requests` and `responses` the others.
 They consist of `parts` and `fields`, and `codec` turns them into bytes. Import all names from this package.
 """
 
@@ -41,6 +41,23 @@ from noria.market.messages.codec import (
     decode_request,
     encode_last_partial,
     encode_message,
+)
+from noria.market.messages.drivers import (
+    DRIVER_NAME,
+    SCRIPT_FILES_MAX,
+    SCRIPT_PATH_MAX,
+    SCRIPTS_MAX,
+    Grant,
+    Granted,
+    OnBehalf,
+    Script,
+    ScriptAction,
+    ScriptAnswer,
+    ScriptFile,
+    ScriptPhase,
+    Scripts,
+    ScriptState,
+    script_digest,
 )
 from noria.market.messages.fields import (
     BLOB_BYTES_MAX,
@@ -170,6 +187,7 @@ __all__ = [
     "DETAILS_BYTES_MAX",
     "DISK_FULL",
     "DRAIN_SECONDS",
+    "DRIVER_NAME",
     "FOLDER_MISSING",
     "FOLDER_REFUSED",
     "FORECAST_SHAPES_MAX",
@@ -203,6 +221,9 @@ __all__ = [
     "RECALLED",
     "RUNTIME_KIND",
     "RUNTIME_REFUSED",
+    "SCRIPTS_MAX",
+    "SCRIPT_FILES_MAX",
+    "SCRIPT_PATH_MAX",
     "TAILED_BYTES_MAX",
     "UNITS_MAX",
     "UNIT_NUMBERS_MAX",
@@ -239,6 +260,8 @@ __all__ = [
     "Forecast",
     "Fuel",
     "Gap",
+    "Grant",
+    "Granted",
     "Hash",
     "Hello",
     "InlineFolder",
@@ -256,6 +279,7 @@ __all__ = [
     "NativeOffer",
     "NativeUse",
     "Numbers",
+    "OnBehalf",
     "Order",
     "Ordered",
     "Partial",
@@ -272,6 +296,13 @@ __all__ = [
     "Refused",
     "Result",
     "ResultCommitment",
+    "Script",
+    "ScriptAction",
+    "ScriptAnswer",
+    "ScriptFile",
+    "ScriptPhase",
+    "ScriptState",
+    "Scripts",
     "SessionRequest",
     "Shape",
     "Signed",
@@ -299,4 +330,5 @@ __all__ = [
     "missing_chunks",
     "native_digest",
     "possession_proof",
+    "script_digest",
 ]

@@ -8,6 +8,7 @@ from typing import Final, TypeAlias, TypeVar
 import msgspec
 
 from noria.market.messages.activity import AskActivity, AskDetails, Drain, EndJob, MachineActivity
+from noria.market.messages.drivers import Granted, OnBehalf, Script, ScriptAnswer
 from noria.market.messages.fields import MESSAGE_BYTES_MAX, REASON_CHARACTERS_MAX, MalformedWorkMessage
 from noria.market.messages.offers import (
     Ask,
@@ -76,6 +77,8 @@ WorkRequest: TypeAlias = (
     | AskDetails
     | Drain
     | EndJob
+    | OnBehalf
+    | Script
     | Hello
     | SessionRequest
 )
@@ -94,6 +97,8 @@ WorkAnswer: TypeAlias = (
     | Tailed
     | Detached
     | MachineActivity
+    | Granted
+    | ScriptAnswer
     | Deflated
 )
 

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Meta
 
 from noria.attestation.quotes import MAX_COLLATERAL_BYTES, MAX_QUOTE_BYTES
+from noria.market.messages.drivers import Scripts
 from noria.market.messages.fields import (
     GPU_CORES_MAX,
     GPUS_MAX,
@@ -55,6 +56,8 @@ class Native(Message, frozen=True, tag="native", omit_defaults=True):
         The destinations that the job's calls need.
     wants_labels
         Whether the offer may have labels. A miner of release 0.7.0 refuses this field.
+    wants_scripts
+        Whether the offer may say what the miner offers to drivers. Release 0.7.0 refuses this field too.
     """
 
     signature: Signed
@@ -62,6 +65,7 @@ class Native(Message, frozen=True, tag="native", omit_defaults=True):
     wants_shapes: bool = False
     connect: Entries = ()
     wants_labels: bool = False
+    wants_scripts: bool = False
 
 
 def native_digest(genesis_root: Hash32, peer: str) -> Hash32:
@@ -179,6 +183,8 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
         offer describes only the machines that do.
     labels
         The words with which the owner describes the machine. Nothing proves them.
+    scripts
+        What the miner offers to drivers; None if its owner allows none.
     """
 
     cores: Count
@@ -194,6 +200,7 @@ class NativeOffer(Message, frozen=True, tag="native-offer", omit_defaults=True):
     connect: Entries = ()
     missing: Entries = ()
     labels: Labels = ()
+    scripts: Scripts | None = None
 
     def without_shapes(self) -> NativeOffer:
         """Return the offer for a request without `Native.wants_shapes`."""

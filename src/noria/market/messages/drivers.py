@@ -1,0 +1,169 @@
+"""Requests and responses about drivers, the scripts that `noria job submit` leaves with a member.
+
+They need no job and no session. A miner of release 0.7.0 punishes them, so check its release first.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import Meta
+
+from noria.bindings.typed_data import signer_of
+from noria.market.messages.fields import PIECE_BYTES_MAX, Count, Hash, Message, Miner, Name, Reason, Signed
+from noria.primitives.hashes import keccak256
+from noria.primitives.types import Hash32
+
+DRIVER_NAME: Final = r"[0-9a-f]{16}"
+SCRIPTS_MAX: Final = 256
+"""Most states in one `ScriptAnswer`."""
+SCRIPT_FILES_MAX: Final = 2048
+"""Most files in one `ScriptAnswer`. `ScriptAnswer.next_offset` leads to the others."""
+SCRIPT_PATH_MAX: Final = 1024
+
+ScriptAction: TypeAlias = Literal["list", "state", "log", "files", "read", "stop", "delete"]
+ScriptPhase: TypeAlias = Literal["stored", "running", "ended"]
+ScriptPath: TypeAlias = Annotated[str, Meta(max_length=SCRIPT_PATH_MAX)]
+
+
+class Grant(Message, frozen=True):
+    """Lets a driver's account count as its owner for a time. Both sign `digest`.
+
+    The owner's signature keeps a stranger from using the owner's rights. The account's keeps a member from
+    claiming another's driver.
+
+    Attributes
+    ----------
+    owner, account, host
+        The accounts of the wallet, of the driver, and of the member that runs the driver.
+    session, since_block
+        The session key's address of the outer job, which pays the host, and a block before its opening.
+    until
+        The end, in seconds since 1970.
+    """
+
+    owner: Miner
+    account: Miner
+    host: Miner
+    session: Miner
+    since_block: Count
+    until: Count
+    owner_signature: Signed
+    account_signature: Signed
+
+    def digest(self, genesis_root: Hash32) -> Hash32:
+        """Return the hash of all fields but the signatures."""
+        addresses = self.owner + self.account + self.host + self.session
+        numbers = self.since_block.to_bytes(8, "big") + self.until.to_bytes(8, "big")
+        return keccak256(b"noria/grant/1" + genesis_root + addresses + numbers)
+
+    def is_signed(self, genesis_root: Hash32) -> bool:
+        """Return whether two different accounts have signed the grant for this network."""
+        digest = self.digest(genesis_root)
+        return (
+            self.owner != self.account
+            and signer_of(digest, self.owner_signature) == self.owner
+            and signer_of(digest, self.account_signature) == self.account
+        )
+
+
+class OnBehalf(Message, frozen=True, tag="on-behalf"):
+    """Show a grant before `Native` and `Hello`. Any peer may send it. The response is `Granted`."""
+
+    grant: Grant
+
+
+class Granted(Message, frozen=True, tag="granted"):
+    """The miner has stored the grant, which is live."""
+
+
+class Scripts(Message, frozen=True):
+    """What a miner offers to drivers.
+
+    Attributes
+    ----------
+    free
+        The number of further drivers that it takes now.
+    version, python
+        The versions of its Noria and of the Python that runs it, such as ``0.8.0`` and ``3.12``.
+    uptime_percent
+        How much of the recent time it has been on, by its own word.
+    """
+
+    free: Count
+    version: Name
+    python: Name
+    uptime_percent: Annotated[int, Meta(ge=0, le=100)]
+
+
+class Script(Message, frozen=True, tag="script", omit_defaults=True):
+    """Look at one of the signer's drivers, or stop or delete it. The response is `ScriptAnswer`.
+
+    Attributes
+    ----------
+    signature
+        The owner's wallet signs `script_digest`, which names the sending peer.
+    name
+        The driver's name; empty for ``list``.
+    path
+        The file to ``read``.
+    offset
+        The first byte for ``log`` and ``read``, and the first entry for ``files``.
+    """
+
+    signature: Signed
+    name: Annotated[str, Meta(pattern=rf"\A({DRIVER_NAME})?\Z")]
+    action: ScriptAction
+    path: ScriptPath = ""
+    offset: Count = 0
+
+
+def script_digest(genesis_root: Hash32, peer: str) -> Hash32:
+    """Return the hash that a wallet signs to ask about its drivers as this peer."""
+    return keccak256(b"noria/script/1" + genesis_root + peer.encode())
+
+
+class ScriptState(Message, frozen=True, omit_defaults=True):
+    """How far a driver has come.
+
+    Attributes
+    ----------
+    reason, exit_code
+        Why it has ended, and the script's exit code if it has one.
+    starts
+        How often the host has started it.
+    is_funded
+        Whether the host's node shows the outer job, its cap and the purse.
+    """
+
+    name: Annotated[str, Meta(pattern=rf"\A{DRIVER_NAME}\Z")]
+    phase: ScriptPhase
+    reason: Reason = ""
+    exit_code: Annotated[int, Meta(ge=-255, le=255)] | None = None
+    starts: Count = 0
+    is_funded: bool = False
+
+
+class ScriptFile(Message, frozen=True, omit_defaults=True):
+    """A file of a driver's project.
+
+    Attributes
+    ----------
+    hash, sent_hash
+        The hashes of its content now and when it was sent; None if it is deleted, or was not sent.
+    """
+
+    path: ScriptPath
+    size: Count = 0
+    hash: Hash | None = None
+    sent_hash: Hash | None = None
+    is_deleted: bool = False
+
+
+class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True):
+    """The response to `Script`. `next_offset` is the offset of the rest; None if there is no more."""
+
+    states: Annotated[tuple[ScriptState, ...], Meta(max_length=SCRIPTS_MAX)] = ()
+    files: Annotated[tuple[ScriptFile, ...], Meta(max_length=SCRIPT_FILES_MAX)] = ()
+    data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
+    next_offset: Count | None = None

@@ -1,0 +1,102 @@
+"""The names, limits and records on which a driver, its host and its owner agree."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from noria.market.messages import Grant, Hash, Miner
+
+MODULE: Final = "noria.native.driver.inside"
+"""The driver's call runs ``python -m MODULE run ARGV``."""
+KEY_VARIABLE: Final = "NORIA_DRIVER_KEY"
+"""Holds the driver's secret key in hex. The wrapper removes it before the script starts."""
+GRANT_VARIABLE: Final = "NORIA_DRIVER_GRANT"
+"""Holds the result of `encode_grant`. A process that has it runs inside a driver."""
+
+JAIL_FOLDER: Final = "/.driver"
+JAIL_KEPT: Final = f"{JAIL_FOLDER}/kept"
+"""The only folder that a driver can write and that outlives a restart."""
+JAIL_PACKAGES: Final = f"{JAIL_FOLDER}/site-packages"
+JAIL_NETWORK: Final = f"{JAIL_FOLDER}/network"
+FIXED_VARIABLES: Final = {"NORIA_NODE": JAIL_NETWORK, "NORIA_LINGER": "0"}
+
+HOST_FOLDER: Final = "drivers"
+"""Holds ``<owner>/<name>/`` with `STATE_FILE`, `SENT_FILE` and `KEPT`."""
+STATE_FILE: Final = "state.json"
+SENT_FILE: Final = "sent.json"
+KEPT: Final = "kept"
+"""Holds `PROJECT`, `HOME` and `LOG`."""
+PROJECT: Final = "project"
+HOME: Final = "home"
+LOG: Final = "log"
+
+OWNER_FOLDER: Final = "submitted"
+"""Lies beside the network's file, and holds ``<name>/`` with `RECORD_FILE`, `SENT_FILE` and `OUTER`."""
+RECORD_FILE: Final = "record.json"
+OUTER: Final = "outer"
+
+LIMIT_SECONDS_MAX: Final = 14 * 86_400
+"""The longest time limit."""
+KEPT_SECONDS: Final = 14 * 86_400
+"""How long a host keeps the folder of a driver that has ended."""
+STOP_SECONDS: Final = 45
+"""The time between Ctrl-C and the kill."""
+INTERRUPT_SECONDS: Final = 60
+"""Ctrl-C comes this long before `Grant.until`, so that the script can still close its jobs."""
+OUTER_GRACE_SECONDS: Final = 20 * 60
+"""The outer job's deadline lies this long after `Grant.until`, so that the host can claim its pay."""
+
+
+class Record(msgspec.Struct, kw_only=True):
+    """What the owner's machine remembers of a driver. It holds no secret.
+
+    Attributes
+    ----------
+    genesis, host, session
+        The network's genesis root, the host's account, and the address of the outer job's session key.
+    job
+        The outer job's number; None until it is known.
+    project
+        The absolute path of the folder that was sent.
+    budget
+        The purse, in wei.
+    purse_nonce
+        The nonce of the wallet's transfer of the purse. It is saved before that transfer is sent.
+    is_settled
+        Whether all that was left has returned, in final blocks.
+    """
+
+    genesis: Hash
+    host: Miner
+    session: Miner
+    grant: Grant
+    job: int | None = None
+    project: str
+    budget: int
+    purse_nonce: int | None = None
+    is_settled: bool = False
+
+    @property
+    def name(self) -> str:
+        """The driver's name."""
+        return driver_name(self.session)
+
+
+def driver_name(session: bytes) -> str:
+    """Return the name of the driver whose outer job has a session key with this address."""
+    return session[:8].hex()
+
+
+def encode_grant(grant: Grant) -> str:
+    """Return the value of `GRANT_VARIABLE`."""
+    return msgspec.msgpack.encode(grant).hex()
+
+
+def decode_grant(text: str) -> Grant:
+    """Read the value of `GRANT_VARIABLE`; raise `ValueError` if it is invalid. Signatures are not checked."""
+    try:
+        return msgspec.msgpack.decode(bytes.fromhex(text), type=Grant)
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise ValueError(f"{GRANT_VARIABLE} holds no grant: {error}") from error
