@@ -62,8 +62,8 @@ class Record(msgspec.Struct, kw_only=True):
         The absolute path of the folder that was sent.
     budget
         The purse, in wei.
-    purse_nonce
-        The nonce of the wallet's transfer of the purse. It is saved before that transfer is sent.
+    purse_nonce, loan_nonce
+        The nonces of the wallet's transfers of the purse and of a loan for gas. Each is saved first.
     is_settled
         Whether all that was left has returned, in final blocks.
     """
@@ -76,6 +76,7 @@ class Record(msgspec.Struct, kw_only=True):
     project: str
     budget: int
     purse_nonce: int | None = None
+    loan_nonce: int | None = None
     is_settled: bool = False
 
     @property

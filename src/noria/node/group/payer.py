@@ -16,8 +16,19 @@ import structlog
 from noria.bindings.access import ChainAccessError, HistoryAccess, InsufficientFunds
 from noria.bindings.sending import TransactionSender
 from noria.market import sponsorship
-from noria.market.sponsorship import Admit, Declined, Outcome, Paid, Pay, Pending, Unconfirmed
+from noria.market.sponsorship import (
+    Admit,
+    AdmitUntil,
+    Declined,
+    Outcome,
+    Paid,
+    Pay,
+    Pending,
+    SponsorRequest,
+    Unconfirmed,
+)
 from noria.node.group.admissions import Admissions
+from noria.node.group.driver_admissions import DriverAdmissions
 from noria.node.group.errors import GroupError, StoreUnusable
 from noria.node.group.issued import Issued, IssuedInvitations
 from noria.node.group.messages import UNREADABLE
@@ -43,7 +54,7 @@ class Payer:
     """The service that pays money to the holders of a member's invitations, within their allowances.
 
     It pays from the first of `accounts` that has enough. The last one is the member's own. It passes requests
-    for membership to `admissions`, which shares that account's nonces.
+    for membership to `admissions` and `drivers`, which share that account's nonces.
     """
 
     def __init__(
@@ -52,6 +63,7 @@ class Payer:
         self._issued = issued
         self._senders = [TransactionSender(access, key) for key in accounts]
         self.admissions = Admissions(access, issued, self._senders[-1])
+        self.drivers = DriverAdmissions(access, issued, self._senders[-1])
         self._promised = dict.fromkeys(self._senders, 0)
         self._running: dict[tuple[str, bytes], asyncio.Task[Outcome]] = {}
         self._tasks = BackgroundTasks("invitations")
@@ -65,14 +77,14 @@ class Payer:
         message = message[: sponsorship.MESSAGE_BYTES_MAX]
         issued = await asyncio.to_thread(self._issued.sealer_of, message, sponsorship.CONTEXT)
         try:
-            request: Pay | Admit = msgspec.json.decode(message[TAG_BYTES:], type=Pay | Admit)
+            request: SponsorRequest = msgspec.json.decode(message[TAG_BYTES:], type=SponsorRequest)
         except UNREADABLE:
             outcome: Outcome = Declined("cannot read the request, so its version of noria may differ")
         else:
             outcome = await self._follow(issued, request)
         return seal(issued.key, msgspec.json.encode(outcome), message)
 
-    async def _follow(self, issued: Issued, request: Pay | Admit) -> Outcome:
+    async def _follow(self, issued: Issued, request: SponsorRequest) -> Outcome:
         """Start a payment or an admission unless it runs. It outlives the connection that asked for it."""
         name = (issued.id, request.id if isinstance(request, Pay) else request.account)
         if (task := self._running.get(name)) is None:
@@ -84,7 +96,9 @@ class Payer:
         await asyncio.wait([task], timeout=ANSWER_SECONDS)
         return task.result() if task.done() and not task.cancelled() else Pending()
 
-    async def _settle(self, issued: Issued, request: Pay | Admit) -> Outcome:
+    async def _settle(self, issued: Issued, request: SponsorRequest) -> Outcome:
+        if isinstance(request, AdmitUntil):
+            return await self.drivers.admit(issued, request)
         if isinstance(request, Admit):
             return await self.admissions.admit(issued, request)
         wei = int(request.wei)

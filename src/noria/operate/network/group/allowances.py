@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from noria.client.providers.saved_network import GroupNetwork
 from noria.market.sponsorship import Sponsor
 from noria.node.group.errors import GroupError, NoAnswer
 from noria.node.group.invitation import GroupKeys, Invitation
@@ -66,6 +68,17 @@ async def held_lines(sponsor: Sponsor | None, *, is_member: bool) -> list[str]:
         return [remainder.describe(f"Your invitation {name}", advice)]
     # A member's own account pays first, and it keeps the line with which it joined for ever.
     return [] if is_member else [problem]
+
+
+async def allowance_left(network: GroupNetwork) -> int | None:
+    """Return the wei that this machine's invitation can pay now; None on a member that pays for itself."""
+    if network.sponsor is not None:
+        with suppress(GroupError, TimeoutError):
+            async with asyncio.timeout(ANSWER_SECONDS):
+                remainder = await _ask(network.sponsor)
+            if remainder.expires > time.time():
+                return remainder.left
+    return 0 if network.own_sponsor is None else None
 
 
 async def _ask(sponsor: Sponsor) -> Remainder:
