@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -52,7 +52,7 @@ from noria.market.miner.units import (
     sign_receipt,
     unacknowledged_of,
 )
-from noria.primitives.types import Hash32, Signature
+from noria.primitives.types import Address, Hash32, Signature
 from noria.work.files.source import FolderSource
 from noria.work.units.ids import BlobId
 from noria.work.units.logs import LogBuffer
@@ -102,6 +102,8 @@ class Assignment:
         Whether the job has the native program, and whether its requester has been seen to be no member.
     is_owners
         Whether the requester owns this machine, so that its units come first.
+    owner_of
+        Returns the owner of a driver's account whose grant is live, and None for any other account.
     is_canonical
         Whether the assignment exists on the canonical chain.
     has_wages
@@ -156,6 +158,7 @@ class Assignment:
         self.window = NATIVE_WINDOW if self.is_native else WINDOW
         self.is_expelled = False
         self.is_owners = False
+        self.owner_of: Callable[[Address], Address | None] = lambda _: None
         self._wanted: Shape | None = None
         self._wanted_until = 0.0
         self.is_canonical = True
@@ -196,6 +199,11 @@ class Assignment:
         self._poll = LongPoll()
 
     # ------------------------------------------------------------ money
+
+    @property
+    def principal(self) -> Address:
+        """The account whose turns and quotas the job uses. Results and uploads stay with its requester."""
+        return self.owner_of(self.job.requester) or self.job.requester
 
     @property
     def price(self) -> int:

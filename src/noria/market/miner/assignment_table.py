@@ -202,6 +202,8 @@ class AssignmentTable:
     ) -> ActiveAssignment:
         pinned = record.program in self._context.pinned
         assignment = Assignment(record, job, on_chain, self._context.signer, pinned=pinned)
+        if self._context.grants is not None:
+            assignment.owner_of = self._context.grants.principal
         assignment.has_wages = await self._chain.has_wages()
         # After an eviction, the old pins must be gone first, or their release would remove the new ones.
         if (releasing := self._releasing.get(record.id)) is not None:
@@ -420,6 +422,7 @@ class AssignmentTable:
 
     async def check_members(self) -> None:
         """End the calls of accounts that are no members. Their finished results can still be paid."""
+        await self._check_drivers()
         if (host := self._context.native) is None:
             return
         natives = [each for each in self._natives() if each.is_canonical and not each.closing]
@@ -430,6 +433,22 @@ class AssignmentTable:
                 unfinished = [unit.number for unit in each.units.values() if unit.finished is None]
                 self.scheduler.cancel(each, unfinished, NOT_MEMBER, "the account was expelled")
         self.sweep()
+
+    async def _check_drivers(self) -> None:
+        """Let the jobs of drivers have their owners' privileges exactly while their grants live."""
+        context = self._context
+        if context.grants is None:
+            return
+        for assignment in [
+            each.assignment for each in self if each.assignment.job.requester in context.grants
+        ]:
+            requester = assignment.job.requester
+            with suppress(ChainAccessError):
+                if await context.grants.problem(requester):
+                    assignment.is_owners = False
+                    assignment.is_trusted = assignment.is_native
+                elif context.is_owner is not None:
+                    assignment.is_owners = await context.is_owner(requester)
 
     def sweep(self) -> None:
         """Delete the kept native results that are due."""

@@ -12,6 +12,7 @@ from noria.bindings.typed_data import Domain
 from noria.market.miner.agent_check import AgentCheck
 from noria.market.miner.assignment import Assignment
 from noria.market.miner.confidential import Enclave
+from noria.market.miner.grants import Grants
 from noria.market.miner.model_offers import ModelOffers
 from noria.market.miner.native import NativeHost
 from noria.market.miner.pause import Pause
@@ -67,6 +68,8 @@ class MinerContext:
         Most cores that the jobs of one account use at once; None for no limit.
     is_owner
         Says whether an account belongs to the machine's owner, whose units come first.
+    grants
+        The grants with which the accounts of drivers count as their owners; None on a public network.
     is_halted
         Says whether the node has stopped at an upgrade that it lacks, and so sees no new jobs.
     is_group
@@ -103,6 +106,7 @@ class MinerContext:
     batch_cores: int = 0
     cores_per_member: int | None = None
     is_owner: Callable[[Address], Awaitable[bool]] | None = None
+    grants: Grants | None = None
     is_halted: Callable[[], bool] = lambda: False
     is_group: bool = False
     is_member: Callable[[Address], Awaitable[bool]] | None = None

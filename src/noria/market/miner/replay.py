@@ -78,7 +78,9 @@ class OrderReplay:
         assignment.awaits_chain = True
         assignment.job = replace(assignment.job, requester=requester)  # A placeholder has none.
         if self._context.is_owner is not None:
-            assignment.is_owners = await self._context.is_owner(requester)
+            # A driver's grant needs the chain. `check_members` asks again before the units start.
+            with suppress(ChainAccessError):
+                assignment.is_owners = await self._context.is_owner(requester)
         rows, manifests = await self._context.journal.stored_orders(record.id)
         refusal = self._assignments.refusal(record.job, record.k, record.agreement_hash)
         units = [(row, _decoded(row)) for row in rows]

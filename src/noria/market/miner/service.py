@@ -24,6 +24,7 @@ from noria.bindings.access import Head
 from noria.bindings.following import on_each_head
 from noria.market.miner.assignment_table import AssignmentTable
 from noria.market.miner.context import MinerContext
+from noria.market.miner.grants import Grants
 from noria.market.miner.payment.days import DaySums
 from noria.market.miner.payment.earnings import Earnings, MarketStatus, report
 from noria.market.miner.replay import OrderReplay
@@ -90,6 +91,8 @@ class MinerService:
         self._tasks.spawn(replay.resume(lambda: bool(self._transport.peers())))
         self._tasks.spawn(self._assignments.orders.keep_erasing())
         self._tasks.spawn(self._follow(head.number))
+        if self._context.grants is not None:
+            self._tasks.spawn(self._follow_expiries(self._context.grants))
         self._transport.serve(self._protocol, self.answer)
 
     async def commit_before_stop(self) -> None:
@@ -132,6 +135,11 @@ class MinerService:
             on_error=lambda error: _log.warning("market_chain_unreadable", reason=str(error)),
             after=number,
         )
+
+    async def _follow_expiries(self, grants: Grants) -> None:
+        while True:
+            await grants.until_one_expires()
+            await self._assignments.check_members()
 
     async def _refresh_models(self) -> None:
         if (models := self._assignments.scheduler.models) is not None:

@@ -244,7 +244,7 @@ class UnitScheduler:
         if self.rest or not self._is_within_quota(assignment, unit.cores):
             return False
         if unit.native is not None:
-            return self.native is not None and self.native.has_storage(assignment.job.requester)
+            return self.native is not None and self.native.has_storage(assignment.principal)
         has_room = self._is_for_cluster(assignment) or self._lane(assignment).has_room
         return has_room and self._has_storage(assignment)
 
@@ -262,7 +262,7 @@ class UnitScheduler:
 
     def _is_open_to(self, assignment: Assignment) -> bool:
         """Return whether a native job's calls start when their turn comes."""
-        has_storage = self.native is not None and self.native.has_storage(assignment.job.requester)
+        has_storage = self.native is not None and self.native.has_storage(assignment.principal)
         return has_storage and assignment.has_credit and not self.rest
 
     def _allowed_cores(self, assignment: Assignment) -> int:

@@ -58,6 +58,8 @@ class KeptResult(msgspec.Struct):
         That of the agent that has run the call, if any.
     content
         The output and the log, if it has no file.
+    owner
+        The owner of the driver that has ordered it, against whose share of the room it counts.
     """
 
     file: str
@@ -76,6 +78,7 @@ class KeptResult(msgspec.Struct):
     is_spare: bool = False
     ticket: str | None = None
     content: bytes | None = None
+    owner: bytes | None = None
 
     @property
     def size(self) -> int:
@@ -127,7 +130,8 @@ class KeptResults:
         bytes_max = SHARE_FACTOR * (self._bytes_max - self.size)
         return self._counts[account] < count_max and self._sizes[account] < bytes_max
 
-    def _count(self, account: bytes, kept: KeptResult, change: int) -> None:
+    def _count(self, requester: bytes, kept: KeptResult, change: int) -> None:
+        account = kept.owner or requester
         self.size += change * kept.size
         self._sizes[account] += change * kept.size
         self._counts[account] += change
@@ -178,7 +182,7 @@ class KeptResults:
         """Delete results of ended jobs early, the least valuable first, until an account's call may start."""
         for key, kept in sorted(self.results.items(), key=lambda item: item[1].worth):
             is_full = len(self.results) >= KEPT_MAX or self.size >= self._bytes_max
-            if key[0] != account and kept.is_paid and not (kept.is_spare or is_full):
+            if (kept.owner or key[0]) != account and kept.is_paid and not (kept.is_spare or is_full):
                 continue  # Only the account's own results are in its way.
             if (kept.ended_seconds or kept.is_spare) and key not in needed and not self.has_room(account):
                 self.delete(key)

@@ -438,6 +438,7 @@ class Runs:
             assignment=running.assignment,
             ticket=running.run.ticket if isinstance(running.run, QueuedRun) else None,
             content=ended.output + ended.log if fits_row else None,
+            owner=unit.assignment.owner_of(unit.assignment.job.requester),
         )
         log("native_call_ended", status=ended.status.name.lower(), seconds=ended.milliseconds / 1000)
         for order in running.orders:

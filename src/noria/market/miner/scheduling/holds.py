@@ -42,7 +42,7 @@ class Holds:
     def offer(self, assignment: Assignment, shape: Shape, now: float) -> bool:
         """Hold room for a call that waits elsewhere, and return whether that hold is new."""
         job = self._jobs.setdefault(assignment, _JobHolds())
-        own = (each for other, each in self._jobs.items() if other.job.requester == assignment.job.requester)
+        own = (each for other, each in self._jobs.items() if other.principal == assignment.principal)
         if self.of(assignment, now) or any(now < each.paused_until for each in own):
             return False
         job.paused_until = now + PAUSE_SECONDS

@@ -77,6 +77,7 @@ CREATE TABLE IF NOT EXISTS batch (
     fixed INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS batch_of_place ON batch (place, first_index);
+CREATE TABLE IF NOT EXISTS grants (account BLOB PRIMARY KEY, terms BLOB NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS kept (
     requester BLOB NOT NULL, unit BLOB NOT NULL, result BLOB NOT NULL, PRIMARY KEY (requester, unit)
 ) WITHOUT ROWID;
@@ -378,6 +379,10 @@ class MinerJournal:
     ) -> tuple[list[order_records.OrderRecord], dict[bytes, bytes]]:
         """Return an assignment's orders and manifests; see `order_records.read`."""
         return await self._read(lambda connection: order_records.read(connection, assignment_id))
+
+    async def grants(self) -> list[bytes]:
+        """Return the encoded row of each driver's grant."""
+        return await self._select(bytes, "SELECT terms FROM grants")
 
     async def totals(self) -> dict[str, int]:
         """Return lifetime totals: ``earned``, ``paid``, ``gas`` (wei), ``fuel``, ``credited``, ``jobs``."""

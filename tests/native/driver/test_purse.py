@@ -1,0 +1,220 @@
+"""A purse is filled at most once, and all that is left of it returns, whatever crashes and whoever cheats."""
+
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from noria.bindings.access import TransactionRefused
+from noria.bindings.market.views import read_floor_price, read_job
+from noria.bindings.sending import CLOSING_GAS_WEI
+from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.driver.account import driver_key
+from noria.native.driver.purse import PurseError, Settled, default_purse, fill_purse, lost_records, settle
+from noria.primitives.types import NOR
+from tests.contracts.market import PRICE, SESSION, made
+from tests.native.driver.group_chain import BUDGET, HOST, OTHER, WALLET, Crash, GroupChain, Submitted
+
+
+@pytest.fixture
+def chain(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> GroupChain:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return GroupChain(tmp_path / "chain")
+
+
+async def fill(script: Submitted) -> None:
+    await fill_purse(script.chain, WALLET, script.record, script.save)
+
+
+async def settle_once(script: Submitted, seconds: float = 60) -> Settled:
+    return await settle(script.chain, WALLET, script.record, script.save, wait_seconds=seconds)
+
+
+async def settle_finally(script: Submitted) -> None:
+    await settle_once(script)
+    script.chain.finalise()
+    assert await settle_once(script) == Settled(0, 0, True)
+    assert script.record.is_settled
+
+
+async def empty_account(script: Submitted, to: bytes) -> None:
+    """Leave the driver's account too little to close a job."""
+    chain = script.chain
+    gas = 21_000 * 2 * (await chain.head()).base_fee
+    await chain.pay(script.key, to, await chain.balance(script.key.address) - gas)
+
+
+def test_each_wallet_network_and_script_has_its_own_key() -> None:
+    cases = [(WALLET, b"a", b"s"), (OTHER, b"a", b"s"), (WALLET, b"b", b"s"), (WALLET, b"a", b"t")]
+    keys = {driver_key(wallet, genesis * 32, session * 20).secret for wallet, genesis, session in cases * 2}
+    assert len(keys - {WALLET.secret}) == len(cases)
+
+
+async def test_the_default_covers_twice_the_work_but_never_more_than_half_of_the_money(chain) -> None:
+    floor = await read_floor_price(chain)
+    assert await default_purse(chain, WALLET, 8, 100) == 2 * 8 * 100 * FUEL_PER_CORE_SECOND * floor
+    half = (await chain.balance(WALLET.address) + 10 * NOR) // 2
+    assert await default_purse(chain, WALLET, 10**12, 10**12, 10 * NOR) == half
+    assert await default_purse(chain, WALLET, 10**12, 10**12, None) > half
+
+
+async def test_the_wallet_ends_with_all_but_the_work_and_the_fees(chain) -> None:
+    before = await chain.balance(WALLET.address)
+    script = Submitted(chain)
+    await script.open()
+    await fill(script)
+    job = await chain.open(script.key, SESSION.address, 100 * NOR)
+    await chain.open(script.key, b"2" * 20, 50 * NOR)
+    chain.market.commit(job, 0, 1, made(1, fuel=1_000), 1_000 * PRICE)
+    await chain.vote(WALLET.address, False)
+
+    closing = await settle_once(script, 0)
+    assert (closing.returned, closing.is_final) == (0, False)
+    assert BUDGET + 39 * NOR < closing.locked < BUDGET + 40 * NOR
+    swept = await settle_once(script)
+    assert swept.returned > BUDGET - NOR
+    assert (swept.locked, swept.is_final, script.record.is_settled) == (0, False, False)
+    await settle_finally(script)
+    assert await chain.balance(script.key.address) == 0
+    assert await chain.balance(WALLET.address) == before - 1_000 * PRICE - chain.fees(WALLET, script.key)
+
+
+@pytest.mark.parametrize("is_repeated", [True, False])
+async def test_a_crash_while_filling_pays_at_most_once_and_loses_nothing(chain, is_repeated: bool) -> None:
+    for steps in count():
+        before = await chain.balance(WALLET.address) + chain.fees(WALLET)
+        script = Submitted(chain, str(steps))
+        chain.steps_left = steps
+        with suppress(Crash):
+            await fill(script)
+        has_crashed, chain.steps_left = chain.steps_left is None, None
+        if is_repeated:
+            await fill(script)
+            await fill(script)
+            assert await chain.balance(script.key.address) == BUDGET
+        await settle_finally(script)
+        assert await chain.balance(WALLET.address) == before - chain.fees(WALLET, script.key)
+        if not has_crashed:
+            break
+    assert steps == 4
+
+
+@pytest.mark.parametrize("needs_loan", [False, True])
+async def test_a_crash_while_settling_loses_nothing(chain, needs_loan: bool) -> None:
+    for steps in count():
+        before = await chain.balance(WALLET.address) + chain.fees(WALLET)
+        script = Submitted(chain, str(steps))
+        await script.open()
+        await fill(script)
+        await chain.open(script.key, SESSION.address, 100 * NOR)
+        if needs_loan:
+            await empty_account(script, WALLET.address)
+        chain.steps_left = steps
+        with suppress(Crash):
+            await settle_once(script)
+        has_crashed, chain.steps_left = chain.steps_left is None, None
+        await settle_finally(script)
+        assert await chain.balance(WALLET.address) == before - chain.fees(WALLET, script.key)
+        if not has_crashed:
+            break
+    assert steps >= 10
+
+
+async def test_a_transfer_that_a_node_has_held_back_cannot_arrive_after_the_settlement(chain) -> None:
+    script = Submitted(chain)
+    chain.holds = True
+    with pytest.raises(Crash):
+        await fill(script)
+    chain.holds = False
+    assert not (await settle_once(script)).is_final
+    await settle_finally(script)
+    with pytest.raises(TransactionRefused):
+        await chain.send(chain.held[0])
+
+
+async def test_a_purse_whose_nonce_was_taken_is_never_sent_under_another(chain) -> None:
+    script = Submitted(chain)
+    chain.holds = True
+    with pytest.raises(Crash):
+        await fill(script)
+    chain.holds = False
+    await chain.pay(WALLET, OTHER.address, 1)
+    with pytest.raises(PurseError, match="still in the wallet"):
+        await fill(script)
+    assert await chain.balance(script.key.address) == 0
+
+
+async def test_a_host_that_empties_the_purse_gets_it_once(chain) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    await empty_account(script, HOST.address)
+    before = await chain.balance(WALLET.address)
+    await fill(script)
+    await settle_finally(script)
+    assert await chain.balance(WALLET.address) >= before
+
+
+async def test_a_host_that_takes_the_loan_gets_no_second_one(chain, monkeypatch) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    await chain.open(script.key, SESSION.address, 100 * NOR)
+    await empty_account(script, HOST.address)
+    send = chain.send
+
+    async def steal_each_loan(raw: bytes):
+        sent = await send(raw)
+        if chain.sent[-1].sender == WALLET.address:
+            await empty_account(script, HOST.address)
+        return sent
+
+    monkeypatch.setattr(chain, "send", steal_each_loan)
+    before = await chain.balance(WALLET.address) + chain.fees(WALLET)
+    for _ in range(3):
+        settled = await settle_once(script)
+        chain.finalise()
+        assert (settled.locked // NOR, settled.is_final) == (100, False)
+    assert await chain.balance(WALLET.address) == before - CLOSING_GAS_WEI - chain.fees(WALLET)
+
+
+async def test_a_job_that_the_host_opens_after_the_sweep_is_found(chain) -> None:
+    script = Submitted(chain)
+    await fill(script)
+    await settle_once(script)
+    await chain.pay(HOST, script.key.address, 10 * NOR)
+    await chain.open(script.key, SESSION.address, 9 * NOR)
+    chain.finalise()
+    assert not (await settle_once(script, 0)).is_final
+    await settle_finally(script)
+
+
+async def test_a_stranger_s_job_with_the_same_session_key_is_not_the_outer_job(chain) -> None:
+    script = Submitted(chain)
+    copy = await chain.open(HOST, script.session, NOR)
+    outer = await script.open()
+    await settle_finally(script)
+    assert [(await read_job(chain, each)).state.name for each in (copy, outer)] == ["ASSIGNED", "ENDED"]
+
+
+async def test_another_wallet_or_network_settles_nothing(chain) -> None:
+    script = Submitted(chain)
+    with pytest.raises(PurseError, match="use that wallet"):
+        await settle(chain, OTHER, script.record, script.save)
+    record = script.record
+    record.genesis = bytes(32)
+    with pytest.raises(PurseError, match="another network"):
+        await settle(chain, WALLET, record, script.save)
+
+
+async def test_the_wallet_alone_recovers_a_purse_whose_record_is_lost(chain) -> None:
+    before = await chain.balance(WALLET.address)
+    script = Submitted(chain)
+    await chain.open(WALLET, b"o" * 20, 1, script.grant.until)
+    await script.open()
+    await fill(script)
+    assert await lost_records(chain, WALLET, {script.record.name}) == []
+    (record,) = await lost_records(chain, WALLET, set())
+    script.save(record)
+    await settle_finally(script)
+    assert await chain.balance(WALLET.address) == before - 1 - chain.fees(WALLET, script.key)
+    assert await lost_records(chain, WALLET, set()) == []
