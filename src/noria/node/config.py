@@ -41,6 +41,7 @@ READ_BURST_BYTES: Final = 32 << 20
 KEEP_DAYS_MIN: Final = 10
 """Blocks must outlast the waiting time of bonds."""
 KEEP_DAYS_MAX: Final = 36_500
+NATIVE_SCRIPTS_MAX: Final = 64
 FLEET_SETTINGS: Final = ("agents", "agents_host", "agents_only", "batch")
 LINUX_SETTINGS: Final = {
     "native": "--native",
@@ -170,6 +171,8 @@ class NodeConfig:
         Absolute paths of further folders that calls may read, and of further Python interpreters.
     native_storage_mb
         Disk quota for native files, packages and scratch space, in MiB. Defaults to half the free disk.
+    native_scripts
+        How many submitted scripts may run at once. A miner with agents runs none.
     native_connect, native_proxy
         The destinations that jails may reach, with any pins, and the URL of an HTTP proxy; or ``none``.
     native_gpus, native_gpu_price
@@ -254,6 +257,7 @@ class NodeConfig:
     native_paths: tuple[str, ...] = ()
     native_pythons: tuple[str, ...] = ()
     native_storage_mb: int | None = None
+    native_scripts: int = 0
     native_gpus: str | None = None
     native_gpu_price: int | None = None
     hosting: bool = False
@@ -407,6 +411,9 @@ class NodeConfig:
             for path in getattr(self, name):
                 if not Path(path).is_absolute():
                     raise InvalidSetting(name, f"{path!r:.80} is not an absolute path")
+        _within("native_scripts", self.native_scripts, 0, NATIVE_SCRIPTS_MAX)
+        if self.native_scripts and self.agents is not None:
+            raise InvalidSetting("native_scripts", "a miner with agents runs no scripts: set it to 0")
         if self.native_gpu_price is not None:
             _within("native_gpu_price", self.native_gpu_price, 1, GPU_CORES_MAX)
         if self.native_storage_mb is not None:

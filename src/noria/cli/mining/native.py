@@ -17,13 +17,17 @@ from noria.cli.shared.node_access import address_option
 from noria.cli.shared.output import warn
 from noria.cli.shared.quantities import Size
 from noria.market.messages import GPU_CORES, GPU_CORES_MAX
-from noria.node.config import JOB_STORAGE_MB_MAX
+from noria.node.config import JOB_STORAGE_MB_MAX, NATIVE_SCRIPTS_MAX
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 
 WARNING: Final = (
     "--native lets other people's programs run on this machine, in a jail. A kernel bug lets a call out, and "
     "it can then take the miner's keys and bond: keep the kernel updated. --no-native withdraws your consent"
+)
+SCRIPTS_WARNING: Final = (
+    "--native-scripts lets members leave scripts here, which run for up to 14 days at any hour, and connect "
+    "to the other members. --native-scripts 0 withdraws your consent, and ends them"
 )
 GPU_WARNING: Final = (
     "--gpus is experimental, and exposes the GPU's driver to calls. A bug in it lets a call out, and a "
@@ -67,6 +71,16 @@ class NativeOptions:
     native_paths: PathsOption = None
     native_pythons: PythonsOption = None
     native_storage: StorageOption = None
+    native_scripts: Annotated[
+        int | None,
+        _option(
+            metavar="N",
+            min=0,
+            max=NATIVE_SCRIPTS_MAX,
+            help="Run up to this many scripts of `noria job submit`, also outside --hours.",
+            show_default="0",
+        ),
+    ] = None
     native_connect: ConnectOption = None
     native_proxy: ProxyOption = None
     gpus: Annotated[
@@ -115,20 +129,26 @@ class NativeOptions:
             "native_storage_mb": self.native_storage and self.native_storage >> 20,
             "native_connect": list(self.native_connect or ()),
             "native_proxy": self.native_proxy,
+            "native_scripts": self.native_scripts or 0,
             "native_gpus": self.gpus,
             "native_gpu_price": self.gpu_price,
         }
+        # Unlike the other options, this one can withdraw a consent.
+        scripts = {} if self.native_scripts is None else {"native_scripts": self.native_scripts}
         if self.native is False or not (self.native or listed):
             if self.gpus or self.gpu_price:
                 raise BadArgument("--gpus and --gpu-price need --native: add it")
             if self.native_connect or self.native_proxy:
                 raise BadArgument("--native-connect and --native-proxy need --native: add it")
+            if self.native_scripts:
+                raise BadArgument("--native-scripts needs --native: add it")
             if self.native_pythons or any(given.values()):
                 raise BadArgument("--native-for, -path, -python and -storage need --native: add it")
-            return dict(saved or {}) if self.native is None else {"native": False, **given}
+            return {**(saved or {}), **scripts} if self.native is None else {"native": False, **given}
         if self.native_connect and not self.native_proxy:
             given["native_proxy"] = shell_proxy
         settings = {**(saved or {}), "native": True} | {name: value for name, value in given.items() if value}
+        settings |= scripts
         from noria.native.machine import JailUnavailable
         from noria.operate.miner.machine import offered_gpus, try_jail
         from noria.operate.miner.pythons import check_programs, choose_pythons
@@ -137,6 +157,8 @@ class NativeOptions:
         fleet = fleet or {}
         if fleet.get("agents_only") and self.gpus not in (None, "none"):
             raise BadArgument("--agents-only leaves this machine's GPUs unused: give --gpus to `noria agent`")
+        if settings.get("native_scripts") and fleet.get("agents") is not None:
+            raise BadArgument("a miner with agents runs no scripts: give --native-scripts 0, or no --agents")
         try:
             connection_problem = try_jail(settings, keys.absolute(), policy)
         except JailUnavailable as error:
@@ -157,6 +179,8 @@ class NativeOptions:
             settings["native_pythons"] = pythons
         warn(WARNING)
         warn_of_connections(policy)
+        if settings.get("native_scripts"):
+            warn(SCRIPTS_WARNING)
         if gpus:
             warn(GPU_WARNING.format(", ".join(gpus)))
         elif self.gpu_price:

@@ -44,6 +44,7 @@ from noria.market.messages.codec import (
 )
 from noria.market.messages.drivers import (
     DRIVER_NAME,
+    OMITTED_MAX,
     SCRIPT_FILES_MAX,
     SCRIPT_PATH_MAX,
     SCRIPTS_MAX,
@@ -212,6 +213,7 @@ __all__ = [
     "NATIVE_WINDOW",
     "NOT_MEMBER",
     "NO_ROOM",
+    "OMITTED_MAX",
     "OWNER_ENDED",
     "OWNER_WORDS_MAX",
     "PARTIAL_BYTES_MAX",

@@ -20,6 +20,7 @@ SCRIPTS_MAX: Final = 256
 SCRIPT_FILES_MAX: Final = 2048
 """Most files in one `ScriptAnswer`. `ScriptAnswer.next_offset` leads to the others."""
 SCRIPT_PATH_MAX: Final = 1024
+OMITTED_MAX: Final = 32
 
 ScriptAction: TypeAlias = Literal["list", "state", "log", "files", "read", "stop", "delete"]
 ScriptPhase: TypeAlias = Literal["stored", "running", "ended"]
@@ -86,14 +87,18 @@ class Scripts(Message, frozen=True):
         The number of further drivers that it takes now.
     version, python
         The versions of its Noria and of the Python that runs it, such as ``0.8.0`` and ``3.12``.
-    uptime_percent
-        How much of the recent time it has been on, by its own word.
+    uptime_percent, observed_hours
+        By its own word, how much of the recent time it has been on, and how long that time is.
+    memory_bytes
+        The most memory that a further driver may ask for.
     """
 
     free: Count
     version: Name
     python: Name
     uptime_percent: Annotated[int, Meta(ge=0, le=100)]
+    observed_hours: Count = 0
+    memory_bytes: Count = 0
 
 
 class Script(Message, frozen=True, tag="script", omit_defaults=True):
@@ -161,9 +166,13 @@ class ScriptFile(Message, frozen=True, omit_defaults=True):
 
 
 class ScriptAnswer(Message, frozen=True, tag="script-answer", omit_defaults=True):
-    """The response to `Script`. `next_offset` is the offset of the rest; None if there is no more."""
+    """The response to `Script`. `next_offset` is the offset of the rest; None if there is no more.
+
+    With the first of the `files` come sentences about the `omitted` ones, such as links, which cannot return.
+    """
 
     states: Annotated[tuple[ScriptState, ...], Meta(max_length=SCRIPTS_MAX)] = ()
     files: Annotated[tuple[ScriptFile, ...], Meta(max_length=SCRIPT_FILES_MAX)] = ()
     data: Annotated[bytes, Meta(max_length=PIECE_BYTES_MAX)] = b""
     next_offset: Count | None = None
+    omitted: Annotated[tuple[Reason, ...], Meta(max_length=OMITTED_MAX)] = ()

@@ -15,6 +15,9 @@ from noria.market.messages import (
     NativeOffer,
     NativeUse,
     Refused,
+    Script,
+    ScriptAnswer,
+    Scripts,
     Shape,
     Unit,
 )
@@ -88,7 +91,7 @@ class NativeOrder(Protocol):
 
     @property
     def is_known(self) -> bool:
-        """Whether the call runs already or has a kept result, so that the order needs no cores."""
+        """Whether the order needs no cores: the call runs already, has a kept result, or is a driver."""
 
     @property
     def is_paid(self) -> bool:
@@ -181,6 +184,15 @@ class NativeHost(Protocol):
 
         A restored order brings the id of its input, so that a start need not hash thousands of inputs.
         """
+
+    def script_offer(self) -> Scripts | None:
+        """Return what the miner offers to drivers; None if it takes none."""
+
+    def script_names(self) -> dict[int, str]:
+        """Return the name of each living driver, by the number of its outer job."""
+
+    async def answer_script(self, owner: Address, request: Script) -> ScriptAnswer:
+        """Serve a request that the owner of drivers has signed, or raise `Declined`."""
 
     async def read_output(self, account: Address, unit: bytes, offset: int, size: int) -> bytes:
         """Return up to `size` bytes of a kept output, or raise `Declined`."""

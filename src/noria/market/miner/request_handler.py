@@ -53,6 +53,8 @@ from noria.market.messages import (
     Read,
     ReadChunks,
     Refused,
+    Script,
+    ScriptAnswer,
     SessionRequest,
     Stored,
     Stream,
@@ -64,6 +66,7 @@ from noria.market.messages import (
     decode_request,
     encode_message,
     native_digest,
+    script_digest,
 )
 from noria.market.miner import admission
 from noria.market.miner.activity import ActivityServer
@@ -183,6 +186,8 @@ class WorkRequestHandler:
                     answer = ModelList([]) if models is None else await models.answer(message, request.peer)
                 case Native():
                     answer = await self._offer(message, request.peer)
+                case Script():
+                    answer = await self._script(message, request.peer)
                 case AskActivity():
                     answer = await self.activity.answer(message, request.peer)
                 case Hello():
@@ -288,7 +293,15 @@ class WorkRequestHandler:
             offer = await host.offer(account, native.command, native.connect)
         if native.wants_labels:
             offer = msgspec.structs.replace(offer, labels=self._labels)
+        if native.wants_scripts:
+            offer = msgspec.structs.replace(offer, scripts=host.script_offer())
         return offer if native.wants_shapes else offer.without_shapes()
+
+    async def _script(self, script: Script, peer: PeerId) -> ScriptAnswer:
+        owner = signer_of(script_digest(self._signer.genesis_root, peer), script.signature)
+        if owner is None:
+            raise Declined("wrong-signature", "the request about a script has no valid signature")
+        return await self._host().answer_script(owner, script)
 
     def _quote(self) -> Quote:
         # A client hires the miners that offer workers. A paused, resting or halted miner would keep that job

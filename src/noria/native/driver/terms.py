@@ -9,7 +9,8 @@ import msgspec
 from noria.market.messages import Grant, Hash, Miner
 
 MODULE: Final = "noria.native.driver.inside"
-"""The driver's call runs ``python -m MODULE run ARGV``."""
+COMMAND: Final = ("python3", "-m", MODULE, "run")
+"""A driver's order has this before the script's whole command. The host chooses the interpreter."""
 KEY_VARIABLE: Final = "NORIA_DRIVER_KEY"
 """Holds the driver's secret key in hex. The wrapper removes it before the script starts."""
 GRANT_VARIABLE: Final = "NORIA_DRIVER_GRANT"
@@ -17,7 +18,8 @@ GRANT_VARIABLE: Final = "NORIA_DRIVER_GRANT"
 
 JAIL_FOLDER: Final = "/.driver"
 JAIL_KEPT: Final = f"{JAIL_FOLDER}/kept"
-"""The only folder that a driver can write and that outlives a restart."""
+"""Holds `HOME` and `LOG`, which outlive a restart. So does the project, which has its owner's path."""
+JAIL_SIGNALS: Final = f"{JAIL_FOLDER}/signals"
 JAIL_PACKAGES: Final = f"{JAIL_FOLDER}/site-packages"
 JAIL_NETWORK: Final = f"{JAIL_FOLDER}/network"
 FIXED_VARIABLES: Final = {"NORIA_NODE": JAIL_NETWORK, "NORIA_LINGER": "0"}
@@ -31,6 +33,9 @@ KEPT: Final = "kept"
 PROJECT: Final = "project"
 HOME: Final = "home"
 LOG: Final = "log"
+SIGNALS: Final = "signals"
+"""Lies beside `KEPT`. The node creates the file `INTERRUPT` in it to ask the wrapper for Ctrl-C."""
+INTERRUPT: Final = "interrupt"
 
 OWNER_FOLDER: Final = "submitted"
 """Lies beside the network's file, and holds ``<name>/`` with `RECORD_FILE`, `SENT_FILE` and `OUTER`."""

@@ -49,7 +49,7 @@ def venv_layout(python: Python, packages: Mapping[str, Path], further_lines: Seq
 
     `further_lines` extend the import path after them, in the syntax of a ``.pth`` file.
     """
-    lines = [*map(_site_line, packages), *further_lines]
+    lines = [*map(site_line, packages), *further_lines]
     settings = f"home = {python.program.parent}\ninclude-system-site-packages = false\n"
     files = {
         "pyvenv.cfg": os.fsencode(settings),
@@ -132,7 +132,7 @@ class CommandEnvironment:
             if program := self.view.find_command(plain):
                 described = describe(Path(program))
                 is_alike = described.platform["python_version"] == python.version.removesuffix("t")
-                lines = [_site_line(site) for site in described.sites if is_alike]
+                lines = [site_line(site) for site in described.sites if is_alike]
         places = {f"/packages/{number}": folder for number, folder in enumerate(packages, start=1)}
         layout = venv_layout(python, places, lines)
         links = {name: to for name, to in layout.links.items() if name.removeprefix("bin/") not in without}
@@ -145,7 +145,8 @@ def _lack_line(version: str, problem: str) -> bytes:
     return connection_lines(UNPACKAGED, [(version, problem.partition(". ")[0].partition("\n")[0])])
 
 
-def _site_line(folder: str) -> str:
+def site_line(folder: str) -> str:
+    """Return the line of a ``.pth`` file that adds a folder of packages."""
     return f"import site; site.addsitedir({folder!r})"
 
 

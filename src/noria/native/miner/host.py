@@ -18,6 +18,9 @@ from noria.market.messages import (
     NativeOffer,
     NativeUse,
     Refused,
+    Script,
+    ScriptAnswer,
+    Scripts,
     Shape,
     Unit,
 )
@@ -29,6 +32,8 @@ from noria.market.miner.storage.uploads import UploadStore
 from noria.market.miner.unit_scheduler import JOIN_BYTES_MAX
 from noria.native.calls import PROGRAM, Call, InvalidCall, split_input
 from noria.native.connections.destinations import InvalidDestination, check_canonical
+from noria.native.driver.hosting import NO_CONSENT, DriverRefused, Drivers
+from noria.native.driver.order import DriverOrder
 from noria.native.gpus.devices import sizes_of
 from noria.native.machine import Machine, MachineSettings
 from noria.native.miner.kept import KeptResult, KeptResults, Key
@@ -81,7 +86,15 @@ class Host:
         self.on_change: Callable[[], None] = lambda: None
         self._runs = Runs(machine, settings, uploads, kept, lambda: self.on_change())
         self._owners: set[int] = set()
+        self._drivers: Drivers | None = None
+        self._service_bytes = 0
         self._tasks = BackgroundTasks("native host")
+
+    def add_drivers(self, drivers: Drivers) -> None:
+        """Take submitted scripts too. The caller closes them."""
+        self._drivers = drivers
+        drivers.on_change = self._share_memory
+        self._share_memory()
 
     async def close(self) -> None:
         """End all calls. The kept results stay."""
@@ -137,7 +150,13 @@ class Host:
 
     def reserve(self, memory_bytes: int) -> None:
         """Leave this much of the own machine's memory to services. Running calls go on."""
-        self._runs.memory_bytes = max(self._settings.memory_bytes - memory_bytes, 0)
+        self._service_bytes = memory_bytes
+        self._share_memory()
+
+    def _share_memory(self) -> None:
+        """Offer what services and drivers leave, so that no call waits for the script that has sent it."""
+        taken = self._service_bytes + (self._drivers.memory_bytes if self._drivers else 0)
+        self._runs.memory_bytes = max(self._settings.memory_bytes - taken, 0)
         self.on_change()
 
     def has_storage(self, account: Address) -> bool:
@@ -150,14 +169,17 @@ class Host:
 
     def orphans(self) -> list[OrphanCall]:
         """Return the running calls that have no order."""
-        return [
+        calls = [
             OrphanCall(running.job, requester, running.call.cores, running.begun_seconds)
             for (requester, _), running in self._runs.running.items()
             if not running.orders
         ]
+        return calls + (self._drivers.orphans() if self._drivers else [])
 
     def end_orphans(self, job: int) -> None:
         """End the calls that a job has left running."""
+        if self._drivers is not None:
+            self._drivers.end_job(job)
         for key, running in list(self._runs.running.items()):
             if running.job == job and not running.orders:
                 self._runs.kill(key, "the machine's owner has ended its job")
@@ -276,11 +298,11 @@ class Host:
 
     async def prepare(
         self, assignment: Assignment, unit: Unit, stored_input: BlobId | None = None
-    ) -> CallOrder | Refused:
+    ) -> CallOrder | DriverOrder | Refused:
         """Check and identify a unit whose input is stored and within the limits."""
         try:
             call = _header_of(unit)
-            pieces = [] if stored_input else await load_parts(self.uploads, unit.parts)
+            pieces = [] if stored_input and not call.driver else await load_parts(self.uploads, unit.parts)
         except InvalidCall as error:
             return Refused(unit.number, "machine", str(error))
         except BlobStoreError as error:
@@ -290,13 +312,22 @@ class Host:
         places = self._places()
 
         def inspect() -> tuple[str, BlobId]:
-            return unfit_reason(places, call), stored_input or joined_blob_id(pieces)
+            problem = "" if call.driver else unfit_reason(places, call)
+            return problem, stored_input or joined_blob_id(pieces)
 
         # A turn in another thread takes longer than hashing a little data. A command is sought on the disk.
         is_quick = not call.command and len(places) == 1 and sum(map(len, pieces)) <= JOIN_BYTES_MAX
         problem, input_id = inspect() if is_quick else await asyncio.to_thread(inspect)
         program = PROGRAM if unit.folder is None else folder_program(PROGRAM, BlobId(Hash32(unit.folder)))
         name = unit_id(program, input_id, unit.fuel_limit)
+        if call.driver:
+            try:
+                if self._drivers is None:
+                    raise DriverRefused(NO_CONSENT)
+                driver = self._drivers.accept(assignment, unit.number, name, call, pieces[1:])
+            except DriverRefused as error:
+                return Refused(unit.number, "machine", f"this miner {error}")
+            return DriverOrder(driver, name, input_id, input_bytes(unit))
         order = CallOrder(self._runs, assignment.job.requester, name, call, input_id, input_bytes(unit))
         self._forget_if_distrusted(order.key)
         problem = problem or price_lack(self._settings.gpu_cores, call)
@@ -318,6 +349,22 @@ class Host:
             return
         if not isinstance(self._machine, MachineCluster) or self._machine.is_distrusted(kept.ticket):
             self._kept.delete(key)
+
+    # ------------------------------------------------------------ submitted scripts
+
+    def script_offer(self) -> Scripts | None:
+        """Return what the miner offers to drivers; None if it takes none."""
+        return self._drivers.offer() if self._drivers else None
+
+    def script_names(self) -> dict[int, str]:
+        """Return the name of each living driver, by the number of its outer job."""
+        return self._drivers.names() if self._drivers else {}
+
+    async def answer_script(self, owner: Address, request: Script) -> ScriptAnswer:
+        """Serve a request that the owner of drivers has signed, or raise `Declined`."""
+        if self._drivers is None:
+            raise Declined("no-script", f"this miner {NO_CONSENT}")
+        return await self._drivers.answer(owner, request)
 
     # ------------------------------------------------------------ results
 

@@ -27,6 +27,7 @@ from noria.native.miner.kept import KeptResults
 from noria.native.miner.places import MachineCluster
 from noria.native.packages import Packages
 from noria.node.services.connection_settings import connection_policy
+from noria.node.services.scripts import start_scripts
 from noria.primitives.addresses import parse_address
 from noria.primitives.machine.priority import job_niceness
 from noria.work.blobs.errors import BlobStoreError
@@ -123,6 +124,7 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
         # A machine whose trial of connections has failed allows none, whatever its owner has listed.
         tried = replace(settings, connections=replace(settings.connections, allowed=local.allowed))
         node.own_machine = ServiceMachine(tried, local.view, packages, host.serves, reserve, await_answer)
+        await start_scripts(node, host, local, folder, stack)
     return host
 
 

@@ -99,7 +99,8 @@ class CallQueue:
         return self._host.weight(assignment.wanted or NOTHING) if call is None else self._weight(call)
 
     def _weight(self, call: NativeOrder) -> int:
-        return max(call.priced_cores, self._host.weight(call.shape))
+        """Return the cores that a call counts as. A driver has none, and takes no turn."""
+        return max(call.priced_cores, self._host.weight(call.shape)) if call.cores else 0
 
     def _may_start(self, assignment: Assignment, call: NativeOrder | None) -> bool:
         """Return whether a unit that fits the machine leaves room for earlier holds."""
@@ -231,7 +232,7 @@ class CallQueue:
 
     def on_end(self, unit: OrderedUnit) -> None:
         """Hold the room of a call that has finished."""
-        if unit.native is not None and unit.assignment in self._assignments:
+        if unit.native is not None and unit.cores and unit.assignment in self._assignments:
             self._holds.add(unit.assignment, unit.native.shape, self._loop.time())
 
     def remove(self, assignment: Assignment) -> None:

@@ -166,6 +166,8 @@ class FairShare:
         account = self._account(unit.assignment)
         job = self._job(unit.assignment)
         job.charges[unit] = _UnitUsage(account, unit.cores, weight, None)
+        if not weight:  # A driver must not use up the early turn of its owner's first call.
+            return
         account.has_gone_first = self._goes_first(account, job)
         job.arrived_at = math.inf
         job.has_begun = True

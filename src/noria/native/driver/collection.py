@@ -1,0 +1,154 @@
+"""Reads what a script has written, for its owner. All functions here block.
+
+The script is hostile, and may be running. So each name is opened on its own, below an open folder and without
+following a link, and only the open descriptor says what it is. Pipes and devices are never opened for
+reading. A listing is bounded in entries, depth and bytes, and names what it leaves out.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, SCRIPT_PATH_MAX, ScriptFile
+from noria.native.driver.store import file_hash
+from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
+from noria.primitives.system.storage import O_PATH
+
+ENTRIES_MAX: Final = 2 * INODES_MAX
+"""A script is stopped at half of this, but can create more files before it is measured again."""
+_SHOWN_CHARACTERS: Final = 200
+
+
+@dataclass(slots=True)
+class Listing:
+    """The new, changed and deleted files of a project, and sentences about what cannot return."""
+
+    files: list[ScriptFile] = field(default_factory=list)
+    omitted: list[str] = field(default_factory=list)
+
+
+def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:
+    """Return a piece of a regular file below a folder, and whether more follows, or raise `OSError`."""
+    *parents, name = parts = path.split("/")
+    if len(parents) > DEPTH_MAX or "\0" in path or {"", ".", ".."}.intersection(parts):
+        raise OSError(errno.EINVAL, "the path is not plain")
+    with ExitStack() as stack:
+        parent = stack.enter_context(_opened(str(folder), None, stat.S_IFDIR))
+        for each in parents:
+            parent = stack.enter_context(_opened(each, parent, stat.S_IFDIR))
+        descriptor = stack.enter_context(_opened(name, parent, stat.S_IFREG))
+        size = os.fstat(descriptor).st_size
+        data = os.pread(descriptor, PIECE_BYTES_MAX, offset) if offset < size else b""
+        return data, bool(data) and offset + len(data) < size
+
+
+def list_changes(
+    project: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]
+) -> Listing:
+    """Compare a project with the hashes of its sent files, or raise `OSError`.
+
+    At most `bytes_max` are read, since a sparse file can have any size. `check` may raise to end the work.
+    """
+    walk = _Walk(sent, bytes_max, check)
+    with _opened(str(project), None, stat.S_IFDIR) as top:
+        walk.visit(top, "")
+    return walk.finish()
+
+
+@contextmanager
+def _opened(name: str, parent: int | None, kind: int) -> Iterator[int]:
+    """Open a name for reading if it is of this kind, whichever permissions the script has given it."""
+    with ExitStack() as stack:
+        handle = os.open(name, O_PATH | os.O_NOFOLLOW, dir_fd=parent)
+        stack.callback(os.close, handle)
+        mode = os.fstat(handle).st_mode
+        if stat.S_IFMT(mode) != kind:
+            raise OSError(errno.EINVAL, "it is a link" if stat.S_ISLNK(mode) else "it is no ordinary file")
+        # This path leads to the inode that was examined, whatever has become of its name.
+        path = f"/proc/self/fd/{handle}"
+        needed = 0o500 if kind == stat.S_IFDIR else 0o400
+        if mode & needed != needed:
+            Path(path).chmod(mode | needed)
+        # Without this flag, a lease of the script would hold up the node.
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        stack.callback(os.close, descriptor)
+        yield descriptor
+
+
+class _Walk:
+    """One pass over a project."""
+
+    def __init__(self, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]) -> None:
+        self._sent = sent
+        self._check = check
+        self._bytes_left = bytes_max
+        self._entries_left = ENTRIES_MAX
+        self._listing = Listing()
+        self._unseen = set(sent)
+        self._unknown: set[str] = set()
+        """The paths that were not examined. Sent files at or below them do not count as deleted."""
+        self._omitted_count = 0
+
+    def visit(self, folder: int, prefix: str) -> None:
+        """Add all that lies below an open folder. `prefix` is its path with a final slash, or empty."""
+        with os.scandir(folder) as found:
+            entries = islice(found, self._entries_left + 1)
+            names = sorted((entry.name, entry.is_dir(follow_symlinks=False)) for entry in entries)
+        if len(names) > self._entries_left:
+            self._omit(prefix.removesuffix("/"), f"the project has more than {ENTRIES_MAX:,} files")
+            del names[-1]
+        self._entries_left -= len(names)
+        for name, is_folder in names:
+            self._check()
+            try:
+                self._add(folder, name, prefix + name, is_folder=is_folder)
+            except FileNotFoundError:  # A running script has removed it.
+                continue
+            except OSError as error:
+                self._omit(prefix + name, error.strerror or "it cannot be read")
+
+    def _add(self, folder: int, name: str, path: str, *, is_folder: bool) -> None:
+        # A name that is not UTF-8 has surrogates, which no message can carry.
+        if any("\ud800" <= character <= "\udfff" for character in name):
+            raise OSError(errno.EINVAL, "its name is not UTF-8")
+        if len(path.encode()) > SCRIPT_PATH_MAX or path.count("/") >= DEPTH_MAX:
+            raise OSError(errno.ENAMETOOLONG, "its path is too long")
+        with _opened(name, folder, stat.S_IFDIR if is_folder else stat.S_IFREG) as descriptor:
+            if is_folder:
+                self.visit(descriptor, f"{path}/")
+                return
+            size = os.fstat(descriptor).st_size
+            if size > self._bytes_left:
+                raise OSError(errno.EFBIG, "the files are larger than the machine's storage")
+            self._bytes_left -= size
+            found = file_hash(descriptor, size, self._check)
+        self._unseen.discard(path)
+        if found != self._sent.get(path):
+            self._listing.files.append(ScriptFile(path, size, found, self._sent.get(path)))
+
+    def _omit(self, path: str, reason: str) -> None:
+        self._unknown.add(path)
+        self._omitted_count += 1
+        if self._omitted_count < OMITTED_MAX:
+            shown = ascii(path or ".")[:_SHOWN_CHARACTERS]
+            self._listing.omitted.append(f"{shown} cannot return: {reason}")
+
+    def finish(self) -> Listing:
+        """Add the deleted files, and return the result."""
+        listing = self._listing
+        for path in sorted(self._unseen):
+            parts = path.split("/")
+            above = ("/".join(parts[:count]) for count in range(len(parts) + 1))
+            if self._unknown.isdisjoint(above) and len(path) <= SCRIPT_PATH_MAX:
+                listing.files.append(ScriptFile(path, sent_hash=self._sent[path], is_deleted=True))
+        if more := self._omitted_count - len(listing.omitted):
+            listing.omitted.append(f"{more:,} more cannot return")
+        return listing
