@@ -20,6 +20,7 @@ from noria.market.messages import (
     CONFIDENTIAL_DETAILS,
     FOLDER_REFUSED,
     KEY_MISSING,
+    NOT_MEMBER,
     OWNER_ENDED,
     RUNTIME_KIND,
     RUNTIME_REFUSED,
@@ -38,12 +39,14 @@ from noria.market.messages import (
     EnclaveOffer,
     Follow,
     Followed,
+    Granted,
     Hello,
     MalformedWorkMessage,
     ModelList,
     Models,
     Native,
     NativeOffer,
+    OnBehalf,
     Order,
     Ordered,
     ProveOutput,
@@ -128,6 +131,7 @@ class WorkRequestHandler:
         self._clock = context.clock
         self._trusts = context.gets_logs
         self._is_owner = context.is_owner
+        self._grants = context.grants
         self._pause = context.pause
         self._is_halted = context.is_halted
         self._labels = context.labels
@@ -190,6 +194,8 @@ class WorkRequestHandler:
                     answer = await self._script(message, request.peer)
                 case AskActivity():
                     answer = await self.activity.answer(message, request.peer)
+                case OnBehalf():
+                    answer = await self._accept_grant(message)
                 case Hello():
                     answer = await self._hello(message, request.peer)
                 case Put() | PutChunks():
@@ -302,6 +308,15 @@ class WorkRequestHandler:
         if owner is None:
             raise Declined("wrong-signature", "the request about a script has no valid signature")
         return await self._host().answer_script(owner, script)
+
+    async def _accept_grant(self, request: OnBehalf) -> Granted:
+        if self._grants is None:
+            raise Declined(NOT_MEMBER, "a public network runs no submitted scripts")
+        if self._offers.locked():
+            raise Declined("busy", "too many concurrent OnBehalf requests: try again later")
+        async with self._offers:
+            await self._grants.accept(request.grant)
+        return Granted()
 
     def _quote(self) -> Quote:
         # A client hires the miners that offer workers. A paused, resting or halted miner would keep that job
@@ -567,7 +582,7 @@ class WorkRequestHandler:
             return rest
         host = self._assignments.scheduler.native
         if assignment.queued and host is not None:
-            if assignment.is_native and not host.has_storage(assignment.job.requester):
+            if assignment.is_native and not host.has_storage(assignment.principal):
                 return "uncollected results fill this miner's storage"
             if assignment.may_begin() and host.load:
                 # The other call's own note would show a stranger its packages.

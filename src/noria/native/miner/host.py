@@ -26,6 +26,7 @@ from noria.market.messages import (
 )
 from noria.market.miner.admission import Declined, input_bytes
 from noria.market.miner.assignment import Assignment
+from noria.market.miner.grants import Grants, refusal
 from noria.market.miner.native import OrphanCall
 from noria.market.miner.scheduling.timeline import Stay
 from noria.market.miner.storage.uploads import UploadStore
@@ -68,6 +69,8 @@ class Host:
     ----------
     members
         A fixed list of accounts, or the chain's test for a member, which may raise `ChainAccessError`.
+    grants
+        The grants with which the accounts of drivers count as their owners.
     """
 
     def __init__(
@@ -77,11 +80,13 @@ class Host:
         uploads: UploadStore,
         kept: KeptResults,
         members: frozenset[Address] | Callable[[Address], Awaitable[bool]],
+        grants: Grants | None = None,
     ) -> None:
         self._machine = machine
         self._settings = settings
         self._kept = kept
         self._members = members
+        self._grants = grants
         self.uploads = uploads
         self.on_change: Callable[[], None] = lambda: None
         self._runs = Runs(machine, settings, uploads, kept, lambda: self.on_change())
@@ -205,6 +210,16 @@ class Host:
 
     async def serves(self, account: Address) -> bool:
         """Return whether an account may run native code here, or raise `ChainAccessError`."""
+        if self._grants is None:
+            return await self._is_listed(account)
+        return await self._grants.resolve(self._is_listed, account)
+
+    async def serves_directly(self, account: Address) -> bool:
+        """Like `serves`, but never for a driver, which may leave nothing behind that outlives its grant."""
+        is_driver = self._grants is not None and account in self._grants
+        return not is_driver and await self._is_listed(account)
+
+    async def _is_listed(self, account: Address) -> bool:
         members = self._members
         return account in members if isinstance(members, frozenset) else await members(account)
 
@@ -212,6 +227,8 @@ class Host:
         """Raise `Declined` with the remedy unless the miner serves an account."""
         if await self.serves(account):
             return
+        if self._grants is not None and (problem := await self._grants.problem(account)):
+            raise refusal(problem)
         name = checksum_address(account)
         if isinstance(self._members, frozenset):
             raise Declined(
@@ -415,7 +432,7 @@ class Host:
             if not each.closing:
                 needed.update((each.job.requester, result.unit) for result in each.results.values())
         running = {each.record.id for each in assignments if not each.closing}
-        self._kept.sweep(running, needed, {each.job.requester for each in assignments if each.queued})
+        self._kept.sweep(running, needed, {each.principal for each in assignments if each.queued})
         for owner in self._owners - running:
             self._tasks.spawn(asyncio.to_thread(self._machine.release, owner))
         self._owners &= running

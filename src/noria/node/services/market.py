@@ -25,6 +25,7 @@ from noria.inference.models.offers import OfferedModels
 from noria.inference.models.store import ModelStore
 from noria.market.miner.context import MinerContext
 from noria.market.miner.contract_client import MinerContracts
+from noria.market.miner.grants import AccountTest, Grants
 from noria.market.miner.pause import Pause
 from noria.market.miner.payment.batch_archive import BatchArchive
 from noria.market.miner.payment.batching import GROUP_STEADY_SECONDS, interval_seconds
@@ -156,11 +157,15 @@ async def start_market(
 
         node.fleet = FleetService(node, key.address, pool, workers, models, pause)
         await node.fleet.start()
+    grants = None
+    if not node.spec.is_public:
+        grants = Grants(access, journal, partial(gets_logs, node))
+        await grants.open()
     native = None
     if config.native:
         from noria.node.services.native import start_native
 
-        native = await start_native(node, journal, workers)
+        native = await start_native(node, journal, workers, grants)
     context = MinerContext(
         access=access,
         chain=MinerContracts(access, sender),
@@ -179,7 +184,7 @@ async def start_market(
         models=models,
         pause=pause,
         is_group=node.spec.is_group,
-        is_member=partial(is_member, access) if node.spec.is_group else None,
+        is_member=_with_drivers(grants, partial(is_member, access)) if node.spec.is_group else None,
         machine_name=config.machine_name or machine_name(),
         labels=config.labels,
         cluster=None if node.fleet is None else node.fleet.pool,
@@ -187,8 +192,9 @@ async def start_market(
         agent_check=None if node.fleet is None else node.fleet.check,
         native=native,
         cores_per_member=config.cores_per_member or None,
-        is_owner=partial(is_owner, node),
-        gets_logs=partial(gets_logs, node),
+        is_owner=_with_drivers(grants, partial(is_owner, node)),
+        grants=grants,
+        gets_logs=_with_drivers(grants, partial(gets_logs, node)),
         is_halted=node.follower.is_holding,
         runtimes=offers,
     )
@@ -206,6 +212,11 @@ async def start_market(
     if config.keep_awake:
         _keep_awake(node, service)
     return service
+
+
+def _with_drivers(grants: Grants | None, test: AccountTest) -> AccountTest:
+    """Return a test that judges a driver's account by its owner."""
+    return test if grants is None else partial(grants.resolve, test)
 
 
 def _keep_awake(node: FullNode, service: MinerService) -> None:

@@ -17,6 +17,7 @@ from noria.bindings.members import is_member
 from noria.hosting.services.host.consent import ServiceMachine
 from noria.hosting.services.probe import await_answer
 from noria.market.messages import GPU_CORES
+from noria.market.miner.grants import Grants
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.uploads import UploadStore
 from noria.native.calls import FOLDER_BYTES_MAX
@@ -38,7 +39,9 @@ if TYPE_CHECKING:
 _log = structlog.get_logger(__name__)
 
 
-async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Host | None:
+async def start_native(
+    node: FullNode, journal: MinerJournal, cores: int, grants: Grants | None = None
+) -> Host | None:
     """Return the host for native calls, or None without a working jail or a port for agents.
 
     Closing the node's ``signers`` stops it. A failure sets ``node.native_problem``. If the miner has a jail
@@ -46,7 +49,7 @@ async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Hos
     """
     try:
         async with AsyncExitStack() as stack:
-            host = await _start(node, journal, cores, stack)
+            host = await _start(node, journal, cores, grants, stack)
             node.signers.push_async_exit(stack.pop_all())
     except (JailUnavailable, ValueError, OSError, BlobStoreError) as error:
         node.native_problem = f"this miner offers no native work: {error}"
@@ -56,7 +59,9 @@ async def start_native(node: FullNode, journal: MinerJournal, cores: int) -> Hos
     return host
 
 
-async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: AsyncExitStack) -> Host:
+async def _start(
+    node: FullNode, journal: MinerJournal, cores: int, grants: Grants | None, stack: AsyncExitStack
+) -> Host:
     config = node.config
     if node.spec.is_public and not config.native_for:
         # Any one founder could otherwise admit anybody to this machine.
@@ -117,13 +122,15 @@ async def _start(node: FullNode, journal: MinerJournal, cores: int, stack: Async
     kept = KeptResults(folder / "kept", journal, part, time.time)
     await kept.open()
     members = frozenset(map(parse_address, config.native_for)) or partial(is_member, node.access)
-    host = Host(machine, settings, uploads, kept, members)
+    host = Host(machine, settings, uploads, kept, members, grants)
     stack.push_async_callback(host.close)
     if local is not None:
         reserve = partial(_reserve, node, host, settings)
         # A machine whose trial of connections has failed allows none, whatever its owner has listed.
         tried = replace(settings, connections=replace(settings.connections, allowed=local.allowed))
-        node.own_machine = ServiceMachine(tried, local.view, packages, host.serves, reserve, await_answer)
+        node.own_machine = ServiceMachine(
+            tried, local.view, packages, host.serves_directly, reserve, await_answer
+        )
         await start_scripts(node, host, local, folder, stack)
     return host
 

@@ -30,7 +30,7 @@ async def start_scripts(
         node.native_problem = "this miner runs no submitted scripts: only the members of a group can"
         places = 0
     genesis_root = node.chain.rules.genesis_root
-    terms = HostTerms(folder / HOST_FOLDER, places, node.miner_address, genesis_root, host.serves)
+    terms = HostTerms(folder / HOST_FOLDER, places, node.miner_address, genesis_root, host.serves_directly)
     drivers = Drivers(terms, machine, _network(machine, folder / "network"), node.access)
     stack.push_async_callback(drivers.close)
     await drivers.open()

@@ -68,7 +68,7 @@ class CallQueue:
     def startable(self, ready: list[Assignment], machine: MachineLoad) -> list[Assignment]:
         """Return the assignments whose next unit may start now. Those of the sandbox keep their places."""
         jobs = sorted((each for each in ready if each.is_native), key=self._job_rank)
-        self._weights = {each.job.requester: self._next_weight(each) for each in reversed(jobs)}
+        self._weights = {each.principal: self._next_weight(each) for each in reversed(jobs)}
         self._turns = sorted(jobs, key=self._rank)
         calls = iter(self._turns)
         turns = [next(calls) if each.is_native else each for each in ready]
@@ -87,7 +87,7 @@ class CallQueue:
 
     def _rank(self, assignment: Assignment, weight: int = 0) -> tuple[float, ...]:
         has_reserved = assignment.queued > 0 and assignment.next_unit is self._reserved
-        weight = weight or self._weights.get(assignment.job.requester) or self._next_weight(assignment)
+        weight = weight or self._weights.get(assignment.principal) or self._next_weight(assignment)
         turn = self._shares.call_rank(assignment, weight)
         return not assignment.is_owners, not has_reserved, *turn, *self._job_rank(assignment)
 
@@ -163,10 +163,10 @@ class CallQueue:
         if shortage(shape, free) in (None, WaitReason.GPUS):
             return False
         if not ((free.cores and free.memory_bytes) or self._shares.goes_first(assignment)):
-            requester = assignment.job.requester
+            principal = assignment.principal
             if shape.cores == self._host.weight(shape) == 1:
                 return False
-            if any(each.has_backlog and each.job.requester != requester for each in self._assignments):
+            if any(each.has_backlog and each.principal != principal for each in self._assignments):
                 return False
             if all(fits(shape, together(free, each.shape)) for each in self._host.stays().values()):
                 return False
@@ -200,7 +200,7 @@ class CallQueue:
         now = time.monotonic()
         for assignment in self._turns:
             # A call must not use up the quota that its account needs for the claim.
-            own = [each for each in claims if each.unit.assignment.job.requester == assignment.job.requester]
+            own = [each for each in claims if each.unit.assignment.principal == assignment.principal]
             for unit in islice(assignment.queue, LOOKAHEAD_CALLS):
                 call = unit.native
                 if call is None or call.cores > gap.room.cores or call.is_known:
@@ -305,7 +305,7 @@ class CallQueue:
         rivals = [each for each in self._turns if each is not assignment]
         # Among the jobs of one account, only one that has had no turn is sure to come first.
         has_had_turn = self._shares.job_rank(assignment, 0)[0] > -math.inf
-        if has_had_turn and any(each.job.requester == assignment.job.requester for each in rivals):
+        if has_had_turn and any(each.principal == assignment.principal for each in rivals):
             return False
         return all(turn < self._rank(each) for each in rivals) and self._may_reserve(assignment, shape)
 

@@ -229,13 +229,13 @@ class FairShare:
                 unit.begun_seconds = self._clock()
 
     def _account(self, assignment: Assignment) -> _AccountUsage:
-        requester = assignment.job.requester
-        if requester not in self._accounts:
+        principal = assignment.principal
+        if principal not in self._accounts:
             if len(self._accounts) >= ACCOUNTS_MAX:
                 idle = {key: each.spent_seconds for key, each in self._accounts.items() if not each.cores}
                 del self._accounts[min(idle, key=idle.__getitem__)]
-            self._accounts[requester] = _AccountUsage(self._least_seconds)
-        return self._accounts[requester]
+            self._accounts[principal] = _AccountUsage(self._least_seconds)
+        return self._accounts[principal]
 
     def _job(self, assignment: Assignment) -> _JobUsage:
         if (job := self._jobs.get(assignment)) is None:
