@@ -11,6 +11,7 @@ holds.
 - `miner` has the folder, the registration and the run loop of ``noria mine``.
 - `network` creates, joins, inspects and upgrades the three kinds of network.
 - `servers` has the other processes that run in the foreground, such as a plain node or a gateway.
+- `submitted` leaves a script with a member of a group, and collects its files.
 - `web` shows a requester's jobs in a browser.
 - `systemd` writes service units, and `examples` copies an example into a user's folder. `receipt_rerun` and
   `case_rerun` run a unit again, to check a miner or a jury.

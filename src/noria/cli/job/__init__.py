@@ -7,8 +7,9 @@ program over inputs, and this folder has its options and its output.
 - `run` declares ``noria job run``, with the option groups in `files` and `terms`. After checking them, it
   calls `running` for miners, `local` for this machine, or `noria.cli.native` for an installed command.
 - `commands` lists, shows, explains and cancels jobs, with the text in `report`. `logs` reads only the
-  journal.
+  journal, except for a submitted script.
 - `collect` fetches the results of a detached job, which has continued without its client.
+- `submit` leaves a script with a member. `submitted` has what the other commands do for such a job.
 - `dispute` takes invalid results to the court. `court` and `court_report` show one of its cases.
 - `price` shows what the miners ask, and `receipt` verifies receipt files without a node.
 
@@ -29,6 +30,9 @@ from noria.cli.shared.lazy_commands import Lazy, lazy_group
 
 COMMANDS: Final = {
     "run": Lazy("job.run:run", "Run a Python script or a WebAssembly program on miners."),
+    "submit": Lazy(
+        "job.submit:submit", "Run a script on a member of your group, so that this machine can leave."
+    ),
     "disputes": Lazy(
         "job.dispute:disputes",
         "List the invalid results of your jobs, with their refunds, deposits and cases.",
@@ -42,7 +46,9 @@ COMMANDS: Final = {
         "job.commands:show", "Show a job's spending, progress, miners and disputes.", is_alias=True
     ),
     "explain": Lazy("job.commands:explain", "Explain a job's state, or why it is waiting."),
-    "collect": Lazy("job.collect:collect", "Fetch the results of a detached job into its folder."),
+    "collect": Lazy(
+        "job.collect:collect", "Fetch the files of a submitted script, or the results of a detached job."
+    ),
     "cancel": Lazy("job.commands:cancel", "Cancel a job and recover its unspent budget."),
     "logs": Lazy(
         "job.logs:logs",

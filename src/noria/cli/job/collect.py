@@ -15,7 +15,7 @@ from noria.cli.shared.confirmation import YesOption, announce_step
 from noria.cli.shared.errors import show_warning
 from noria.cli.shared.node_access import NodeOption, address_option
 from noria.cli.shared.output import CliOutput
-from noria.primitives.errors import OperationError
+from noria.primitives.errors import BadArgument, OperationError
 
 if TYPE_CHECKING:
     from noria.client.providers.rpc_access import ChainFacts
@@ -32,26 +32,36 @@ ForgetOption = Annotated[
 ]
 
 
-@command(app, "collect", examples=["noria job collect sweep", "noria job collect sweep --wait"])
+@command(
+    app,
+    "collect",
+    examples=["noria job collect 12", "noria job collect sweep", "noria job collect sweep --wait"],
+)
 def collect(
     folder: Annotated[
-        Path, typer.Argument(help="The script's resume= folder, or the command's --output-dir.")
+        Path, typer.Argument(help="A submitted job's number, a resume= folder, or a command's --output-dir.")
     ],
-    wait: Annotated[bool, typer.Option("--wait", help="Also wait for the unfinished calls.")] = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Also wait for the unfinished calls, or the script.")
+    ] = False,
     forget: ForgetOption = None,
     node: NodeOption = None,
     yes: YesOption = False,
     json_output: JsonOption = False,
 ) -> CliOutput | None:
-    """Fetch the results of a detached job into its folder.
+    """Fetch the files of a submitted script, or the results of a detached job.
 
-    Calls that a miner has lost are ordered again, and the job closes once all results are here. Run the
-    script again to read them.
+    A submitted script's files go to the folder that was sent, and never replace an edit that you have made
+    since. After its end, its unspent money returns, and the command exits with 1 unless it has succeeded.
+
+    A detached job's results go to its folder. Calls that a miner has lost are ordered again, and the job
+    closes once all results are here. Run the script again to read them.
 
     After `noria job run --detach`, this saves the finished lines' files. Once all lines have ended, it prints
     their output and exits as that command would have; before that, it exits with 1.
     """
     from noria.batch.native.detached import is_of_command
+    from noria.cli.job import submitted
     from noria.cli.shared.paid_chain import name_chain
     from noria.native.client.detached import collecting
 
@@ -59,6 +69,10 @@ def collect(
         asyncio.run(name_chain(node, url, facts))
 
     warnings.showwarning = show_warning
+    if (number := submitted.number_in(folder)) is not None:
+        if forget:
+            raise BadArgument("--forget is for detached jobs: `noria job cancel` gives up a submitted script")
+        return asyncio.run(submitted.collect(number, node, waits=wait))
     forgotten = [address_option(each, "--forget") for each in forget or ()]
     if forget:
         asyncio.run(announce_step(f"this gives up the calls and results at {', '.join(forget)}", yes))

@@ -11,6 +11,7 @@ import typer
 
 from noria.bindings.access import ChainAccessError
 from noria.bindings.market.job_on_chain import chain_values
+from noria.cli.job import submitted
 from noria.cli.job.options import JobArgument
 from noria.cli.job.report import describe_job, job_table, refund_notes
 from noria.cli.shared.columns import fitted
@@ -39,6 +40,7 @@ from noria.client.stored_jobs.store import (
 )
 from noria.market.requester.journal import DELETED, DETACHED
 from noria.market.requester.status import Reason
+from noria.operate.submitted.watching import explain_script
 
 app = typer.Typer()
 LIST_LIMIT: Final = 20
@@ -61,18 +63,21 @@ async def list_jobs(
     The state `left` marks an orphaned job: its process exited before the job ended. `elsewhere` marks an open
     job that only the chain knows: another machine runs it, or this machine's journal was lost. A `lingering`
     job waits for your next script, which gets its own line; the earlier line is then `adopted`.
+
+    This also returns the money of submitted scripts that have ended.
     """
     with opened_journal() as journal:
         jobs, chain = await listed_jobs(journal, node, 1_000_000 if everything else LIST_LIMIT, warn)
         for genesis_root in {each.chain for each in jobs}:
             recall_names(genesis_root)
+        shown = [each for each in jobs if everything or each.state != DELETED]
         rows = [
             job_values(each)
             | failure_values(journal, each, warn)
             | {"other_chain": chain not in (None, each.chain)}
-            for each in jobs
-            if everything or each.state != DELETED
+            for each in shown
         ]
+    remarks = await submitted.add_scripts(shown, rows, node)
     if len(rows) < len(jobs):
         note("the jobs of deleted networks are hidden: `noria job list --all` shows them")
     CliOutput(job_table(rows), {"jobs": rows}, indent=2).print(as_json=json_output)
@@ -80,7 +85,7 @@ async def list_jobs(
         return
     if not jobs:
         note("no jobs yet: start one with `noria job run SCRIPT --map FILE`")
-    for line in refund_notes(rows):
+    for line in [*remarks, *refund_notes(rows)]:
         note(line)
 
 
@@ -96,6 +101,7 @@ async def show(number: JobArgument = None, node: NodeOption = None, json_output:
         values = job_values(stored) | failure_values(journal, stored, warn)
         values["usage"] = usage_values(journal, stored)
     values |= {"chain": found and chain_values(found), "audits": audit_story(stored), "disputes": disputed}
+    values |= await submitted.script_of(stored, node)
     CliOutput(describe_job(values), values, indent=2).print(as_json=json_output)
     if problem and not json_output:
         note(problem)
@@ -124,6 +130,8 @@ async def _explain(number: int | None, node: str | None) -> CliOutput:
     if count := failures["done_but_failed"]:
         text = f"{count:,} of the finished units failed. The first: {failures['first_failure']}"
         explanation = replace(explanation, reasons=(*explanation.reasons, Reason("units-failed", text)))
+    if script := (await submitted.script_of(stored, node)).get("script"):
+        explanation = explain_script(script)
     if any(reason.name == DETACHED for reason in explanation.reasons):
         # The journal of a detached job is out of date, and its machines are not asked here.
         text = "In a group, `noria status` shows which of its calls run, and why the others wait."
@@ -142,10 +150,13 @@ async def cancel(number: JobArgument = None, node: NodeOption = None) -> CliOutp
 
     The miners stop and receive the amount they have earned. If a process is still running the job, it fails
     with an error. An orphaned job is closed directly on chain. So is a job of the wallet that this machine's
-    journal lacks, but only if you give its number: another machine may be running it.
+    journal lacks, but only if you give its number: another machine may be running it. A submitted script
+    first gets Ctrl-C, and its files can still be collected.
     """
     with opened_journal() as journal:
         stored = await locate(journal, node, number, warn)
         require_named(stored, number)
+        if (output := await submitted.cancel(stored, node)) is not None:
+            return output
         text = await cancel_job(node, journal, stored, partial(requester_access, pays=True))
     return CliOutput(text, {"job": stored.number, "text": text})

@@ -1,4 +1,4 @@
-"""``noria job logs`` and ``receipts``, which read only the journal."""
+"""``noria job logs`` and ``receipts``, which read only the journal, except for a submitted script."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import typer
 
 from noria.cli.job.options import JobArgument
 from noria.cli.shared.command import JsonOption, command
+from noria.cli.shared.node_access import NodeOption
 from noria.cli.shared.output import CliOutput, note
 from noria.client.logs.following import follow_entries
 from noria.client.logs.publisher import labelled
@@ -39,10 +40,23 @@ def logs(
         bool, typer.Option("--follow", "-f", help="Print the latest lines, and new ones until the job ends.")
     ] = False,
     json_output: JsonOption = False,
+    node: NodeOption = None,
 ) -> None:
-    """Print the beginning of each unit's log. The logs of a confidential job are not stored."""
-    from noria.native.client.reports import without_reports
+    """Print the beginning of each unit's log. The logs of a confidential job are not stored.
 
+    For a submitted script, print its whole output, which the member that runs it has.
+    """
+    from noria.cli.job import submitted
+    from noria.native.client.reports import without_reports
+    from noria.operate.submitted.records import find_record
+
+    if (record := find_record(number)) is not None:
+        if unit is not None:
+            raise BadArgument(
+                "a submitted script has one log, with the lines of all its calls: remove --unit"
+            )
+        submitted.logs(record, node, follows=follow, as_json=json_output)
+        return
     if follow and _follow(number, _prefix(unit), as_json=json_output):
         return
     found, values = _receipts(number, unit)

@@ -44,6 +44,11 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
     budget = (">=" if "budget_wei" in row["unverified"] else "") + short_amount(int(row["budget_wei"]))
     opened = ("~" if "created" in row["unverified"] else "") + row["created"][:16].replace("T", " ")
     parts = [row["title"]]
+    state = row["state"]
+    if script := row.get("script"):
+        state = "submitted" if script["phase"] in ("stored", "running", "unknown") else script["phase"]
+        units = "-"
+        parts.append(f"on {script['host_name']}, with a purse of {short_amount(int(script['purse_wei']))}")
     parts += confidentiality(row["confidential"])
     if row["native"]:
         parts.append(row["native"])
@@ -52,7 +57,7 @@ def _job_cells(row: dict[str, Any]) -> list[object]:
     parts += row["charges"]
     if row["other_chain"] and row["state"] != DELETED:
         parts.append(f"on another chain ({row['node']})")
-    return [number, printable(row["state"]), units, spent, budget, opened, printable("; ".join(parts))]
+    return [number, printable(state), units, spent, budget, opened, printable("; ".join(parts))]
 
 
 def refund_notes(rows: list[dict[str, Any]]) -> Iterator[str]:
@@ -75,6 +80,15 @@ def describe_job(answer: dict[str, Any]) -> str:
     )
 
 
+def _script_fields(script: dict[str, Any]) -> Iterator[tuple[str, object]]:
+    yield "script", f"on {script['host_name']}: it {script['words']}"
+    if script["advice"]:
+        yield "next", script["advice"]
+    yield "folder", script["project"]
+    purse, returned = (short_amount(int(script[name])) for name in ("purse_wei", "returned_wei"))
+    yield "purse", f"{purse} for its calls, of which {returned} have returned; the budget pays its own core"
+
+
 def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     yield "job", "not opened" if answer["job"] is None else answer["job"]
     yield "state", answer["state"] + (f", {answer['problem']}" if answer.get("problem") else "")
@@ -83,6 +97,8 @@ def _job_fields(answer: dict[str, Any]) -> Iterator[tuple[str, object]]:
     if answer["detached"]:
         yield "open", f"it {answer['detached']}"
     yield "title", answer["title"]
+    if script := answer.get("script"):
+        yield from _script_fields(script)
     for line in confidentiality(answer["confidential"]):
         yield "enclaves", line
     if answer["native"]:

@@ -44,6 +44,8 @@ class DetachedView(msgspec.Struct, frozen=True):
         Sentences about the machines that rest, are left out, or would drop their calls at a restart.
     is_command
         Whether the calls come from ``noria job run``.
+    is_script
+        Whether the only call runs a script of ``noria job submit``.
     """
 
     folder: str
@@ -59,6 +61,7 @@ class DetachedView(msgspec.Struct, frozen=True):
     skips_finality: bool = False
     remarks: tuple[str, ...] = ()
     is_command: bool = False
+    is_script: bool = False
 
     @property
     def origin(self) -> str:
@@ -99,6 +102,8 @@ def describe_calls_and_prepayment(view: DetachedView, *, is_past: bool = False) 
 
 def describe_how_to_collect(job: int | None, view: DetachedView) -> str:
     """Say how to collect the results, and how to stop the job."""
+    if view.is_script:
+        return f"It runs a submitted script: `noria job collect {job}` fetches its files."
     return (
         f"Run the {view.origin} again, or `noria job collect {view.folder}`, before "
         f"{format_time(view.deadline)}. `noria job cancel {job}` stops the job."

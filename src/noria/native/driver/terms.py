@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from noria.market.messages import Grant, Hash, Miner
+from noria.market.messages import Grant, Hash, Miner, ScriptState
 
 MODULE: Final = "noria.native.driver.inside"
 COMMAND: Final = ("python3", "-m", MODULE, "run")
@@ -71,6 +71,16 @@ class Record(msgspec.Struct, kw_only=True):
         The nonces of the wallet's transfers of the purse and of a loan for gas. Each is saved first.
     is_settled
         Whether all that was left has returned, in final blocks.
+    returned
+        The wei that have come back from the purse so far.
+    title, created
+        The command, and the Unix time at which it was submitted.
+    is_cancelled
+        Whether the owner has begun to cancel it.
+    ending
+        Its last state, once its files and its log are on the owner's disk.
+    keeps_host_folder
+        Whether the host has something that could not be collected, and so is not asked to delete its folder.
     """
 
     genesis: Hash
@@ -83,6 +93,22 @@ class Record(msgspec.Struct, kw_only=True):
     purse_nonce: int | None = None
     loan_nonce: int | None = None
     is_settled: bool = False
+    returned: int = 0
+    title: str = ""
+    created: float = 0
+    is_cancelled: bool = False
+    ending: ScriptState | None = None
+    keeps_host_folder: bool = False
+
+    @property
+    def is_collected(self) -> bool:
+        """Whether the owner needs nothing more from the host."""
+        return self.ending is not None
+
+    @property
+    def lacks_purse(self) -> bool:
+        """Whether the purse is known never to have been sent. A record from the chain has no budget."""
+        return self.purse_nonce is None and self.budget > 0
 
     @property
     def name(self) -> str:

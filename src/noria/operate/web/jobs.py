@@ -30,7 +30,9 @@ from noria.market.requester.journal import JobJournal, JournalError, StoredJob, 
 from noria.market.requester.machine_names import machine_of
 from noria.market.requester.unit_listing import GROUP_RANKS, START, ListedUnit, UnitKey, UnitListing
 from noria.native.client.reports import without_reports
+from noria.operate.submitted.watching import explain_script
 from noria.operate.web.images import NoImage, read_image
+from noria.operate.web.scripts import known_script, refresh_script
 from noria.operate.web.upstream import Visitor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import OperationError
@@ -81,7 +83,9 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     """Return a job's progress, money, explanation and state on the chain."""
     if (stored := await _stored(job)) is None:
         return None
-    found, problem = await _on_chain(visitor, stored)
+    (found, problem), _ = await asyncio.gather(
+        _on_chain(visitor, stored), refresh_script(visitor.upstream, stored)
+    )
     shown = with_chain(stored, found)
     latest = await _read(lambda journal: job_store.find_job(journal, stored.number))
     summary = await _read_units(job, UnitListing.summary)
@@ -91,7 +95,7 @@ async def show(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     return {
         **row,
         **_forecast(stored),
-        "explanation": asdict(job_store.explain_job(shown, found, problem)),
+        "explanation": _explanation(shown, found, problem),
         "chain": found and chain_values(found),
         "chain_problem": problem,
         "audits": job_store.audit_story(stored),
@@ -108,7 +112,8 @@ async def explain(visitor: Visitor, job: CountArg) -> dict[str, Any] | None:
     if (stored := await _stored(job)) is None:
         return None
     found, problem = (None, "") if stored.is_alive else await _on_chain(visitor, stored)
-    return {"job": stored.number, **asdict(job_store.explain_job(with_chain(stored, found), found, problem))}
+    await refresh_script(visitor.upstream, stored)
+    return {"job": stored.number, **_explanation(with_chain(stored, found), found, problem)}
 
 
 @registry.method("jobs_units", an_object("Page of units"))
@@ -162,6 +167,9 @@ async def log(visitor: Visitor, job: CountArg, key: KeyArg) -> str | None:
 async def lines(visitor: Visitor, job: CountArg, count: CountArg = 30) -> dict[str, Any]:
     """Return up to 200 of the latest lines that a job's calls have printed, also those that still run."""
     count = page_size(count, ROWS_MAX)
+    stored = await _stored(job)
+    if stored is not None and (printed := await refresh_script(visitor.upstream, stored)) is not None:
+        return {"lines": [{"label": "script", "text": text} for text in printed[-count:]]}
     found = await _read(lambda journal: last_lines(journal, min(job, _NO_ROW), count)) or []
     return {"lines": [{"label": label, "text": text} for label, text in found]}
 
@@ -239,8 +247,15 @@ async def _disputes(visitor: Visitor, stored: StoredJob) -> list[dict[str, Any]]
     return [dispute_values(each) for each in found]
 
 
+def _explanation(stored: StoredJob, found: JobOnChain | None, problem: str) -> dict[str, Any]:
+    script = known_script(stored)
+    return asdict(explain_script(script) if script else job_store.explain_job(stored, found, problem))
+
+
 def _job_row(stored: StoredJob, summary: JobSummary | None) -> dict[str, Any]:
     row = job_store.job_values(stored) | {"id": stored.id, "genesis_root": format_data(stored.chain)}
+    if script := known_script(stored):
+        row["script"] = script
     # A job of an earlier release has results, but no count of its failures.
     unknown = None if row["done"] else 0
     row["done_but_failed"] = sum(each.units for each in summary.failures) if summary else unknown

@@ -59,9 +59,16 @@ class ChosenPackages:
 
 
 def choose_packages(
-    folder: Path, own: Mapping[str, bytes], programs: Sequence[ServiceCommand], option: Sequence[str]
+    folder: Path,
+    own: Mapping[str, bytes],
+    programs: Sequence[ServiceCommand],
+    option: Sequence[str],
+    *,
+    has_noria: bool = False,
 ) -> ChosenPackages:
     """Return what the commands, the files `own` and the folder's lists need, beside the entries of `option`.
+
+    The jail of a submitted script `has_noria`, and that of a service has not.
 
     Raises
     ------
@@ -69,7 +76,7 @@ def choose_packages(
         If a needed package is missing, or can neither be installed nor sent.
     """
     try:
-        return _PackageSearch(own, option).choose(folder, programs)
+        return _PackageSearch(own, option, has_noria=has_noria).choose(folder, programs)
     except CannotTravel as error:
         raise CannotHost(f"cannot use {error.what}: {error.reason}; {error.remedy}") from None
 
@@ -94,7 +101,8 @@ class _PackageSearch:
     most a warning, because the folder may hold scripts that the service never runs.
     """
 
-    def __init__(self, own: Mapping[str, bytes], option: Sequence[str]) -> None:
+    def __init__(self, own: Mapping[str, bytes], option: Sequence[str], *, has_noria: bool) -> None:
+        self._has_noria = has_noria
         self._own = own
         self._option = list(option)
         self._named = {normalised(pin["name"]) for word in option if (pin := PIN.fullmatch(word))}
@@ -196,7 +204,7 @@ class _PackageSearch:
     def _read_imports(self, path: str, *, is_needed: bool) -> None:
         for top, is_certain in self._imports_of(path):
             # The script of a job often lies beside the service that shows its results.
-            if self._local(top, path) or (top == "noria" and not is_needed):
+            if self._local(top, path) or (top == "noria" and (self._has_noria or not is_needed)):
                 continue
             providers = [one for one in self._known.values() if top in one.modules]
             if top == "noria":

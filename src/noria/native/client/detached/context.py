@@ -25,6 +25,9 @@ class DetachedContext:
         The folder that the user knows, quoted for a shell.
     is_command
         Whether the calls come from ``noria job run``, so that advice must not speak of a script.
+    is_script
+        Whether the only call runs a submitted script. Its host keeps that even if the job's branch is lost,
+        so leaving does not wait for finality.
     flush
         Writes to disk what the program needs to read the results of the calls that it has submitted.
     survey
@@ -38,5 +41,6 @@ class DetachedContext:
     notices: JobNotices
     folder: str
     is_command: bool = False
+    is_script: bool = False
     flush: Callable[[], None] = lambda: None
     survey: SoftwareSurvey = field(default_factory=SoftwareSurvey)

@@ -70,6 +70,8 @@ class DetachedOpener:
         Whether a new job locks its whole budget at once, and not only what its calls reserve.
     left_out
         Returns why the latest `choose` has not taken each of the other machines.
+    session_key
+        The key of a submitted script's job, from which its account follows. Such a job has no successor.
     """
 
     context: DetachedContext
@@ -81,6 +83,7 @@ class DetachedOpener:
     renew: Callable[[Address, NativeOffer], Awaitable[NativeOffer]]
     locks_budget: bool = True
     left_out: Callable[[], Mapping[Address, str]] = dict
+    session_key: PrivateKey | None = None
 
     async def find(self) -> tuple[JobConfig, JobRecord] | None:
         """Return the folder's job if it still runs. Close it if its deadline has passed."""
@@ -242,6 +245,8 @@ class DetachedOpener:
         """Plan a job for the results that miners have kept, and for these units, if there are any."""
         offers, kept = await self._keepers()
         former = self.context.book.job()
+        if former is not None and self.session_key is not None:
+            raise JobError("the script's job has ended before its machine had the order")
         # A record of release 0.4.0 has only its first budget.
         highest_budget = max(former.highest_budget, former.parked.plan.budget) if former and kept else 0
         if units:
@@ -270,7 +275,7 @@ class DetachedOpener:
         # Money in a cap cannot move, so each cap starts empty, and follows the dealing.
         config = directed_config(self.config, tuple(offers), Wei(0))
         plan = replace(config.plan, budget=Wei(locked), deadline=int(now + self.seconds) + 1)
-        parked = ParkedJob(PrivateKey.generate().secret, 0, 0, plan)
+        parked = ParkedJob((self.session_key or PrivateKey.generate()).secret, 0, 0, plan)
         record = JobRecord(
             parked=parked,
             rules=config.rules,

@@ -113,7 +113,7 @@ class DetachedJob:
         self._failed = 0
         self._lacks_money = False
         self._is_spent = False
-        self._awaits_finality = True
+        self._awaits_finality = not context.is_script
         self.watchdog = DetachedWatchdog(self.lifecycle, context, record.seconds)
         for order in self._book.orders():
             order.unit.is_over = order.is_withdrawn
@@ -537,6 +537,7 @@ class DetachedJob:
             skips_finality=not (self._awaits_finality or self._is_final),
             remarks=() if unit is None else machine_remarks(self._assignments, self.record, unit),
             is_command=self._context.is_command,
+            is_script=self._context.is_script,
         )
         done = sum(each.done for each in view.assignments)
         return replace(

@@ -148,12 +148,17 @@ class DetachedThread(NativeJobThread):
             left_out=lambda: self._left_out,
             renew=NativeSearch(connected.access, self._transport, self.wallet.key, self._connect).renew,
         )
+        opener = self._adjusted(opener)
         self._detached = DetachedRunner(opener, partial(guarded, self.wallet, journal=self._journal))
         self._detached.collects = self._collects
         self._runner = self._detached
         self._running = asyncio.create_task(self._run())
         if not self._collects:
             self._held.callback(self._say_goodbye)
+
+    def _adjusted(self, opener: DetachedOpener) -> DetachedOpener:
+        """Let a subclass change how the jobs open."""
+        return opener
 
     async def _run_job(self, tasks: BackgroundTasks) -> None:
         assert self._journal is not None

@@ -88,7 +88,7 @@ function jobTable(page, isElsewhere) {
         ["Title", (job) => untrusted(job.title), "prose"],
         [
           "State",
-          (job) => [state(job), " ", tier(job), isElsewhere(job) && badge("on another chain")],
+          (job) => [state(job), " ", tier(job), job.script && badge("submitted script"), isElsewhere(job) && badge("on another chain")],
         ],
         ["Units done", (job) => `${count(job.done)} of ${count(job.units)}`, "number"],
         ["Failed", failedCount, "number"],
@@ -116,6 +116,13 @@ async function reasons(job) {
 }
 
 async function progress(job) {
+  if (job.script) {
+    return figures(
+      ["Runs on", untrusted(job.script.host_name), "which can take the purse and falsify results"],
+      ["Purse", amount(job.script.purse_wei), [amount(job.script.returned_wei), " have returned"]],
+      ["Own core", amount(job.spent_wei), ["of at most ", amount(job.budget_wei)]],
+    );
+  }
   const remarks = [
     job.done_but_failed && `${count(job.done_but_failed)} of them failed`,
     job.failed && `${count(job.failed)} without a result`,

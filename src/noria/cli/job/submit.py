@@ -1,0 +1,100 @@
+"""``noria job submit``."""
+
+from __future__ import annotations
+
+import warnings
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from noria.cli.shared.command import command
+from noria.cli.shared.errors import show_warning
+from noria.cli.shared.node_access import NodeOption, comma_separated, requester_access
+from noria.cli.shared.output import CliOutput, note, warn
+
+app = typer.Typer()
+
+
+@command(
+    app,
+    "submit",
+    examples=[
+        "noria job submit sweep.py 1000",
+        "noria job submit --on ws1 --time-limit 12h --files data sweep.py --seed 7",
+        "noria job submit sh steps.sh",
+    ],
+    context_settings={"allow_interspersed_args": False},
+)
+async def submit(
+    argv: Annotated[
+        list[str],
+        typer.Argument(metavar="SCRIPT [ARGS]...", help="A script or a command. Noria's options come first."),
+    ],
+    on: Annotated[
+        str | None,
+        typer.Option(
+            metavar="MEMBER",
+            help="Name or address of the member that runs the script.",
+            show_default="the willing one that has been on the most",
+        ),
+    ] = None,
+    budget: Annotated[
+        str | None,
+        typer.Option(
+            metavar="AMOUNT",
+            help="The purse: all that the script's jobs can spend, and all that the member could take.",
+            show_default="twice the group's cores for the time limit, at most half of what you have",
+        ),
+    ] = None,
+    time_limit: Annotated[
+        str, typer.Option(metavar="TIME", help="The script gets Ctrl-C after this time; at most 14 days.")
+    ] = "3d",
+    memory: Annotated[
+        str, typer.Option(metavar="SIZE", help="Memory of the script itself, without its calls.")
+    ] = "1 GiB",
+    packages: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME", help="A package to install beside those that the folder's code imports."
+        ),
+    ] = None,
+    files: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PATH", help="Send this path although .gitignore lists it, or hidden://NAME."),
+    ] = None,
+    node: NodeOption = None,
+) -> CliOutput:
+    """Run a script on a member of your group, so that this machine can leave.
+
+    The member gets the current folder and a purse, but not your wallet's key. It can take the purse and
+    falsify results, even verified ones. `noria job collect` fetches the files that the script has written.
+    """
+    from noria.client.wallet import open_wallet
+    from noria.operate.submitted.project import read_project
+    from noria.operate.submitted.sending import ScriptOptions, Submission
+    from noria.operate.submitted.watching import script_values
+    from noria.primitives.times import format_time
+
+    warnings.showwarning = show_warning
+    submission = Submission(ScriptOptions.parse(on, budget, time_limit, memory), note, warn)
+    project = read_project(Path.cwd(), argv, files or (), comma_separated(packages))
+    for line in project.lines:
+        note(line)
+    for line in project.warnings:
+        warn(line)
+    try:
+        async with requester_access(node, pays=True) as access:
+            record = await submission.run(access, open_wallet(report=note), project, node)
+    except BaseException:
+        note(submission.last_words())
+        raise
+    known = script_values(record, None, "not asked")
+    values = {name: known[name] for name in ("name", "host", "host_name", "project", "purse_wei", "until")}
+    job = record.job
+    end = format_time(record.grant.until)
+    text = (
+        f"job {job} is with {values['host_name']}, and ends by {end}. You can leave.\n"
+        f"`noria job logs {job} --follow` shows its output, and `noria job collect {job}` fetches its files."
+    )
+    return CliOutput(text, {"job": job, **values, "prepaid_wei": str(submission.prepaid)})

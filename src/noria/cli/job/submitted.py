@@ -1,0 +1,185 @@
+"""What ``noria job list``, ``show``, ``logs``, ``cancel`` and ``collect`` do for a submitted script."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from noria.batch.native.detached import is_of_command
+from noria.bindings.access import ChainAccessError
+from noria.cli.shared.node_access import requester_access
+from noria.cli.shared.output import CliOutput, note, warn
+from noria.client.providers.local_network import NoNode
+from noria.client.resume.folder import NAME as RESUME_NAME
+from noria.market.requester.journal import StoredJob
+from noria.native.driver.terms import Record
+from noria.operate.submitted import ending, records, watching
+from noria.operate.submitted.collecting import Collected
+from noria.operate.submitted.link import link_to
+from noria.operate.submitted.project import some_names
+from noria.primitives.errors import BadArgument, OperationError
+from noria.primitives.formatting import count_of
+
+
+async def add_scripts(jobs: list[StoredJob], rows: list[dict[str, Any]], node: str | None) -> list[str]:
+    """Give the rows of submitted scripts the key ``script``, and return the remarks about them."""
+    reviewed: list[ending.Reviewed] = []
+    if any(map(ending.needs_attention, records.all_records(lambda _: None))):
+        try:
+            async with requester_access(node) as access:
+                reviewed = await ending.review_scripts(access, warn)
+        except (NoNode, ChainAccessError) as error:
+            warn(f"the submitted scripts were not asked: {error}")
+    values = {
+        each.record.name: watching.script_values(each.record, each.state, each.problem) for each in reviewed
+    }
+    for stored, row in zip(jobs, rows, strict=True):
+        if (record := records.record_of(stored)) is not None:
+            row["script"] = values.get(record.name) or watching.script_values(
+                record, None, "it was not asked"
+            )
+            row["detached"] = ""
+    lines = []
+    for each in reviewed:
+        script = values[each.record.name]
+        if script["advice"] or each.money:
+            lines.append(f"{records.job_words(each.record)}: {_story(script, each.money)}")
+    return lines
+
+
+def _story(script: dict[str, Any], money: str = "") -> str:
+    parts = [f"the script on {script['host_name']} {script['words']}", money, script["advice"]]
+    return "; ".join(filter(None, parts))
+
+
+async def script_of(stored: StoredJob, node: str | None) -> dict[str, Any]:
+    """Return the further JSON values of a job if it runs a script, and otherwise none."""
+    if (record := records.record_of(stored)) is None:
+        return {}
+    try:
+        async with requester_access(node) as access:
+            state, problem = await watching.read_script(access, record)
+    except (NoNode, ChainAccessError) as error:
+        state = None
+        problem = str(error)
+    return {"script": watching.script_values(record, state, problem), "detached": ""}
+
+
+def logs(record: Record, node: str | None, *, follows: bool, as_json: bool) -> None:
+    """Print a script's output."""
+
+    def write(text: str) -> None:
+        if as_json and text:
+            CliOutput("", {"unit": None, "label": record.title, "log": text}).print(as_json=True)
+        elif text:
+            sys.stdout.write(text)
+            sys.stdout.flush()
+
+    async def read() -> str:
+        async with requester_access(node) as access, link_to(access, record) as link:
+            return watching.state_words(record, await watching.read_log(link, write, warn, follows=follows))
+
+    if record.is_collected:
+        for text in watching.saved_log(record):
+            write(text)
+        note(f"the script {watching.state_words(record, record.ending)}")
+    else:
+        note(f"the script {asyncio.run(read())}")
+
+
+async def cancel(stored: StoredJob, node: str | None) -> CliOutput | None:
+    """Cancel a job if it runs a script, and otherwise return None."""
+    record = records.record_of(stored)
+    if record is None and not ending.may_run_script(stored):
+        return None
+    async with requester_access(node, pays=True) as access:
+        if record is None and stored.number is not None:
+            record = await ending.recover_record(access, stored.number, Path.cwd())
+        if record is None:
+            return None
+        try:
+            done = await ending.cancel_script(access, record, note, warn)
+        except asyncio.CancelledError:
+            note(
+                f"interrupted: repeat {records.command_for('cancel', record)} to stop it and return its money"
+            )
+            raise
+    script = watching.script_values(record, done.state, done.problem)
+    text = f"{records.job_words(record)}: {_story(script, done.money)}"
+    return CliOutput(text, {"job": record.job, "text": text, "script": script})
+
+
+def number_in(argument: Path) -> int | None:
+    """Return the job that the argument of `collect` names, or None if it names a folder."""
+    text = str(argument)
+    if not (text.isascii() and text.isdigit() and len(text) < 19):
+        return None
+    if not argument.exists():
+        return int(text)
+    if records.find_record(int(text)) is None:
+        return None
+    # A sweep may well have made a folder with the name of its job.
+    if (argument / RESUME_NAME).exists() or is_of_command(argument):
+        warn(f"collecting job {text}, not the folder of that name, which its absolute path selects")
+    return int(text)
+
+
+async def collect(number: int, node: str | None, *, waits: bool) -> CliOutput:
+    """Fetch a script's files, and after its end also its money."""
+    async with requester_access(node) as access:
+        record = records.find_record(number) or await ending.recover_record(access, number, Path.cwd())
+        if record is None:
+            raise BadArgument(
+                f"job {number} is no submitted script of yours, and no folder: see `noria job list`"
+            )
+        try:
+            done = await ending.collect_script(access, record, waits=waits)
+        except asyncio.CancelledError:
+            note(f"interrupted: nothing is lost, and {records.command_for('collect', record)} continues")
+            raise
+    found = done.files
+    script = watching.script_values(record, found.state, done.problem)
+    lines = [*_file_lines(record, found), f"job {number}: {_story(script, done.money)}"]
+    names = ("written", "beside", "unsent", "aside", "removed", "stayed", "missing", "omitted")
+    values = {"job": number, "script": script} | {name: getattr(found, name) for name in names}
+    return CliOutput("\n".join(lines), values, failure=done.failure or _failure(record, found))
+
+
+def _failure(record: Record, found: Collected) -> OperationError | None:
+    """Let a shell script notice that the files are not those of a successful run."""
+    state = found.state
+    if state is None:
+        return OperationError("there are no files to collect")
+    if state.phase == "ended" and found.missing:
+        return OperationError(f"some files are missing: repeat {records.command_for('collect', record)}")
+    if state.phase == "ended" and (state.exit_code != 0 or state.reason):
+        return OperationError(f"the script has not succeeded: see {records.command_for('logs', record)}")
+    return None
+
+
+def _file_lines(record: Record, found: Collected) -> Iterator[str]:
+    groups = [
+        (found.written, f"written to {record.project}"),
+        (list(found.beside.values()), "saved under another name, because you have edited yours since"),
+        (
+            found.unsent,
+            f"replaced, although the script did not get the old content, which {found.backups} keeps",
+        ),
+        (found.removed, f"removed, with backups in {found.backups}"),
+        (
+            found.stayed,
+            "removed by the script, but kept here, because you have edited it or the script failed",
+        ),
+        (found.aside, f"hidden or not allowed in the project, and so kept in {found.aside_folder}"),
+        (found.missing, "not fetched, because it was changing or the member did not give it"),
+    ]
+    for names, fate in groups:
+        if names:
+            yield f"{count_of(len(names), 'file')} {fate}: {some_names(names)}"
+    if found.omitted:
+        yield f"left on the member, which keeps the folder for 14 days: {some_names(found.omitted)}"
+    if found.state is not None and not any(names for names, _ in groups):
+        yield "no new files"

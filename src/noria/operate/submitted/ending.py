@@ -1,0 +1,230 @@
+"""Stops submitted scripts, and returns their money. Only the owner's machine can bring a purse home."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from noria.bindings.access import ChainAccessError
+from noria.client.providers.network_access import RequesterAccess
+from noria.client.stored_jobs.store import ELSEWHERE, opened_journal, view_of
+from noria.client.wallet import open_wallet
+from noria.market.messages import ScriptState
+from noria.market.requester.journal import DETACHED, JournalError, StoredJob
+from noria.native.driver.purse import PurseError, Settled, lost_records, settle
+from noria.native.driver.terms import KEPT_SECONDS, STOP_SECONDS, Record
+from noria.operate.submitted import records
+from noria.operate.submitted.collecting import ASIDE, Collected, collect_files, save_sent
+from noria.operate.submitted.link import PAUSE_SECONDS, HostFailed, HostSilent, link_to
+from noria.operate.submitted.watching import read_script
+from noria.primitives.amounts import short_amount
+from noria.primitives.errors import OperationError
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Hash32
+from noria.work.files.manifest import EMPTY_FOLDER
+
+REFUND_SECONDS: Final = 60.0
+"""`collect` and `cancel` wait this long for the refunds, which a group pays after a few blocks."""
+KILL_SECONDS: Final = 5.0
+"""The time in which a host kills a script that has ignored Ctrl-C."""
+WAIT_SECONDS: Final = 2.0
+REVIEW_SECONDS: Final = 30.0
+"""`list` spends at most this long on one script's money."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reviewed:
+    """A script's state, why its host could not be asked, and what has happened to its money, if anything."""
+
+    record: Record
+    state: ScriptState | None
+    problem: str
+    money: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CollectedScript:
+    """The files of one collection, the words about the money, the host's `problem`, and any failure."""
+
+    files: Collected
+    money: str = ""
+    problem: str = ""
+    failure: OperationError | None = None
+
+
+def is_over(record: Record, state: ScriptState | None) -> bool:
+    """Return whether settling can end no work. A host that is silent or lacks the script proves nothing."""
+    has_ended = record.ending is not None or (state is not None and state.phase == "ended")
+    return has_ended or record.is_cancelled or record.lacks_purse or time.time() > record.grant.until
+
+
+async def return_money(access: RequesterAccess, record: Record, wait_seconds: float = REFUND_SECONDS) -> str:
+    """Close a script's jobs, move what is left to the wallet, and say so. The caller holds the record's lock.
+
+    Raises
+    ------
+    OperationError
+        If the chain fails. The call can be repeated.
+    """
+    if record.is_settled:
+        return _money_words(record, Settled(0, 0, True))
+    key = records.owner_wallet(record).key
+    try:
+        settled = await settle(access, key, record, records.save_record, wait_seconds=wait_seconds)
+    except (PurseError, ChainAccessError) as error:
+        raise OperationError(
+            f"the money of {records.job_words(record)} has not all returned ({error}): "
+            "`noria job list` tries again"
+        ) from error
+    record.returned += settled.returned
+    records.save_record(record)
+    _note_closing(record)
+    return _money_words(record, settled)
+
+
+def _money_words(record: Record, settled: Settled) -> str:
+    if record.lacks_purse:
+        words = "the purse has never left your wallet"
+    else:
+        purse = f" of the purse's {short_amount(record.budget)}" if record.budget else ""
+        words = f"{short_amount(record.returned)}{purse} are back in your wallet"
+    if settled.locked:
+        words += (
+            f"; {short_amount(settled.locked)} are still locked, and a later `noria job list` fetches them"
+        )
+    return words
+
+
+def _note_closing(record: Record) -> None:
+    """Hand the outer job's row to the journal's usual recovery, which leaves detached jobs alone."""
+    with suppress(JournalError), opened_journal() as journal:
+        stored = None if record.job is None else journal.find(record.job, Hash32(record.genesis))
+        if (
+            stored is not None
+            and stored.state == DETACHED
+            and PrivateKey(stored.session_key).address == record.session
+        ):
+            journal.set_state(stored.id, "closing")
+
+
+async def collect_script(access: RequesterAccess, record: Record, *, waits: bool) -> CollectedScript:
+    """Fetch a script's files, with `waits` after its end. If it is over, also return its money.
+
+    The money returns even if the files cannot, because it needs no host.
+    """
+    found = Collected(None, records.folder_of(record.name) / ASIDE)
+    problem = money = ""
+    failure = None
+    async with link_to(access, record) as link:
+        # This wait needs no lock, so the user can still cancel the script. Its time limit bounds it.
+        while waits and not is_over(record, found.state):
+            with suppress(HostSilent):
+                if (state := await link.state()) is None or state.phase == "ended":
+                    break
+            await asyncio.sleep(WAIT_SECONDS)
+        with records.locked(record):
+            try:
+                await collect_files(link, record, found)
+            except OperationError as error:
+                failure = error
+                problem = "" if found.state else str(error)
+            if is_over(record, found.state):
+                try:
+                    money = await return_money(access, record)
+                except OperationError as error:
+                    failure = failure or error
+    return CollectedScript(found, money, problem, failure)
+
+
+async def cancel_script(
+    access: RequesterAccess, record: Record, note: Callable[[str], None], warn: Callable[[str], None]
+) -> Reviewed:
+    """Give a script Ctrl-C, wait for its end, and return its money. Its files stay with the host.
+
+    The jobs close last, because that kills the script without warning. A silent host is not waited for.
+    """
+    with records.locked(record):
+        state = record.ending
+        problem = ""
+        async with link_to(access, record) as link:
+            try:
+                state = state or await link.state()
+                if state is not None and state.phase != "ended":
+                    _mark_cancelled(record)
+                    await link.ask("stop")
+                    note(f"the script gets Ctrl-C, and has {STOP_SECONDS} s to end")
+                end = time.monotonic() + STOP_SECONDS + KILL_SECONDS
+                while state is not None and state.phase != "ended" and time.monotonic() < end:
+                    await asyncio.sleep(PAUSE_SECONDS)
+                    state = await link.state()
+            except HostFailed as error:
+                problem = str(error)
+                warn(f"{error}, so the script gets no Ctrl-C: closing its jobs ends it and its calls")
+        if state is None or state.phase != "ended":
+            _mark_cancelled(record)
+        return Reviewed(record, state, problem, await return_money(access, record))
+
+
+def _mark_cancelled(record: Record) -> None:
+    """Let a later command finish a cancellation that is interrupted."""
+    record.is_cancelled = True
+    records.save_record(record)
+
+
+async def review_scripts(access: RequesterAccess, warn: Callable[[str], None]) -> list[Reviewed]:
+    """Ask about the wallet's unfinished scripts in this network, and return the money of the ended ones."""
+    owner = open_wallet(create=False).address
+    own = [
+        each
+        for each in records.all_records(warn)
+        if (each.genesis, each.grant.owner) == (access.genesis_root, owner)
+    ]
+    unfinished = [each for each in own if needs_attention(each)]
+    answers = await asyncio.gather(*(read_script(access, each) for each in unfinished))
+    found = []
+    # The wallet signs some of the transactions, so the scripts take turns.
+    for record, (state, problem) in zip(unfinished, answers, strict=True):
+        money = ""
+        try:
+            with records.locked(record):
+                if is_over(record, state) and not record.is_settled:
+                    async with asyncio.timeout(REVIEW_SECONDS):
+                        money = await return_money(access, record, 0)
+        except records.ScriptInUse:
+            pass
+        except (OperationError, TimeoutError) as error:
+            warn(str(error) or f"the money of {records.job_words(record)} has not returned in time")
+        found.append(Reviewed(record, state, problem, money))
+    return found
+
+
+def needs_attention(record: Record) -> bool:
+    """Return whether a script may still hold money, or files that its owner has not collected."""
+    is_kept = time.time() < record.grant.until + KEPT_SECONDS
+    return not record.is_settled or (is_kept and not (record.is_collected or record.lacks_purse))
+
+
+def may_run_script(stored: StoredJob) -> bool:
+    """Return whether a job without a record may be a script's, because that record is lost or elsewhere."""
+    view = view_of(stored)
+    return stored.state == ELSEWHERE or bool(view and view.detached and view.detached.is_script)
+
+
+async def recover_record(access: RequesterAccess, number: int, project: Path) -> Record | None:
+    """Rebuild the record of a job that runs a script and still has a purse, from the wallet and the chain.
+
+    Nothing tells what was sent, so every file that exists in `project` counts as the user's edit.
+    """
+    known = {each.name for each in records.all_records(lambda _: None)}
+    lost = await lost_records(access, open_wallet(create=False).key, known)
+    record = next((each for each in lost if each.job == number), None)
+    if record is not None:
+        record.project = str(project)
+        with records.new_record(record):
+            save_sent(record, EMPTY_FOLDER)
+    return record

@@ -1,0 +1,296 @@
+"""Submits a script: the offer, the record, the wallet's money, the order, the purse, and the host's word."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import shlex
+import shutil
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from noria.bindings.access import ChainAccessError
+from noria.bindings.market.job_on_chain import read_same_job
+from noria.bindings.market.job_search import search_job
+from noria.client.job.settings import amount_of
+from noria.client.job.setup import GAS_WEI, fund_account
+from noria.client.providers.network_access import RequesterAccess
+from noria.client.providers.saved_network import load_network
+from noria.client.stored_jobs.store import opened_journal
+from noria.client.wallet import Wallet
+from noria.market.requester.machine_names import machine_name
+from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.client.limits import limits_of
+from noria.native.driver import terms
+from noria.native.driver.account import admit_for_old, driver_key, make_grant
+from noria.native.driver.purse import default_purse, fill_purse
+from noria.native.driver.terms import Record
+from noria.operate.network.group.allowances import allowance_left
+from noria.operate.submitted import records
+from noria.operate.submitted.collecting import save_sent
+from noria.operate.submitted.hosts import ChosenHost, ScriptNeeds, choose_host
+from noria.operate.submitted.link import PAUSE_SECONDS, HostSilent, link_to
+from noria.operate.submitted.order import DriverExecutor
+from noria.operate.submitted.project import Project
+from noria.operate.submitted.watching import state_words
+from noria.primitives.amounts import short_amount
+from noria.primitives.errors import BadArgument, InvalidOption, OperationError
+from noria.primitives.keys import PrivateKey
+from noria.primitives.types import Address, Wei
+
+SLACK_SECONDS: Final = 120
+"""The call's own time limit kills without warning, so it lies this long after the grant's end."""
+SECONDS_MAX: Final = terms.LIMIT_SECONDS_MAX - terms.OUTER_GRACE_SECONDS
+"""The outer job outlasts the grant, and no detached job may last longer than the longest limit."""
+CHAIN_SECONDS: Final = 180.0
+"""How long this machine's view of the chain, and then the host's, may lag behind."""
+ORDER_SECONDS: Final = 600.0
+BYTES_PER_SECOND_MIN: Final = 10_000
+"""The order may take `ORDER_SECONDS` and the folder's size at this rate."""
+EXPLAIN_SECONDS: Final = 15.0
+TITLE_MAX: Final = 200
+
+
+@dataclass(frozen=True, slots=True)
+class ScriptOptions:
+    """The checked options of a script. Without a `budget` in wei, it gets `default_purse`."""
+
+    on: str | None
+    budget: int | None
+    seconds: int
+    memory_bytes: int
+
+    @classmethod
+    def parse(cls, on: str | None, budget: str | None, time_limit: str, memory: str) -> ScriptOptions:
+        """Read the options of the command line, or raise `BadArgument`."""
+        try:
+            limits = limits_of(1, memory, time_limit)
+            wei = None if budget is None else amount_of("budget", budget)
+        except InvalidOption as error:
+            raise BadArgument(error.for_flag()) from error
+        except ValueError as error:
+            raise BadArgument(f"--budget or a limit is invalid: {error}") from error
+        if limits.seconds > terms.LIMIT_SECONDS_MAX:
+            raise BadArgument(
+                "--time-limit is at most 14 days: let the script save its work, and resubmit it"
+            )
+        return cls(on, wei, limits.seconds, limits.memory_bytes)
+
+
+class Submission:
+    """One run of ``noria job submit``. After a failure or an interrupt, `last_words` tells how things stand.
+
+    Attributes
+    ----------
+    record
+        None until the script has a folder on this machine.
+    prepaid
+        The most wei that the script's own core costs.
+    """
+
+    def __init__(
+        self, options: ScriptOptions, note: Callable[[str], None], warn: Callable[[str], None]
+    ) -> None:
+        self._options = options
+        self._note = note
+        self._warn = warn
+        self._session = PrivateKey.generate()
+        self._may_have_job = False
+        self.record: Record | None = None
+        self.prepaid = 0
+
+    async def run(
+        self, access: RequesterAccess, wallet: Wallet, project: Project, node: str | None
+    ) -> Record:
+        """Return the script's record once the user may leave. `access` is a connection to `node`."""
+        options = self._options
+        needs = ScriptNeeds(options.memory_bytes, project.source.folder.size, project.program)
+        host = await choose_host(access, wallet.key, options.on, needs)
+        record = await self._plan(access, wallet.key, project, host)
+        self._tell_terms(record, host)
+        with records.new_record(record):
+            self.record = record
+            try:
+                save_sent(record, project.source.folder)
+                await _fund(access, wallet.key, record.budget + self.prepaid)
+                await self._order(wallet, project, record, node)
+            finally:
+                # The order book has the driver's key, and could order the call again.
+                shutil.rmtree(records.folder_of(record.name) / terms.OUTER, ignore_errors=True)
+                if not self._may_have_job:
+                    records.forget_record(record)
+                    self.record = None
+            await _await_job(access, record)
+            await self._admit(access, wallet.key, record, host.old_miners)
+            await fill_purse(access, wallet.key, record, records.save_record)
+            await _await_host(access, record)
+        return record
+
+    def last_words(self) -> str:
+        """Say what has become of the script and the money, if `run` has not returned."""
+        if (record := self.record) is None:
+            return "nothing was submitted, and no money has left your wallet"
+        cancel = records.command_for("cancel", record)
+        if record.purse_nonce is not None:
+            return (
+                f"{records.job_words(record)} may run, because its purse may have left your wallet: "
+                f"{records.command_for('show', record)} tells, and {cancel} stops it and returns the money"
+            )
+        return (
+            "the script will not run, and its purse is still in your wallet. Its job may hold up to "
+            f"{short_amount(self.prepaid)}, and a place on its machine: {cancel} frees both"
+        )
+
+    async def _plan(
+        self, access: RequesterAccess, key: PrivateKey, project: Project, host: ChosenHost
+    ) -> Record:
+        head = await access.head()
+        seconds = min(self._options.seconds + terms.INTERRUPT_SECONDS, SECONDS_MAX)
+        # The chain's time may be ahead of this machine's clock.
+        until = math.floor(max(time.time(), head.timestamp)) + seconds
+        self.prepaid = (seconds + SLACK_SECONDS) * FUEL_PER_CORE_SECOND * host.price
+        if (budget := self._options.budget) is None:
+            saved = load_network()
+            is_saved = saved is not None and saved.genesis_root == access.genesis_root
+            allowance = await allowance_left(saved) if saved and is_saved else 0
+            budget = await default_purse(access, key, host.group_cores, seconds, allowance)
+        if budget <= 0:
+            raise OperationError("the wallet has no money for the script's purse: see `noria wallet`")
+        session = self._session.address
+        # The opening cannot lie in a final block's past, whichever branch wins.
+        since_block = await access.finalised_number()
+        return Record(
+            genesis=access.genesis_root,
+            host=host.miner,
+            session=session,
+            grant=make_grant(key, access.genesis_root, host.miner, session, since_block, until),
+            project=str(project.base),
+            budget=budget,
+            title=shlex.join(project.command).removeprefix("python3 ")[:TITLE_MAX],
+            created=time.time(),
+        )
+
+    def _tell_terms(self, record: Record, host: ChosenHost) -> None:
+        name = machine_name(host.miner)
+        scripts = host.scripts
+        uptime = f"{scripts.uptime_percent} % of the last {scripts.observed_hours:,} h"
+        past = f"was on for {uptime}" if scripts.observed_hours else "has no record of its uptime yet"
+        self._note(f"the script goes to {name}, which {past}")
+        self._note(
+            f"its purse is {short_amount(record.budget)}, and its own core costs up to "
+            f"{short_amount(self.prepaid)}; what it does not spend returns"
+        )
+        self._note(
+            f"you trust {name}: it can read the folder, take the purse, use your turn, and falsify results, "
+            "even verified ones. No call is dealt while it is off"
+        )
+
+    async def _order(self, wallet: Wallet, project: Project, record: Record, node: str | None) -> None:
+        """Wait until the host has stored the order, its files and its pay."""
+        seconds = max(1, record.grant.until - math.ceil(time.time()))
+        key = driver_key(wallet.key, record.genesis, record.session)
+        # These calls block, but stay in this thread, so that no interrupt leaves an executor behind.
+        executor = DriverExecutor(
+            self._session,
+            miners=[Address(record.host)],
+            memory=self._options.memory_bytes,
+            time_limit=seconds + SLACK_SECONDS,
+            detach=min(seconds + terms.OUTER_GRACE_SECONDS, terms.LIMIT_SECONDS_MAX),
+            resume=records.folder_of(record.name) / terms.OUTER,
+            env={terms.GRANT_VARIABLE: terms.encode_grant(record.grant), **terms.FIXED_VARIABLES},
+            secrets={terms.KEY_VARIABLE: key.secret.hex()},
+            title=record.title,
+            wallet=wallet,
+            node=node,
+            progress=False,
+            logs=False,
+        )
+        try:
+            self._may_have_job = True
+            executor.order(project)
+            await self._await_order(executor, project.source.folder.size)
+        finally:
+            executor.shutdown(wait=True, cancel_futures=True, stop_running=True)
+            # A job has its row in the journal before its opening is sent.
+            with opened_journal() as journal:
+                rows = journal.with_key(self._session.secret)
+            self._may_have_job = bool(rows)
+            if rows:
+                record.job = rows[-1].number
+                records.save_record(record)
+
+    async def _await_order(self, executor: DriverExecutor, size: int) -> None:
+        began = time.monotonic()
+        explain_at = began + EXPLAIN_SECONDS
+        while True:
+            try:
+                await asyncio.to_thread(partial(executor.wait_to_leave, PAUSE_SECONDS))
+            except TimeoutError as error:
+                now = time.monotonic()
+                if now > began + ORDER_SECONDS + size / BYTES_PER_SECOND_MIN:
+                    raise OperationError(f"the order has taken too long, and {error}") from error
+                if now > explain_at:
+                    explain_at = now + (now - began)
+                    self._note(str(error))
+            else:
+                return
+
+    async def _admit(
+        self, access: RequesterAccess, wallet: PrivateKey, record: Record, old: Sequence[Address]
+    ) -> None:
+        """Let the miners that know no grants serve the script, or name them."""
+        if not old:
+            return
+        names = ", ".join(map(machine_name, old))
+        key = driver_key(wallet, record.genesis, record.session)
+        if reason := await admit_for_old(access, key, record.grant):
+            self._warn(f"the script cannot use {names}, whose Noria is older, because {reason}")
+        else:
+            self._note(f"on {names}, whose Noria is older, the script has a turn of its own, not yours")
+
+
+async def _fund(access: RequesterAccess, key: PrivateKey, wei: int) -> None:
+    """Fill the wallet once for both payments, so that the purse cannot fail after the order."""
+    await fund_account(access, key, Wei(wei))
+    if (balance := await access.balance(key.address)) <= wei:
+        raise OperationError(
+            f"the wallet has {short_amount(balance)}, but the script needs {short_amount(wei + GAS_WEI)}: "
+            "lower --budget or --time-limit"
+        )
+
+
+async def _await_job(access: RequesterAccess, record: Record) -> None:
+    """Wait until this connection shows the job's cap. Before that, it would give the purse a used nonce."""
+    owner = Address(record.grant.owner)
+    since = record.grant.since_block
+    end = time.monotonic() + CHAIN_SECONDS
+    while True:
+        with suppress(ChainAccessError):
+            job = await search_job(access, owner, Address(record.session), number=record.job, block=since)
+            if job is not None and any(each.cap for each in (await read_same_job(access, job)).assignments):
+                return
+        if time.monotonic() > end:
+            raise OperationError("the chain does not show the script's job: see `noria network status`")
+        await asyncio.sleep(PAUSE_SECONDS)
+
+
+async def _await_host(access: RequesterAccess, record: Record) -> None:
+    """Wait until the host's own node shows the job and the purse, and so needs nothing more from here."""
+    end = time.monotonic() + CHAIN_SECONDS
+    async with link_to(access, record) as link:
+        while True:
+            try:
+                state = await link.state()
+                problem = f"the script {state_words(record, state)}"
+            except HostSilent as error:
+                state = None
+                problem = str(error)
+            if state is not None and state.is_funded and (state.phase != "ended" or not state.reason):
+                return
+            if time.monotonic() > end or (state is not None and state.phase == "ended"):
+                raise OperationError(f"{problem}: see {records.command_for('logs', record)}")
+            await asyncio.sleep(PAUSE_SECONDS)

@@ -1,0 +1,237 @@
+"""`noria job collect` for a submitted script, against a host that may fail or lie."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import shutil
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, cast
+
+import pytest
+
+from noria.client.files.delivery import writer
+from noria.market.messages import ScriptAnswer, ScriptFile, ScriptState
+from noria.native.driver.account import make_grant
+from noria.native.driver.terms import Record
+from noria.operate.submitted import collecting, records, watching
+from noria.operate.submitted.collecting import Collected, collect_files, save_sent
+from noria.operate.submitted.link import HostFailed, HostSilent, ScriptLink
+from noria.operate.submitted.project import read_project
+from noria.primitives.errors import OperationError
+from noria.primitives.hashes import blake3
+from noria.primitives.keys import PrivateKey
+from noria.work.units.ids import blob_id
+
+SENT = {"main.py": b"pass\n", "table.csv": b"old\n", "input.txt": b"in\n"}
+PIECE = 3
+
+
+class Script:
+    """A submitted project, and its host's side of the link. None in `changes` is a removed file."""
+
+    host = "ws1"
+
+    def __init__(self, base: Path) -> None:
+        self.base = base
+        base.mkdir()
+        for name, data in SENT.items():
+            (base / name).write_bytes(data)
+        session = PrivateKey.generate().address
+        grant = make_grant(PrivateKey.generate(), bytes(32), bytes(20), session, 0, 0)
+        self.record = Record(
+            genesis=bytes(32),
+            host=bytes(20),
+            session=session,
+            grant=grant,
+            job=7,
+            project=str(base),
+            budget=1,
+        )
+        # A file's times come from a clock that lags by a few milliseconds.
+        self.record.created = time.time() - 1
+        with records.new_record(self.record):
+            save_sent(self.record, read_project(base, ["main.py"], (), ()).source.folder)
+        self.changes: dict[str, bytes | None] = {}
+        self.now = ScriptState(self.record.name, "ended", exit_code=0)
+        self.is_deleted = False
+        self.on_read: Callable[[str, bytes], bytes] = lambda _name, data: data
+
+    async def state(self) -> ScriptState:
+        return self.now
+
+    async def ask(self, action: str, path: str = "", offset: int = 0) -> ScriptAnswer:
+        if action == "files":
+            return ScriptAnswer(files=tuple(self._listed(*each) for each in self.changes.items()))
+        if action == "read":
+            return ScriptAnswer(data=self.on_read(path, (self.changes[path] or b"")[offset : offset + PIECE]))
+        self.is_deleted |= action == "delete"
+        return ScriptAnswer(data=b"done \x1b[2J\n" if action == "log" else b"")
+
+    def _listed(self, name: str, data: bytes | None) -> ScriptFile:
+        if data is None:
+            return ScriptFile(name, is_deleted=True)
+        return ScriptFile(name, len(data), blake3(blob_id(data) if data else b""))
+
+    def collect(self) -> Collected:
+        found = Collected(None, records.folder_of(self.record.name) / "aside")
+        with records.locked(self.record):
+            asyncio.run(collect_files(cast("ScriptLink", self), self.record, found))
+        return found
+
+    def files(self) -> dict[str, bytes]:
+        paths = (path for path in self.base.rglob("*") if path.is_file())
+        return {str(path.relative_to(self.base)): path.read_bytes() for path in paths}
+
+
+@pytest.fixture
+def script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Script:
+    for kind in ("DATA", "STATE", "CONFIG"):
+        monkeypatch.setenv(f"XDG_{kind}_HOME", str(tmp_path / kind))
+    return Script(tmp_path / "project")
+
+
+def backups(found: Collected) -> set[bytes]:
+    assert found.backups is not None
+    return {path.read_bytes() for path in (found.backups / ".kept").iterdir()}
+
+
+def test_changes_and_removals_return_with_backups_and_free_the_host(script: Script) -> None:
+    script.changes = {"table.csv": b"new rows\n", "out/empty": b"", "input.txt": None}
+    found = script.collect()
+    assert script.files() == {"main.py": b"pass\n", "table.csv": b"new rows\n", "out/empty": b""}
+    assert backups(found) == {b"old\n", b"in\n"}
+    assert script.is_deleted
+    assert "".join(watching.saved_log(script.record)) == "done \\x1b[2J\n"
+    assert script.collect().written == []
+
+
+def test_no_edit_since_submit_is_replaced_or_removed(script: Script) -> None:
+    mine = {"table.csv": b"my rows\n", "input.txt": b"my input\n", "notes.txt": b"my notes\n"}
+    for name, data in mine.items():
+        (script.base / name).write_bytes(data)
+    script.changes = {"table.csv": b"its rows\n", "input.txt": None, "notes.txt": b"its notes\n"}
+    found = script.collect()
+    assert script.files() == SENT | mine | {
+        "table.csv.job-7": b"its rows\n",
+        "notes.txt.job-7": b"its notes\n",
+    }
+    assert found.stayed == ["input.txt"]
+
+
+def test_an_older_file_that_was_not_sent_gives_way_and_is_named(script: Script) -> None:
+    (script.base / "last.txt").write_bytes(b"last week\n")
+    script.record.created = time.time() + 1
+    records.save_record(script.record)
+    script.changes = {"last.txt": b"this week\n"}
+    found = script.collect()
+    assert (found.unsent, backups(found)) == (["last.txt"], {b"last week\n"})
+
+
+def test_a_running_script_can_be_collected_again_and_again(script: Script) -> None:
+    ended = script.now
+    script.now = ScriptState(script.record.name, "running")
+    script.changes = {"table.csv": b"one\n", "draft": b"draft\n", "seen": b"seen\n"}
+    script.collect()
+    assert not script.is_deleted
+    (script.base / "seen").write_bytes(b"annotated\n")
+    script.changes = {"table.csv": b"one\ntwo\n", "seen": b"seen\n"}
+    script.now = ended
+    script.collect()
+    assert script.files() == SENT | {"table.csv": b"one\ntwo\n", "seen": b"annotated\n"}
+
+
+def test_a_failed_script_removes_nothing(script: Script) -> None:
+    script.now = ScriptState(script.record.name, "ended", exit_code=1)
+    script.changes = {"input.txt": None}
+    assert script.collect().stayed == ["input.txt"]
+
+
+def test_an_interrupted_download_continues_where_it_has_stopped(script: Script) -> None:
+    script.changes = {"a": b"first", "table.csv": b"0123456789"}
+    pieces = []
+
+    def read(_name: str, data: bytes) -> bytes:
+        pieces.append(data)
+        if pieces == [b"fir", b"st", b"012", b"345"]:
+            raise HostSilent("ws1 does not answer")
+        return data
+
+    script.on_read = read
+    with pytest.raises(HostSilent):
+        script.collect()
+    assert (script.files(), script.is_deleted) == (SENT | {"a": b"first"}, False)
+    script.collect()
+    assert script.files() == SENT | {"a": b"first", "table.csv": b"0123456789"}
+    assert pieces[4:] == [b"345", b"678", b"9"]
+
+
+def test_a_full_disk_loses_nothing(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(*_: Any) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    script.changes = {"table.csv": b"new rows\n"}
+    with monkeypatch.context() as patch:
+        patch.setattr(writer, "staged", full)
+        with pytest.raises(OperationError, match=r"disk is full.*ws1 keeps all files"):
+            script.collect()
+    assert (script.files(), script.is_deleted) == (SENT, False)
+    assert script.collect().written == ["table.csv"]
+
+
+def test_a_host_cannot_write_code_or_leave_the_project(script: Script, tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.mkdir()
+    (script.base / "link").symlink_to(outside)
+    escaping = ["../outside/a", f"{outside}/b", "a/../../outside/c", "bell\x07", ""]
+    kept = [".git/hooks/pre-commit", "link/d", "table.csv/e"]
+    script.changes = dict.fromkeys([*escaping, *kept, "main.py"], b"evil")
+    found = script.collect()
+    assert script.files() == SENT | {"main.py.txt": b"evil"}
+    assert list(outside.iterdir()) == []
+    assert found.aside == kept
+    assert (len(found.omitted), script.is_deleted) == (len(escaping), False)
+
+
+def test_a_file_that_differs_from_its_hash_is_not_written(script: Script) -> None:
+    script.changes = {"table.csv": b"new rows\n"}
+    script.on_read = lambda _name, data: data.upper()
+    assert script.collect().missing == ["table.csv"]
+    assert (script.files(), script.is_deleted) == (SENT, False)
+
+
+def test_a_host_cannot_fill_the_disk(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    size = shutil.disk_usage(script.base).total
+    monkeypatch.setattr(script, "_listed", lambda name, _: ScriptFile(name, size, bytes(32)))
+    script.changes = {"huge": b"x"}
+    with pytest.raises(OperationError, match="are needed"):
+        script.collect()
+
+
+@pytest.mark.parametrize("endless", ["files", "log"])
+def test_an_endless_answer_ends(script: Script, monkeypatch: pytest.MonkeyPatch, endless: str) -> None:
+    async def ask(action: str, offset: int = 0) -> ScriptAnswer:
+        more = ScriptAnswer(files=(ScriptFile("a"),) * 2048, data=bytes(4096), next_offset=offset)
+        return more if action == endless else ScriptAnswer()
+
+    monkeypatch.setattr(script, "ask", ask)
+    monkeypatch.setattr(watching, "LOG_BYTES_MAX", 10_000)
+    if endless == "log":
+        assert "too long" in script.collect().omitted[0]
+    else:
+        with pytest.raises(HostFailed, match="more than 200,000 files"):
+            script.collect()
+
+
+def test_a_host_that_drips_is_given_up(script: Script, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collecting, "FILE_SECONDS", -1)
+    script.changes = {"table.csv": b"new rows\n"}
+    with pytest.raises(HostFailed, match="too slowly"):
+        script.collect()
+
+
+def test_two_commands_do_not_work_on_one_script(script: Script) -> None:
+    with records.locked(script.record), pytest.raises(records.ScriptInUse):
+        script.collect()
