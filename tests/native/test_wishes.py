@@ -15,10 +15,11 @@ from noria.market.messages import (
     encode_message,
     native_digest,
 )
+from noria.market.requester.assignment.connection import AGENT_SECONDS
 from noria.market.requester.errors import NoMachine
 from noria.market.requester.machine_wish import MachineWish
 from noria.native.client.detached.book import OrderBook
-from noria.native.client.labels import AGENT_SECONDS, knows_labels
+from noria.native.client.labels import knows_labels
 from noria.native.client.search import NativeSearch
 from tests.market.miner.conftest import echo, modules, pinned, pool, spin  # noqa: F401
 from tests.market.miner.fake_chain import BOSS

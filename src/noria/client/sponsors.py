@@ -21,6 +21,7 @@ from noria.client.providers.saved_network import load_network
 from noria.market import sponsorship
 from noria.market.messages import Grant
 from noria.market.requester.errors import plain_text
+from noria.market.requester.inside import current_grant
 from noria.market.sponsorship import (
     Admit,
     Admitted,
@@ -98,8 +99,11 @@ async def seek_admission(
 ) -> str | None:
     """Redeem invitations for an account, by default the saved network's, until one makes it a member.
 
-    Return None once `access` shows the membership, or else the reason and the remedy.
+    Return None once `access` shows the membership, or else the reason and the remedy. A driver has no
+    invitation and needs none, because miners count it as its owner.
     """
+    if (grant := current_grant()) is not None and grant.account == account.address:
+        return None
     if await read_founders(access) is None:
         return "the chain lacks the fork native: run `noria network upgrade` on each member"
     if account.address in (await read_retired(access) or ()):

@@ -25,6 +25,7 @@ from noria.execution.accounts import (
     StoredAccount,
     dev_accounts,
 )
+from noria.market.requester.inside import current_grant
 from noria.market.sponsorship import Declined, Sponsor
 from noria.primitives.addresses import checksum_address
 from noria.primitives.amounts import format_amount, short_amount
@@ -196,11 +197,18 @@ def new_wallet(folder: Path | None = None) -> Wallet:
     return open_wallet(folder, create=False)
 
 
+def import_wallet(key: PrivateKey) -> None:
+    """Create the user's wallet with this key, or raise `WalletError`."""
+    folder = wallet_folder()
+    if not _create(folder, takes_reserved=False, key=key):
+        raise WalletError(f"{folder} has a wallet already: name another folder with {WALLET_VARIABLE}")
+
+
 def _oldest_account(folder: Path) -> StoredAccount | None:
     return min(Keystore(folder).list(), key=lambda account: account.path.name, default=None)
 
 
-def _create(folder: Path, *, takes_reserved: bool) -> bool:
+def _create(folder: Path, *, takes_reserved: bool, key: PrivateKey | None = None) -> bool:
     """Write a wallet's key, or return False if the folder has one."""
     is_user_password = bool(os.environ.get(PASSWORD_VARIABLE))
     keystore = Keystore(folder, scrypt_n=OWN_SCRYPT_N if is_user_password else GENERATED_SCRYPT_N)
@@ -214,7 +222,8 @@ def _create(folder: Path, *, takes_reserved: bool) -> bool:
             if not is_user_password:
                 _generate_password(folder / PASSWORD_NAME)
             # The reserved key has lain beside its password, so the user's own password could not protect it.
-            key = _reserved_key(folder) if takes_reserved and not is_user_password else None
+            if takes_reserved and not is_user_password:
+                key = _reserved_key(folder)
             with suppress(DuplicateAccount):
                 keystore.import_key((key or PrivateKey.generate()).secret, _password(folder))
     except (AccountError, OSError) as error:
@@ -271,6 +280,10 @@ async def request_funds(
     ChainAccessError, SavedNetworkError
         If the transaction fails or is unconfirmed, or the saved network is unreadable.
     """
+    if current_grant() is not None:
+        from noria.client.purse import purse_refusal
+
+        raise await purse_refusal(access, receiver)
     saved = None if fund_key or sponsors or public else load_network()
     if saved is not None and saved.genesis_root == access.genesis_root:
         fund_key = saved.fund_key

@@ -37,6 +37,7 @@ from noria.market.requester.budget import first_share
 from noria.market.requester.confidential.enclave_search import EnclaveSearch
 from noria.market.requester.confidential.key_custody import KeyCustody
 from noria.market.requester.errors import FundingUnknown, JobError, NotFunded
+from noria.market.requester.inside import current_grant, deadline_within_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import PRICE_FACTOR, JobContract, JobPlan, Sender, slots_to_wait
 from noria.market.requester.lifecycle.patience import Patience, unless_refused
@@ -284,6 +285,11 @@ async def _fund_first_budget(connected: Connected, wallet: Wallet, settings: Job
     if not settings.may_lower_budget:
         await fund(connected, wallet, settings.budget)
         return settings.budget
+    if current_grant() is not None:
+        # A driver's jobs share one purse, which nobody refills.
+        half = await connected.access.balance(wallet.address) // 2
+        if half >= GAS_WEI:
+            return Wei(min(half, settings.budget))
     try:
         return await fund_default(connected, wallet, settings.budget)
     except NotFunded:
@@ -428,7 +434,7 @@ async def job_config(connected: Connected, program: JobProgram, settings: JobThr
         replicas=2 if audit else settings.choice.replicas,
         public=settings.public,
         named=settings.named,
-        deadline=0 if deadline is None else int(time.time() + deadline) + 1,
+        deadline=deadline_within_grant(0 if deadline is None else int(time.time() + deadline) + 1),
         developer=settings.developer,
     )
     return JobConfig(

@@ -11,8 +11,9 @@ from ipaddress import ip_address
 from itertools import zip_longest
 from typing import Final
 
-from noria.native.connections.destinations import Destination
+from noria.native.connections.destinations import Destination, PinnedHost
 from noria.native.connections.policy import ConnectionPolicy
+from noria.network.member_names import MEMBERS_SUFFIX
 from noria.primitives.concurrency.daemon_calls import call_in_daemon
 from noria.primitives.errors import Error
 from noria.primitives.internet.http_proxy import (
@@ -77,6 +78,8 @@ class JailDialer:
             ) from error
 
     async def _dial(self, destination: Destination) -> tuple[socket.socket, bytes]:
+        if destination.name.endswith(MEMBERS_SUFFIX):
+            return await self._connect(await self._find_member(destination.name)), b""
         # The owner has chosen this host, so neither the rules for addresses nor the proxy apply.
         if pin := self._policy.allowed.pin(destination.name, destination.port):
             host, port = pin
@@ -100,6 +103,15 @@ class JailDialer:
             raise DestinationUnreachable("cannot be resolved: check its spelling")
         # The checked addresses are dialled, and not the name, whose second lookup could give others.
         return await self._connect_any(addresses, destination.port), b""
+
+    async def _find_member(self, name: str) -> PinnedHost:
+        """Return a member's peer port. No list of the owner's gives these names to an ordinary call."""
+        if self._policy.find_member is None:
+            raise DestinationUnreachable("is reserved for submitted scripts: remove it from connect=")
+        self._check_gate()
+        if (place := await self._policy.find_member(name.removesuffix(MEMBERS_SUFFIX))) is None:
+            raise DestinationUnreachable("is no member's node that answers now")
+        return place
 
     async def _find_host(self, host: str, problem: str) -> Sequence[str]:
         """Return the current addresses of a host that the owner has chosen, or fail with `problem`."""

@@ -12,7 +12,11 @@ from typing import Final, Protocol, TypeVar
 
 from noria.bindings.access import MinerContact
 from noria.market.messages import (
+    NOT_MEMBER,
+    Grant,
+    Granted,
     MalformedWorkMessage,
+    OnBehalf,
     WorkAnswer,
     WorkRequest,
     decode_answer,
@@ -20,13 +24,14 @@ from noria.market.messages import (
 )
 from noria.market.requester.assignment.abilities import name_old_miner
 from noria.market.requester.errors import closed_port, plain_text
+from noria.market.requester.inside import current_grant, through_jail
 from noria.market.requester.machine_names import machine_name
 from noria.network.errors import TURNED_AWAY, PeerNotConnected, RequestRefused, TransportError
 from noria.network.peers import PeerId, PeerInfo, circuit_address
 from noria.network.retry import RequestSender, request_with_retry
 from noria.primitives.concurrency.staggered import AllFailed, first_success
 from noria.primitives.errors import Error
-from noria.primitives.releases import PEER_TOO_OLD, is_too_old
+from noria.primitives.releases import PEER_TOO_OLD, is_too_old, release_of
 from noria.primitives.types import Address
 
 Answer = TypeVar("Answer")
@@ -39,6 +44,12 @@ ANSWER_SECONDS: Final = 6.0
 """How long a miner may be silent, on top of the time that the request asks it to wait."""
 REDIALS_MAX: Final = 2
 """How often one request is repeated over a new circuit."""
+AGENT_SECONDS: Final = 2.0
+"""A peer names its release one round trip after the dial. This also covers a relay and a busy machine."""
+POLL_SECONDS: Final = 0.01
+GRANTS_RELEASE: Final = (0, 8)
+"""The first release that understands `OnBehalf`."""
+_PASSING_REFUSALS: Final = ("busy", "not-mining")
 _TCP_ADDRESS: Final = re.compile(r"/(?:ip[46]|dns[46]?)/([\w.:-]{1,253})/tcp/([0-9]{1,5})", re.ASCII)
 
 
@@ -111,6 +122,11 @@ async def dial_miner(
             addresses, lambda address: _dial(transport, address, peer, expected), NotReachable
         )
 
+    if not is_connected() and current_grant() is not None:
+        try:
+            contact = await through_jail(contact)
+        except TransportError as error:
+            raise NotReachable(f"the relay of the script's jail does not answer ({error})") from error
     if not is_connected():
         # The swarm dials a named peer at one address at a time. Omit the name, and check it afterwards.
         direct = list(dict.fromkeys(address.partition("/p2p/")[0] for address in contact.addresses))
@@ -174,6 +190,7 @@ class Connection:
         self._peer: PeerId | None = None
         self._contact = MinerContact("", ())
         self._has_hung_up = False
+        self._grant_refusal: MinerRefused | None = None
         self._redialling = asyncio.Lock()
         self.is_relayed = False
         self.latency_seconds = inf
@@ -181,10 +198,29 @@ class Connection:
         self._filled_at = clock()
 
     async def connect(self, contact: MinerContact) -> None:
-        """Connect to the miner's peer, or raise `NotReachable`."""
+        """Connect to the miner's peer, and show it a driver's grant; or raise `NotReachable`."""
         self._peer = await dial_miner(self._transport, contact)
         self._contact = contact
         self._has_hung_up = False
+        if (grant := current_grant()) is not None:
+            await self._show(grant)
+
+    async def _show(self, grant: Grant) -> None:
+        """Make the miner count this account as its owner. It stores the grant, so a redial needs no other."""
+        self._grant_refusal = None
+        if not await await_agent(self, ANSWER_SECONDS):
+            raise NotReachable("it has not named its release in time")
+        if (release_of(self.agent) or (0, 0)) < GRANTS_RELEASE:
+            return
+        try:
+            await self.ask(OnBehalf(grant), Granted, timeout_seconds=ANSWER_SECONDS)
+        except MalformedWorkMessage as error:
+            raise NotReachable(f"its answer to the script's grant is malformed: {error}") from error
+        except MinerRefused as refusal:
+            if refusal.name in _PASSING_REFUSALS:
+                raise NotReachable(f"it cannot check the script's grant now ({refusal})") from refusal
+            # Verified work needs no membership, so the refusal counts only when something else does.
+            self._grant_refusal = refusal
 
     def hang_up(self) -> None:
         """Close the connection to save its pings. The miner keeps the session, and the next request dials."""
@@ -249,6 +285,8 @@ class Connection:
         except RequestRefused as error:
             # On the wire, a refusal is only the text "name: message".
             name, _, message = str(error).partition(":")
+            if name == NOT_MEMBER and self._grant_refusal is not None:
+                message = str(self._grant_refusal).partition(":")[2]
             raise MinerRefused(name.strip()[:40], message.strip()[:300]) from None
         except PeerNotConnected as error:
             self._peer = None
@@ -287,6 +325,15 @@ class Connection:
         self._filled_at = now
         if self._tokens < 0:
             await asyncio.sleep(-self._tokens / REQUESTS_PER_SECOND)
+
+
+async def await_agent(connection: Connection, seconds: float = AGENT_SECONDS) -> str:
+    """Return a connected miner's agent string, or nothing if it does not come in time."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while not connection.agent:
+                await asyncio.sleep(POLL_SECONDS)
+    return connection.agent
 
 
 def expect_answer(answer: WorkAnswer, kind: type[Answer]) -> Answer:

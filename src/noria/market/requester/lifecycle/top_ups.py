@@ -14,6 +14,7 @@ from typing import Final
 from noria.bindings.sending import CLOSING_GAS_WEI
 from noria.market.requester.budget import JobBudget
 from noria.market.requester.errors import BudgetSpent, FundingUnknown, NotFunded, TopUpRefused
+from noria.market.requester.inside import current_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.lifecycle.patience import RETRY_SECONDS, Patience, next_pause
@@ -40,7 +41,8 @@ class AutomaticTopUps:
     patience
         Repeats an attempt whose outcome is unknown.
     keeps_reserve
-        Whether the job takes more than its workload requests.
+        Whether the job takes more than its workload requests. A driver's jobs do not, because they share a
+        purse that nobody refills.
     excused_at
         When a wait for money has last explained a lack of progress. That ends with the patience.
     """
@@ -55,7 +57,8 @@ class AutomaticTopUps:
         clock: Callable[[], float],
     ) -> None:
         self.is_enabled = config.tops_up
-        self.keeps_reserve = True
+        is_drivers = current_grant() is not None
+        self.keeps_reserve = not is_drivers
         self.excused_at = -inf
         # One failure needs no warning, because another job of the wallet may have been quicker.
         self.patience = Patience(chain, config.patience, warn, quiet_failures=1, gives_up=False)
@@ -65,6 +68,8 @@ class AutomaticTopUps:
         self._warn = warn
         self._clock = clock
         self._step_wei = budget.total
+        # Without a reserve, a verified job would otherwise send a transaction for each call.
+        self._smallest_wei = budget.total // SHRINK_FACTOR if is_drivers else 0
         self._least_wei = 0
         self._ample_wei = 0
         self._refused_wei = 0
@@ -105,7 +110,7 @@ class AutomaticTopUps:
     def tick(self, tasks: BackgroundTasks) -> None:
         """Start a top-up if one is due."""
         least = self._least_wei
-        ample = self._ample_wei
+        ample = max(self._ample_wei, self._smallest_wei)
         self._least_wei = self._ample_wei = 0
         is_due = least > 0
         if self.keeps_reserve:

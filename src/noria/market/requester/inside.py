@@ -1,0 +1,63 @@
+"""What a requester does differently inside a driver, the jail of a submitted script.
+
+It reaches miners only through the jail's relay, shows them its grant, and ends its jobs with that grant.
+None of this protects anybody from the script: the relay and the miners enforce the rules themselves.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+import msgspec
+
+from noria.bindings.access import MinerContact
+from noria.market.messages import Grant
+from noria.network.member_names import member_address
+from noria.network.names import resolve
+from noria.primitives.errors import Error
+
+GRANT_VARIABLE: Final = "NORIA_DRIVER_GRANT"
+"""Holds the result of `encode_grant`. A process that has it runs inside a driver."""
+
+
+class InvalidGrant(Error, ValueError):
+    """`GRANT_VARIABLE` holds no grant."""
+
+
+def encode_grant(grant: Grant) -> str:
+    """Return the value of `GRANT_VARIABLE`."""
+    return msgspec.msgpack.encode(grant).hex()
+
+
+def decode_grant(text: str) -> Grant:
+    """Read the value of `GRANT_VARIABLE`, or raise `InvalidGrant`. Signatures are not checked."""
+    try:
+        return msgspec.msgpack.decode(bytes.fromhex(text), type=Grant)
+    except (ValueError, msgspec.MsgspecError, RecursionError) as error:
+        raise InvalidGrant(
+            f"{GRANT_VARIABLE} holds no grant ({error}): leave that variable to `noria job submit`"
+        ) from error
+
+
+def current_grant() -> Grant | None:
+    """Return the grant of the driver in which this process runs, or None outside a driver."""
+    text = os.environ.get(GRANT_VARIABLE)
+    return decode_grant(text) if text else None
+
+
+def deadline_within_grant(deadline: int) -> int:
+    """Return a job's deadline in Unix seconds, where 0 means none.
+
+    A driver can be killed without warning, and miners close only jobs that have a deadline.
+    """
+    grant = current_grant()
+    return deadline if grant is None else min(deadline or grant.until, grant.until)
+
+
+async def through_jail(contact: MinerContact) -> MinerContact:
+    """Replace a miner's addresses, and those of its relays, by the jail's. It may raise `DialFailed`."""
+    relays = []
+    for relay in dict.fromkeys(address.partition("/p2p/")[2] for address in contact.relays):
+        relays += await resolve(member_address(relay))
+    return MinerContact(contact.peer, tuple(await resolve(member_address(contact.peer))), tuple(relays))
