@@ -30,6 +30,9 @@ from noria.primitives.keys import PrivateKey
 from noria.primitives.text import one_line
 from noria.primitives.types import Address
 
+NAMES_VARIABLE: Final = "NORIA_DRIVER_NAMES"
+"""Holds the result of `export_names` for a submitted script."""
+EXPORT_BYTES_MAX: Final = 16 << 10
 HELD_MAX: Final = 8
 """The most names that are remembered for one machine, so that renaming cannot fill the file."""
 
@@ -133,6 +136,25 @@ def _updated(known: KnownMachine, answer: MachineActivity | str) -> KnownMachine
 def recall_names(genesis_root: bytes) -> None:
     """Let `machine_name` use the names that this user has heard before. It asks nobody."""
     _show(_read(_names_file(genesis_root)))
+
+
+def export_names(genesis_root: bytes) -> str:
+    """Return what this user knows of the machines, without people's names; nothing if that is too long.
+
+    With it, a name means the same in a submitted script as here, also while a machine is off.
+    """
+    known = _read(_names_file(genesis_root))
+    data = msgspec.json.encode({key: msgspec.structs.replace(each, names=[]) for key, each in known.items()})
+    return data.decode() if len(data) <= EXPORT_BYTES_MAX else ""
+
+
+def import_names(genesis_root: bytes, exported: str) -> None:
+    """Begin with the result of `export_names`, unless this user has heard names already."""
+    path = _names_file(genesis_root)
+    if exported and not _read(path):
+        with suppress(OSError):
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            write_atomically(path, exported.encode(), sync="nothing", mode=PRIVATE, shared=True)
 
 
 async def learn_names(access: ChainAccess, key: PrivateKey) -> None:

@@ -12,6 +12,7 @@ from typing import Final
 
 from noria.bindings.access import AccountAccess, ChainAccessError, InsufficientFunds
 from noria.bindings.sending import HEAD_SECONDS, TransactionSender
+from noria.client.machines.known import NAMES_VARIABLE, import_names
 from noria.client.providers.local_network import NoNode
 from noria.client.providers.network_access import open_requester_access
 from noria.client.wallet import PASSWORD_VARIABLE, WALLET_VARIABLE, import_wallet, wallet_folder
@@ -74,6 +75,7 @@ async def _prepare(grant: Grant, key: PrivateKey, journal: JobJournal) -> None:
     while True:
         try:
             async with await open_requester_access(None, _say) as access:
+                import_names(access.genesis_root, os.environ.pop(NAMES_VARIABLE, ""))
                 await await_purse(access, key.address)
                 await close_old_jobs(access, key, journal)
         except (NoNode, ChainAccessError) as error:

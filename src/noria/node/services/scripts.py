@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from noria.native.connections.destinations import AllowList
 from noria.native.driver.hosting import Drivers, HostTerms
+from noria.native.driver.members import MemberFinder, write_network
 from noria.native.driver.support import DriverNetwork
 from noria.native.driver.terms import HOST_FOLDER
 from noria.native.machine import Machine
 from noria.native.miner.host import Host
+from noria.network.member_names import MEMBERS_ENTRY
 
 if TYPE_CHECKING:
     from noria.node.full import FullNode
@@ -31,15 +31,11 @@ async def start_scripts(
         places = 0
     genesis_root = node.chain.rules.genesis_root
     terms = HostTerms(folder / HOST_FOLDER, places, node.miner_address, genesis_root, host.serves_directly)
-    drivers = Drivers(terms, machine, _network(machine, folder / "network"), node.access)
+    finder = MemberFinder(node.access, node.transport.config)
+    stack.push_async_callback(finder.close)
+    network = DriverNetwork(folder / "network", MEMBERS_ENTRY, finder.policy(machine.settings.connections))
+    write_network(network.folder, node.spec, node.transport.peer_id)
+    drivers = Drivers(terms, machine, network, node.access)
     stack.push_async_callback(drivers.close)
     await drivers.open()
     host.add_drivers(drivers)
-
-
-def _network(machine: Machine, folder: Path) -> DriverNetwork:
-    folder.mkdir(0o755, exist_ok=True)
-    entry = "*.member.noria.example:30400"
-    policy = machine.settings.connections
-    allowed = replace(policy.allowed, entries=(*policy.allowed.entries, *AllowList.parse(entry).entries))
-    return DriverNetwork(folder, entry, replace(policy, allowed=allowed))
