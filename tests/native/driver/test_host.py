@@ -1,0 +1,185 @@
+"""A consenting miner runs a submitted script beside its calls, restarts it, and ends it."""
+
+import errno
+import os
+import signal
+import sys
+
+import pytest
+
+from noria.market.messages import AskDetails, Drain, EndJob, activity_digest
+from noria.market.miner.payment import settlement
+from noria.native.driver import hosting, supervisor, terms
+from noria.native.driver.account import make_grant
+from noria.primitives.hashes import keccak256
+from noria.primitives.keys import PrivateKey
+from noria.work.units.receipts import Status
+from tests.market.miner.conftest import modules, pinned, pool  # noqa: F401
+from tests.market.miner.fake_chain import BOSS, MINER, ROOT, SESSION
+from tests.market.miner.world import STRANGER, declined
+from tests.native.driver.host_world import NAME, PLACE
+from tests.native.driver.host_world import world as world
+from tests.native.miner_world import GIB, RICH, SECOND, call
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="jails need Linux")
+
+FOR_EVER = "echo ready; sleep 1000"
+OTHER_SESSION = PrivateKey(keccak256(b"other session"))
+OWNERS = MINER.sign(activity_digest(ROOT, "owner"))
+
+
+async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
+    script = """
+        pwd; echo key=$NORIA_DRIVER_KEY; python -c 'import noria, msgspec; print("has noria")'
+        python -c 'import pytest' 2>/dev/null || echo "no pytest"
+        touch /.driver/site-packages/noria/x 2>/dev/null || echo "read only"
+        command -v noria; cat sub/old > new; echo more >> changed; rm gone; exit 3
+    """
+    files = {"sub/old": b"old", "changed": b"", "gone": b"x"}
+    boss, _ = await world.order(script, files)
+    state = await world.ended()
+    assert (state.exit_code, state.reason, state.starts) == (3, "", 1)
+    assert f"\n{PLACE}\nkey=\nhas noria\nno pytest\nread only\n/packages/0/bin/noria\n" in await world.log()
+    listed = (await world.script("files")).files
+    assert [(one.path, one.size, one.is_deleted) for one in listed] == [
+        ("changed", 5, False),
+        ("new", 3, False),
+        ("gone", 0, True),
+    ]
+    assert (await world.script("read", "new")).data == b"old"
+    [result] = (await boss.collect()).results
+    assert (result.status, result.fuel) == (Status.FAILED, result.milliseconds * SECOND // 1000)
+    assert b"5ec2e7" not in (world.folder / terms.STATE_FILE).read_bytes()
+
+    assert not (await world.script("list", key=STRANGER, name="")).states
+    assert await declined(world.script("read", "new", key=STRANGER)) == "no-script"
+    await world.script("delete", key=STRANGER)
+    world.members.clear()
+    await world.miner.restart()
+    assert (await world.script("read", "new")).data == b"old"
+    await world.script("delete")
+    assert not world.folder.exists()
+    assert not (await world.script("state")).states
+
+
+async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
+    world.miner.service.pause.set_rest("until 18:00")
+    await world.order(f"trap 'echo partial > out; exit 7' INT; {FOR_EVER}")
+    await world.printed("ready")
+    offer = await world.scripts()
+    assert (offer.memory_bytes, offer.scripts.free) == (2 * GIB - GIB // 4, 0)
+    assert not (await world.state()).is_funded
+    world.purse = 1
+    assert (await world.state()).is_funded
+    assert "as many scripts as it allows" in (await world.order("true", job=2, session=OTHER_SESSION))[1]
+
+    world.miner.service.pause.set_rest("")
+    other = await world.hire(3)
+    assert not await other.order(call(other, 0), voucher=RICH)
+    assert (await other.collect(30_000)).results[0].status == Status.OK
+    drained = await world.miner.ask(Drain(OWNERS, 0), "owner")
+    assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (1, [0])
+    assert [job.script for job in (await world.miner.ask(AskDetails(OWNERS), "owner")).jobs] == [NAME]
+
+    assert await declined(world.script("delete")) == "running"
+    await world.script("stop")
+    state = await world.ended()
+    assert (state.reason, state.exit_code) == ("it was cancelled", 7)
+    assert (await world.script("read", "out")).data == b"partial\n"
+    assert (await world.scripts()).memory_bytes == 2 * GIB
+
+
+async def test_a_script_starts_again_with_its_files_but_only_three_times(world):
+    await world.order(f"echo x >> count; echo x >> ~/count; {FOR_EVER}")
+    for start in 1, 2, 3:
+        await world.printed("ready", start)
+        await world.miner.restart()
+    assert "3 times within 10 minutes" in (await world.ended()).reason
+    assert (await world.script("read", "count")).data == b"x\n" * 3
+    assert (world.folder / terms.KEPT / terms.HOME / "count").read_bytes() == b"x\n" * 3
+
+
+async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypatch):
+    monkeypatch.setattr(settlement, "GROUP_RUN_SECONDS", 0)
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    await world.order(FOR_EVER)
+    await world.printed("ready")
+    world.miner.chain.revert(1)
+    world.miner.chain.state.jobs.clear()
+    await world.until(lambda: not world.miner.service.status().running)
+    [jail] = world.machine.storage.small_files or world.machine.storage.used
+    os.kill(jail._process.pid, signal.SIGKILL)
+    await world.printed("ready", 2)
+    monkeypatch.setattr(supervisor, "ORDER_SECONDS", 0)
+    await world.miner.restart()
+    await world.printed("ready", 3)
+    await world.miner.ask(EndJob(OWNERS, 1, ""), "owner")
+    assert "owner has ended its job" in (await world.ended()).reason
+
+
+async def test_the_node_enforces_the_time_limit_if_the_script_stops_its_wrapper(world, monkeypatch):
+    monkeypatch.setattr(supervisor, "KILL_SECONDS", 0.2)
+    monkeypatch.setattr(hosting, "MARK_SECONDS", 0)
+    await world.order(f"kill -STOP $PPID; {FOR_EVER}")
+    await world.printed("ready")
+    world.ahead_seconds = 3600 - terms.INTERRUPT_SECONDS
+    state = await world.ended()
+    assert (state.reason, state.exit_code) == ("it reached its time limit", None)
+    assert world.folder.exists()
+    world.ahead_seconds += terms.KEPT_SECONDS + 1
+    await world.until(lambda: not world.folder.exists())
+
+
+@pytest.mark.parametrize("cause", ["closed", "expelled", "withdrawn"])
+async def test_a_script_does_not_start_again_after_its_right_has_ended(world, cause):
+    await world.order(FOR_EVER)
+    await world.eventually(world.state, lambda state: state.phase == "running")
+    await world.miner.stop()
+    if cause == "closed":
+        world.miner.chain.close()
+    world.members = set() if cause == "expelled" else world.members
+    world.places = 0 if cause == "withdrawn" else 1
+    await world.miner.start()
+    assert (await world.ended()).starts == 1
+
+
+async def test_a_script_that_fills_its_storage_is_ended_and_keeps_its_files(world, monkeypatch):
+    world.storage_bytes = 8 << 20
+    await world.miner.restart()
+    await world.order(f"head -c 5000000 /dev/zero > large; {FOR_EVER}")
+    await world.eventually(world.state, lambda state: state.phase == "running")
+
+    def fail(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(supervisor.DriverFolder, "save", fail)
+    assert "wrote more" in (await world.ended()).reason
+    assert [one.size for one in (await world.script("files")).files] == [5_000_000]
+    assert world.machine.storage.room() <= 4 << 20
+    assert "no storage left" in (await world.order("true", job=2, session=OTHER_SESSION))[1]
+
+
+async def test_orders_beyond_the_consent_are_refused(world):
+    def grant(owner=BOSS, host=MINER, seconds=3600):
+        return make_grant(owner, ROOT, host.address, SESSION.address, 0, int(world.clock()) + seconds)
+
+    cases = [
+        ({"cores": 2}, "one core"),
+        ({"memory_bytes": 2 * GIB}, "lower --memory"),
+        ({"driver": "0" * 16}, "another job or host"),
+        ({"grant": grant(owner=STRANGER)}, "another job or host"),
+        ({"grant": grant(host=STRANGER)}, "another job or host"),
+        ({"grant": grant(seconds=15 * 86_400)}, "14 days"),
+        ({"env": ()}, "needs a grant"),
+        ({"folder": "/usr/lib/project"}, "move the project"),
+        ({"command": ("sleep", "1000")}, "noria job submit"),
+        ({"connect": ("example.org:443",)}, "--native-connect"),
+    ]
+    for job, (changes, words) in enumerate(cases, start=1):
+        assert words in (await world.order("true", job=job, **changes))[1]
+    assert (await world.scripts()).scripts.free == 1
+    world.places = 0
+    await world.miner.restart()
+    assert (await world.scripts()).scripts is None
+    assert "--native-scripts" in (await world.order("true", job=99))[1]
+    assert not world.folder.parent.exists()
