@@ -117,7 +117,7 @@ class HostWorld(World):
 
     async def eventually(self, read, check):
         async with asyncio.timeout(60):
-            while not check(found := await read()):  # noqa: ASYNC110
+            while not check(found := await read()):
                 await asyncio.sleep(0.02)
         return found
 

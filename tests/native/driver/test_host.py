@@ -33,13 +33,13 @@ async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
         pwd; echo key=$NORIA_DRIVER_KEY; python -c 'import noria, msgspec; print("has noria")'
         python -c 'import pytest' 2>/dev/null || echo "no pytest"
         touch /.driver/site-packages/noria/x 2>/dev/null || echo "read only"
-        command -v noria; cat sub/old > new; echo more >> changed; rm gone; exit 3
+        noria --version; cat sub/old > new; echo more >> changed; rm gone; exit 3
     """
     files = {"sub/old": b"old", "changed": b"", "gone": b"x"}
     boss, _ = await world.order(script, files)
     state = await world.ended()
     assert (state.exit_code, state.reason, state.starts) == (3, "", 1)
-    assert f"\n{PLACE}\nkey=\nhas noria\nno pytest\nread only\n/packages/0/bin/noria\n" in await world.log()
+    assert f"\n{PLACE}\nkey=\nhas noria\nno pytest\nread only\nnoria " in await world.log()
     listed = (await world.script("files")).files
     assert [(one.path, one.size, one.is_deleted) for one in listed] == [
         ("changed", 5, False),
@@ -76,9 +76,12 @@ async def test_a_script_takes_memory_but_no_core_and_ignores_a_rest(world):
     world.miner.service.pause.set_rest("")
     other = await world.hire(3)
     assert not await other.order(call(other, 0), voucher=RICH)
-    assert (await other.collect(30_000)).results[0].status == Status.OK
+    assert (await world.eventually(other.collect, lambda got: got.results)).results[0].status == Status.OK
     drained = await world.miner.ask(Drain(OWNERS, 0), "owner")
-    assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (1, [0])
+    assert (drained.undelivered, [job.running.cores for job in drained.jobs]) == (
+        1,
+        [0],
+    )  # Only the other job has a result.
     assert [job.script for job in (await world.miner.ask(AskDetails(OWNERS), "owner")).jobs] == [NAME]
 
     assert await declined(world.script("delete")) == "running"
@@ -107,7 +110,8 @@ async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypa
     world.miner.chain.revert(1)
     world.miner.chain.state.jobs.clear()
     await world.until(lambda: not world.miner.service.status().running)
-    [jail] = world.machine.storage.small_files or world.machine.storage.used
+    await world.until(lambda: world.machine.storage.used)
+    [jail] = world.machine.storage.used
     os.kill(jail._process.pid, signal.SIGKILL)
     await world.printed("ready", 2)
     monkeypatch.setattr(supervisor, "ORDER_SECONDS", 0)
@@ -143,20 +147,34 @@ async def test_a_script_does_not_start_again_after_its_right_has_ended(world, ca
     assert (await world.ended()).starts == 1
 
 
-async def test_a_script_that_fills_its_storage_is_ended_and_keeps_its_files(world, monkeypatch):
-    world.storage_bytes = 8 << 20
+async def test_a_script_that_exceeds_its_storage_keeps_its_files_and_ends_no_other(world, monkeypatch):
+    world.storage_bytes, world.places = 16 << 20, 2
     await world.miner.restart()
-    await world.order(f"head -c 5000000 /dev/zero > large; {FOR_EVER}")
-    await world.eventually(world.state, lambda state: state.phase == "running")
+    await world.order(FOR_EVER, job=2, session=OTHER_SESSION)
+    await world.order(f"until [ -e go ]; do sleep 0.05; done; head -c 9000000 /dev/zero > large; {FOR_EVER}")
+    await world.until(lambda: len(world.machine.storage.used) == 2)
 
     def fail(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(supervisor.DriverFolder, "save", fail)
-    assert "wrote more" in (await world.ended()).reason
-    assert [one.size for one in (await world.script("files")).files] == [5_000_000]
-    assert world.machine.storage.room() <= 4 << 20
-    assert "no storage left" in (await world.order("true", job=2, session=OTHER_SESSION))[1]
+    (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
+    assert "wrote more than the 4 MiB" in (await world.ended()).reason
+    assert (await world.script("files")).files[-1].size > 4 << 20
+    assert world.machine.storage.room() < 12 << 20
+    assert "no storage left" in (await world.order("true", job=3, session=STRANGER))[1]
+    assert [one.phase for one in (await world.script("list", name="")).states] == ["running", "ended"]
+
+
+async def test_a_script_waits_while_the_disk_is_full(world, monkeypatch):
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    await world.order(f"echo x >> count; {FOR_EVER}")
+    await world.printed("ready")
+    with monkeypatch.context() as patch:
+        patch.setattr(world.machine.storage, "free_bytes", lambda: -1)
+        await world.eventually(world.state, lambda state: "until the machine's disk has room" in state.reason)
+    await world.printed("ready", 2)
+    assert (await world.script("read", "count")).data == b"x\nx\n"
 
 
 async def test_orders_beyond_the_consent_are_refused(world):

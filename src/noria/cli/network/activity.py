@@ -68,6 +68,9 @@ def work_lines(jobs: Sequence[dict[str, Any]], *, with_reasons: bool = False) ->
         if job["account"] != account:
             account = job["account"]
             yield _label(account, job["name"])
+        if job["script"]:
+            yield f"  job {job['job']}: the submitted script {job['script']}, which takes no core"
+            continue
         for state in ("running", "waiting"):
             if (tally := job[state])["count"]:
                 count = count_of(tally["count"], "call" if job["native"] else "unit")

@@ -22,7 +22,10 @@ def after_stop(jobs: Sequence[dict[str, Any]]) -> list[str]:
             f"{UNKNOWN} It drops their calls when it stops, also with --drain, and they run only when their "
             "requesters return."
         )
-    return _about_detached(
+    scripts = _about_scripts(
+        jobs, "sends no calls while the node is off, and starts again from the top with it. No drain waits."
+    )
+    return scripts + _about_detached(
         jobs,
         "The node keeps them in its folder, and goes on if it starts again before their job's deadline. A "
         "call that the stop ends begins anew. No other machine takes them over meanwhile.",
@@ -31,7 +34,7 @@ def after_stop(jobs: Sequence[dict[str, Any]]) -> list[str]:
 
 def after_start(jobs: Sequence[dict[str, Any]]) -> list[str]:
     """Say that a node has detached calls."""
-    return _about_detached(jobs, "They go on here.")
+    return _about_scripts(jobs, "starts again from the top.") + _about_detached(jobs, "They go on here.")
 
 
 def after_ending(jobs: Sequence[dict[str, Any]]) -> list[str]:
@@ -39,7 +42,15 @@ def after_ending(jobs: Sequence[dict[str, Any]]) -> list[str]:
     fate = "run nowhere until their requester returns, so tell that person."
     if _may_have_detached(jobs):
         return _lines(f"{UNKNOWN} If this one is, its calls {fate}")
-    return _about_detached(jobs, f"They {fate}")
+    scripts = _about_scripts(
+        jobs, "ends for good. Its owner can still collect its files, so tell that person."
+    )
+    return scripts + _about_detached(jobs, f"They {fate}")
+
+
+def _about_scripts(jobs: Sequence[dict[str, Any]], fate: str) -> list[str]:
+    numbers = [job["job"] for job in jobs if job["script"]]
+    return [line for number in numbers for line in _lines(f"The submitted script of job {number} {fate}")]
 
 
 def _may_have_detached(jobs: Sequence[dict[str, Any]]) -> bool:
@@ -47,7 +58,7 @@ def _may_have_detached(jobs: Sequence[dict[str, Any]]) -> bool:
 
 
 def _about_detached(jobs: Sequence[dict[str, Any]], fate: str) -> list[str]:
-    detached = [job for job in jobs if job["detached"]]
+    detached = [job for job in jobs if job["detached"] and not job["script"]]
     running = sum(job["running"]["count"] for job in detached)
     waiting = sum(job["waiting"]["count"] for job in detached)
     if not running + waiting:

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
+from noria.market.messages.drivers import DRIVER_NAME
 from noria.market.messages.fields import Count, Labels, Message, Miner, Name, Reason, Signed
 from noria.market.messages.forecasts import WAIT_GROUPS_MAX, WaitGroup
 from noria.primitives.hashes import keccak256
@@ -74,7 +75,8 @@ class JobActivity(Message, frozen=True, omit_defaults=True):
     """One job's unfinished units on one machine.
 
     Only `AskDetails` gets the `waits` of its native calls. Their times are seconds from now. It alone also
-    learns whether the job `is_detached`, so that its requester may be away for days.
+    learns whether the job `is_detached`, so that its requester may be away for days, and the name of
+    the submitted `script` that is its only call.
     """
 
     job: Count
@@ -84,6 +86,7 @@ class JobActivity(Message, frozen=True, omit_defaults=True):
     waiting: UnitTally
     waits: Annotated[tuple[WaitGroup, ...], Meta(max_length=WAIT_GROUPS_MAX)] = ()
     is_detached: bool | None = None
+    script: Annotated[str, Meta(pattern=rf"\A({DRIVER_NAME})?\Z")] = ""
 
 
 class AccountName(Message, frozen=True):

@@ -89,8 +89,8 @@ class Scripts(Message, frozen=True):
         The versions of its Noria and of the Python that runs it, such as ``0.8.0`` and ``3.12``.
     uptime_percent, observed_hours
         By its own word, how much of the recent time it has been on, and how long that time is.
-    memory_bytes
-        The most memory that a further driver may ask for.
+    memory_bytes, storage_bytes
+        The most memory that a further driver may ask for, and the room for its files, sent and written.
     """
 
     free: Count
@@ -99,6 +99,7 @@ class Scripts(Message, frozen=True):
     uptime_percent: Annotated[int, Meta(ge=0, le=100)]
     observed_hours: Count = 0
     memory_bytes: Count = 0
+    storage_bytes: Count = 0
 
 
 class Script(Message, frozen=True, tag="script", omit_defaults=True):

@@ -115,8 +115,14 @@ class ActivityServer:
         for active in self._assignments:
             waits[active.assignment.record.job] += self._assignments.scheduler.waits(active.assignment)
         detached = {each.assignment.record.job for each in self._assignments if each.assignment.is_detached}
+        scripts = {} if host is None else host.script_names()
         jobs = [
-            replace(each, waits=grouped(waits[each.job], now=0), is_detached=each.job in detached)
+            replace(
+                each,
+                waits=grouped(waits[each.job], now=0),
+                is_detached=each.job in detached,
+                script=scripts.get(each.job, ""),
+            )
             for each in activity.jobs
         ]
         use = None if host is None else host.use
@@ -166,6 +172,7 @@ def _tally(units: Sequence[tuple[int, float]]) -> UnitTally:
 
 
 def _undelivered(assignment: Assignment) -> int:
-    started = len(assignment.units) - assignment.queued
+    # A driver has no cores. It runs for days, and starts again with the node.
+    started = sum(unit.cores > 0 and not unit.is_queued for unit in assignment.units.values())
     is_awaited = not (assignment.is_detached or assignment.closing)
     return started + (len(assignment.results) if is_awaited else 0)

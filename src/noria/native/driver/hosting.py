@@ -34,6 +34,8 @@ from noria.primitives.types import Address, Hash32
 SHARE: Final = 2
 """All drivers together get one part in this many of the memory and of the storage, so that calls have room.
 """
+SHARE_BYTES_MIN: Final = 1 << 20
+"""With less room, a driver could not even keep its wallet and its journal."""
 LOOK_SECONDS: Final = 1.0
 """How often the chain is read for each living driver. Its owner waits for `is_funded` before leaving."""
 PAYLOAD_BYTES_MAX: Final = 64 << 10
@@ -92,10 +94,7 @@ class Drivers:
         self._access = access
         self._clock = clock
         self.on_change: Callable[[], None] = lambda: None
-        self._bytes_max = machine.settings.storage_bytes // SHARE
-        self._site = DriverSite(
-            machine, network, self._bytes_max, self._is_crowding, lambda: self.on_change(), clock
-        )
+        self._site = DriverSite(machine, network, lambda: self.on_change(), clock)
         self._drivers: dict[tuple[bytes, str], Driver] = {}
         self._requests = ScriptRequests(self._drivers, machine.settings.storage_bytes)
         self._uptime = Uptime(host.folder / "uptime.json")
@@ -132,7 +131,7 @@ class Drivers:
         return driver
 
     def _living(self) -> list[Driver]:
-        return [each for each in list(self._drivers.values()) if not each.has_ended]
+        return [each for each in self._drivers.values() if not each.has_ended]
 
     # ------------------------------------------------------------ shares
 
@@ -145,26 +144,32 @@ class Drivers:
     def _free_memory_bytes(self) -> int:
         return max(0, self._machine.settings.memory_bytes // SHARE - self.memory_bytes)
 
-    def _stored_bytes(self) -> int:
-        return sum(each.stored.size for each in list(self._drivers.values()))
+    @property
+    def _free_places(self) -> int:
+        return max(0, self._host.places - len(self._living()))
+
+    @property
+    def _next_share_bytes(self) -> int:
+        """The room for a further driver's files. Each keeps its share, so none can end another by writing."""
+        drivers = self._drivers.values()
+        taken = sum(each.stored.size if each.has_ended else each.stored.size_max for each in drivers)
+        left = self._machine.settings.storage_bytes // SHARE - taken
+        return max(0, left) // max(1, self._free_places)
 
     def _unwatched_bytes(self) -> int:
-        return sum(each.stored.size for each in list(self._drivers.values()) if not each.is_in_jail)
-
-    def _is_crowding(self, driver: Driver) -> bool:
-        """Return whether the folders are too large, and this is the largest one that can still grow."""
-        largest = max((each.stored.size for each in self._living()), default=0)
-        return self._stored_bytes() > self._bytes_max and driver.stored.size >= largest
+        """Return the size of the folders that no jail has. The jails' threads call this."""
+        drivers = (each for each in self._drivers.copy().values() if not each.is_in_jail)
+        return sum(each.stored.size for each in drivers)
 
     def offer(self) -> Scripts | None:
         """Return what the host offers; None without its owner's consent."""
         if not self._host.places:
             return None
-        has_room = self._stored_bytes() < self._bytes_max
-        free = max(0, self._host.places - len(self._living())) if has_room else 0
+        share_bytes = self._next_share_bytes
+        free = self._free_places if share_bytes >= SHARE_BYTES_MIN else 0
         percent, hours = self._uptime.measure()
         python = self._machine.view.own.version
-        return Scripts(free, self._version, python, percent, hours, self._free_memory_bytes)
+        return Scripts(free, self._version, python, percent, hours, self._free_memory_bytes, share_bytes)
 
     # ------------------------------------------------------------ orders
 
@@ -190,6 +195,7 @@ class Drivers:
             number=number,
             unit=unit,
             until=min(grant.until, int(self._clock()) + call.seconds),
+            size_max=self._next_share_bytes,
         )
         driver = self._add(stored)
         self.on_change()
@@ -199,14 +205,14 @@ class Drivers:
         places = self._host.places
         if not places:
             raise DriverRefused(NO_CONSENT)
-        if len(self._living()) >= places:
+        if not self._free_places:
             raise DriverRefused(f"runs as many scripts as it allows ({places}): wait, or choose another")
         if call.memory_bytes > self._free_memory_bytes:
             left = self._free_memory_bytes >> 20
             raise DriverRefused(f"has only {left:,} MiB of memory left for scripts: lower --memory")
         if sum(each == owner for each, _ in self._drivers) >= SCRIPTS_MAX:
             raise DriverRefused(f"keeps the folders of {SCRIPTS_MAX} of your scripts: collect them")
-        if self._stored_bytes() >= self._bytes_max:
+        if self._next_share_bytes < SHARE_BYTES_MIN:
             raise DriverRefused("has no storage left for scripts: collect those that have ended")
 
     def _check_call(self, call: Call, payload_bytes: int) -> None:

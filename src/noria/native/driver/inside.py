@@ -1,8 +1,8 @@
 """The wrapper: the first program in a driver's jail. It prepares the account, and runs the script.
 
-The node starts it as ``python -m noria.native.driver.inside PROJECT STARTS COMMAND…``, and asks for Ctrl-C
-through a file. Its exit code is the script's. The script can change all that the wrapper does, so the node
-enforces each limit itself.
+The node starts it as ``python -m noria.native.driver.inside PROJECT STARTS COMMAND…`` with the log as its
+output, and asks for Ctrl-C through a file. Its exit code is the script's. The script can change all that the
+wrapper does, so the node enforces each limit itself.
 """
 
 from __future__ import annotations
@@ -43,10 +43,6 @@ def _is_interrupted() -> bool:
 
 
 def _move_in(project: str) -> None:
-    log = os.open(f"{terms.JAIL_KEPT}/{terms.LOG}", os.O_WRONLY | os.O_APPEND)
-    os.dup2(log, 1)
-    os.dup2(log, 2)
-    os.close(log)
     os.chdir(project)
     os.environ |= terms.FIXED_VARIABLES
     os.environ |= {"HOME": f"{terms.JAIL_KEPT}/{terms.HOME}", "PWD": project, "PYTHONUNBUFFERED": "1"}

@@ -49,8 +49,8 @@ class StoredDriver(msgspec.Struct, kw_only=True):
         Why the driver has ended or must end; empty if it runs on, or if the script has ended by itself.
     milliseconds
         How long the last start has run. As for any call, the time before a restart is free.
-    size
-        The folder's bytes when it was last measured.
+    size, size_max
+        The folder's bytes when it was last measured, and the most that it may have.
     """
 
     grant: Grant
@@ -69,6 +69,7 @@ class StoredDriver(msgspec.Struct, kw_only=True):
     milliseconds: int = 0
     ended_at: int | None = None
     size: int = 0
+    size_max: int
 
 
 def content_hash(chunks: Iterable[bytes]) -> bytes:

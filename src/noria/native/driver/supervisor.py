@@ -14,7 +14,6 @@ from collections.abc import Callable
 from concurrent.futures import CancelledError
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 import msgspec
@@ -27,7 +26,7 @@ from noria.native.driver import terms
 from noria.native.driver.store import DriverFolder, StoredDriver
 from noria.native.driver.support import DriverJail, DriverNetwork, packages_for, python_for
 from noria.native.jail.exchange import LimitReached
-from noria.native.jail.usage import disk_bytes
+from noria.native.jail.usage import TOO_MUCH, disk_bytes
 from noria.native.machine import Ended, Machine, Run
 from noria.work.faults import NodeFault
 from noria.work.files.manifest import EMPTY_FOLDER
@@ -45,7 +44,10 @@ minutes. A driver whose job a lost branch has removed starts after this time."""
 KILL_SECONDS: Final = terms.STOP_SECONDS + 5.0
 """The wrapper kills the script earlier. The node does so too, because the script can stop the wrapper."""
 POLL_SECONDS: Final = 0.5
+INTERRUPTED: Final = f"it was interrupted {STARTS_MAX} times within {STARTS_SECONDS // 60} minutes"
 OUT_OF_TIME: Final = "it reached its time limit"
+_INTO_LOG: Final = ("/bin/sh", "-c", f'exec "$@" >> {terms.JAIL_KEPT}/{terms.LOG} 2>&1', "sh")
+"""The log then also has the errors of a wrapper that cannot even start."""
 _EXIT_CODE: Final = re.compile(rb"exit code ([0-9]{1,3})")
 
 _log = structlog.get_logger(__name__)
@@ -57,17 +59,12 @@ class DriverSite:
 
     Attributes
     ----------
-    is_crowding
-        Returns whether a running driver must end, because the drivers' folders are too large. Any thread may
-        call it.
     on_end
         Is called when a driver has ended.
     """
 
     machine: Machine
     network: DriverNetwork
-    bytes_max: int
-    is_crowding: Callable[[Driver], bool]
     on_end: Callable[[], None]
     clock: Callable[[], float] = time.time
 
@@ -176,6 +173,9 @@ class Driver:
         await self._wait(lambda: storage.free_bytes() >= needed_bytes, terms.LIMIT_SECONDS_MAX)
         self._note = ""
 
+    def _share(self) -> str:
+        return f"the {self.stored.size_max >> 20:,} MiB that the machine keeps for it"
+
     async def _save(self) -> None:
         await asyncio.to_thread(self.folder.save, msgspec.json.encode(self.stored))
 
@@ -186,6 +186,9 @@ class Driver:
 
         if (files := self._files) is None:
             self.end("its order has not arrived", may_clean_up=False)
+            return
+        if files.folder.size > self.stored.size_max:
+            self.end(f"its files exceed {self._share()}: send fewer", may_clean_up=False)
             return
         await self._wait_for_room(files.folder.size)
         try:
@@ -205,8 +208,7 @@ class Driver:
         now = int(self._site.clock())
         recent = [each for each in stored.start_times if abs(now - each) < STARTS_SECONDS]
         if len(recent) >= STARTS_MAX:
-            reason = f"it was interrupted {STARTS_MAX} times within {STARTS_SECONDS // 60} minutes"
-            self.end(f"{reason}: check whether it overloads the machine", may_clean_up=False)
+            self.end(f"{INTERRUPTED}: check whether it overloads the machine", may_clean_up=False)
         if self._must_end():
             return
         stored.starts += 1
@@ -228,41 +230,57 @@ class Driver:
         except CancelledError:
             self.end("the machine has stopped it", may_clean_up=False)
         except MachineFailure as error:
-            # Packages that were installed before may fail only because the network is not up yet.
-            if not isinstance(error, NodeFault) and stored.starts == 1:
-                self.end(str(error), may_clean_up=False)
-            elif len(stored.start_times) == STARTS_MAX:
-                self.end(f"it has failed {STARTS_MAX} times in a row: {error}", may_clean_up=False)
-            self._note = f"waiting to start again: {error}"
-            await self._wait(lambda: False, RESTART_SECONDS)
+            await self._recover(error, has_begun=run.limit_ends_at is not None)
+
+    async def _recover(self, error: MachineFailure, *, has_begun: bool) -> None:
+        """Pause after a start that the machine has spoiled, or end a driver that no further one can help."""
+        stored = self.stored
+        if self._site.machine.storage.free_bytes() < 0:
+            # The next start waits for room, so this cannot repeat quickly.
+            stored.start_times.pop()
+        elif stored.starts == 1 and not (has_begun or isinstance(error, NodeFault)):
+            # Later, the same packages may fail only because the network is not up yet.
+            self.end(str(error), may_clean_up=False)
+        elif len(stored.start_times) == STARTS_MAX:
+            self.end(f"{INTERRUPTED}, last because {error}", may_clean_up=False)
+        self._note = f"waiting to start again, because {error}"
+        await self._wait(lambda: False, RESTART_SECONDS)
 
     def _begin(self) -> Run:
         site = self._site
         stored = self.stored
         sent = stored.call
         view = site.machine.view
-        words = sent.command[len(terms.COMMAND) :]
+        # With -P, no file of the project can take the place of one of the wrapper's modules.
+        wrapper = "python3", "-P", "-m", terms.MODULE, sent.folder, str(stored.starts)
         call = Call(
             cores=1,
             memory_bytes=sent.memory_bytes,
             seconds=sent.seconds,
             nonce=b"",
-            # With -P, no file of the project can take the place of one of the wrapper's modules.
-            command=("python3", "-P", "-m", terms.MODULE, sent.folder, str(stored.starts), *words),
+            command=(*_INTO_LOG, *wrapper, *sent.command[len(terms.COMMAND) :]),
             packages=packages_for(view, sent),
             env=sent.env,
             connect=tuple(sorted({*sent.connect, site.network.entry})),
         )
         jail = DriverJail(self.folder, sent.folder, python_for(view, sent), site.network, self._on_size)
-        start = partial(site.machine.start, self, call, memoryview(stored.payload), None)
-        return start(self.folder.path / "spool", requester=f"0x{stored.grant.owner.hex()}", driver=jail)
+        return site.machine.start(
+            self,
+            call,
+            memoryview(stored.payload),
+            None,
+            self.folder.path / "spool",
+            allowed_bytes=stored.size_max,
+            requester=f"0x{stored.grant.owner.hex()}",
+            driver=jail,
+        )
 
     def _on_size(self, size: int) -> None:
         """Note the jail's bytes on the disk, and end it if they are too many. Runs in the jail's thread."""
         self.is_in_jail = True
         self.stored.size = size
-        if self._site.is_crowding(self):
-            raise LimitReached(Status.OUTPUT_LIMIT, "it wrote more than the machine keeps for scripts")
+        if size > self.stored.size_max:
+            raise LimitReached(Status.OUTPUT_LIMIT, f"it wrote more than {self._share()}")
 
     async def _watch(self, run: Run) -> None:
         """Wait until the jail is dead, and end it if the driver must end."""
@@ -303,7 +321,8 @@ class Driver:
         stored.ended_at = int(self._site.clock())
         stored.call = msgspec.structs.replace(stored.call, env=())
         self._files = None
-        stored.size = min(await asyncio.to_thread(disk_bytes, [self.folder.kept]), self._site.bytes_max)
+        size = await asyncio.to_thread(disk_bytes, [self.folder.kept])
+        stored.size = stored.size_max if size >= TOO_MUCH else size
         try:
             if stored.is_unpacked:
                 await asyncio.to_thread(self.folder.sync)

@@ -118,7 +118,8 @@ async def _until_idle(links: Sequence[OwnerLink], limit_seconds: float, report: 
             last_reads = reads
             last_busy = now
         is_late = now - began >= limit_seconds
-        if running := sum(job.running.count for each in found for job in each.jobs):
+        # A submitted script has no cores. It runs for days, and starts again with the node.
+        if running := sum(job.running.count for each in found for job in each.jobs if job.running.cores):
             calls = count_of(running, "running call")
             if is_late:
                 raise OperationError(f"the --drain-timeout of {limit} has passed with {calls}")

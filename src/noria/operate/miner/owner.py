@@ -107,14 +107,16 @@ async def end_job(miner: LocalMiner, job: int, reason: str) -> list[dict[str, An
     async with owner_link(miner) as link:
         people = await _people(miner, link)
         try:
-            # The answer to the order lacks this detail.
-            detached = {each.job: each.is_detached for each in (await link.activity()).jobs}
+            # The answer to the order lacks these details.
+            details = {each.job: each for each in (await link.activity()).jobs}.get(job)
             before = await link.end_job(job, reason)
         except MinerRefused as refusal:
             raise OperationError(f"nothing has ended ({refusal}): `noria status` lists the work") from refusal
         except NotReachable as error:
             raise OperationError(f"the node has not confirmed the order ({error}): repeat it") from error
-    ended = [replace(each, is_detached=detached.get(job)) for each in before.jobs if each.job == job]
+    ended = [each for each in before.jobs if each.job == job]
+    if details is not None:
+        ended = [replace(each, is_detached=details.is_detached, script=details.script) for each in ended]
     return job_rows(ended, people)
 
 

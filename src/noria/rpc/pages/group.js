@@ -50,6 +50,7 @@ function machineTable(machines) {
 function tally(job, stage) {
   const { count: units, cores: taken, seconds } = job[stage];
   if (!units) return "";
+  if (job.script) return ["a submitted script", quiet("no core")];
   const text = `${countOf(units, job.native ? "call" : "unit")}, ${countOf(taken, "core")}`;
   return [text, quiet(`oldest ${duration(seconds)}`)];
 }

@@ -99,6 +99,7 @@ def job_rows(jobs: Sequence[JobActivity], people: Mapping[bytes, str]) -> list[d
             "name": one_line(people.get(each.account, "")),
             "native": each.is_native,
             "detached": each.is_detached,
+            "script": each.script or None,
             "running": msgspec.to_builtins(each.running),
             "waiting": msgspec.to_builtins(each.waiting),
             "waits": _wait_rows(each),
