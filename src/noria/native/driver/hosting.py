@@ -159,7 +159,8 @@ class Drivers:
     def _unwatched_bytes(self) -> int:
         """Return the size of the folders that no jail has. The jails' threads call this."""
         drivers = (each for each in self._drivers.copy().values() if not each.is_in_jail)
-        return sum(each.stored.size for each in drivers)
+        # A script can exceed its share before it is stopped. That must not keep all calls away for weeks.
+        return min(sum(each.stored.size for each in drivers), self._machine.settings.storage_bytes // SHARE)
 
     def offer(self) -> Scripts | None:
         """Return what the host offers; None without its owner's consent."""

@@ -179,7 +179,10 @@ class Host:
             for (requester, _), running in self._runs.running.items()
             if not running.orders
         ]
-        return calls + (self._drivers.orphans() if self._drivers else [])
+        return calls + self._orderless_drivers()
+
+    def _orderless_drivers(self) -> list[OrphanCall]:
+        return self._drivers.orphans() if self._drivers else []
 
     def end_orphans(self, job: int) -> None:
         """End the calls that a job has left running."""
@@ -198,7 +201,7 @@ class Host:
             "memoryBytes": totals.memory_bytes,
             "pythons": totals.pythons,
             "running": len(calls),
-            "orphans": sum(not running.orders for running in calls),
+            "orphans": sum(not running.orders for running in calls) + len(self._orderless_drivers()),
             "reservedCores": self.load,
             "gpus": totals.gpus,
             "reservedGpus": sum(call.gpus for call in self._runs.placed),
@@ -341,6 +344,9 @@ class Host:
             try:
                 if self._drivers is None:
                     raise DriverRefused(NO_CONSENT)
+                # A restored order has passed this check, and the node may not have caught up yet.
+                if not stored_input and not await self.serves_directly(assignment.job.requester):
+                    raise DriverRefused("takes no script from a script: submit it from your own machine")
                 driver = self._drivers.accept(assignment, unit.number, name, call, pieces[1:])
             except DriverRefused as error:
                 return Refused(unit.number, "machine", f"this miner {error}")
