@@ -10,6 +10,7 @@ from noria.bindings.access import TransactionRefused
 from noria.bindings.market.views import read_floor_price, read_job
 from noria.bindings.sending import CLOSING_GAS_WEI
 from noria.native.calls import FUEL_PER_CORE_SECOND
+from noria.native.driver import purse
 from noria.native.driver.account import driver_key
 from noria.native.driver.purse import PurseError, Settled, default_purse, fill_purse, lost_records, settle
 from noria.primitives.types import NOR
@@ -185,6 +186,16 @@ async def test_a_job_that_the_host_opens_after_the_sweep_is_found(chain) -> None
     await chain.open(script.key, SESSION.address, 9 * NOR)
     chain.finalise()
     assert not (await settle_once(script, 0)).is_final
+    await settle_finally(script)
+
+
+async def test_a_host_s_many_jobs_cannot_prolong_one_round(chain, monkeypatch) -> None:
+    monkeypatch.setattr(purse, "ENDINGS_MAX", 2)
+    script = Submitted(chain)
+    await fill(script)
+    jobs = [await chain.open(script.key, SESSION.address, wei) for wei in (NOR, 1, 1, 1, NOR)]
+    await settle_once(script, 0)
+    assert [each for each in jobs if (await read_job(chain, each)).closing_block] == [jobs[0], jobs[-1]]
     await settle_finally(script)
 
 

@@ -124,6 +124,7 @@ class Grants:
         self._serves = serves
         self._clock = clock
         self._watches: dict[bytes, GrantWatch] = {}
+        self._looked_at = clock()
         self._accepting = asyncio.Lock()
 
     def __contains__(self, account: bytes) -> bool:
@@ -176,13 +177,11 @@ class Grants:
         return not await self._check(watch) and await test(watch.owner)
 
     async def until_one_expires(self) -> None:
-        """Return once a grant that counted as live has reached its end."""
+        """Return once a further grant has reached its end, even if a request has noticed that first."""
         while True:
             await asyncio.sleep(EXPIRY_SECONDS)
-            now = self._clock()
-            if expired := [each for each in self._watches.values() if not each.problem and each.is_over(now)]:
-                for watch in expired:
-                    await self._check(watch)
+            before, self._looked_at = self._looked_at, self._clock()
+            if any(before < each.stored.grant.until <= self._looked_at for each in self._watches.values()):
                 return
 
     async def _check(self, watch: GrantWatch) -> str:

@@ -44,6 +44,8 @@ SPARE_FACTOR: Final = 2
 """A purse covers this many times its work, because a cap cannot move from an idle miner to a busy one."""
 SEARCH_SECONDS: Final = 60.0
 """Time for reading the chain's jobs. The next search continues where this one stops."""
+ENDINGS_MAX: Final = 16
+"""Most jobs that one round ends. Each takes a block, and a dishonest host can open any number."""
 RECOVERED_MAX: Final = 2_000
 """How many of a wallet's ended jobs are examined for a forgotten purse."""
 
@@ -191,14 +193,15 @@ class _Settlement:
         # The outer job comes first. Its closing ends the grant, and so the calls that the purse pays.
         is_waiting = await self._end_outer_job()
         found = await _all_jobs(self.access, self.key.address)
+        jobs = sorted(found.jobs, key=lambda each: (each.job.state is JobState.CLOSING, -each.locked))
         try:
-            states = [await _end(self.access, self.key, each.job) for each in found.jobs]
+            states = [await _end(self.access, self.key, each.job) for each in jobs[:ENDINGS_MAX]]
         except InsufficientFunds:
             is_lent = found.locked > CLOSING_GAS_WEI and await self._lend()
             return await self.advance() if is_lent else is_waiting
         await self._use_up_nonce()
         # The account needs its gas until the last refund.
-        if found.unread or "closing" in states:
+        if found.unread or len(jobs) > ENDINGS_MAX or "closing" in states:
             return True
         return not await self._sweep() or is_waiting
 
