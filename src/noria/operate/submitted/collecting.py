@@ -160,7 +160,8 @@ async def _fetch_all(link: ScriptLink, record: Record, found: Collected) -> None
     gone = sorted(name for name in {*ledger.sent, *ledger.collected} - there.keys() if ledger.shared(name))
     try:
         # Removals come first, because a file may have become a folder. The backups keep what is removed.
-        for name in gone:
+        # A list with gaps does not show what is gone.
+        for name in () if found.omitted else gone:
             delivery.remove(name)
         lacking = {name: each for name, each in sorted(wanted.items()) if not delivery.has(name, each)}
         _require_room(Path(record.project), sum(each.size for each in lacking.values()))

@@ -59,7 +59,7 @@ class ChosenHost:
     Attributes
     ----------
     group_cores
-        The cores of all members, also of those that are off.
+        The cores of all members, where one that is off or old counts like the largest.
     old_miners
         The members that run native calls, but know no grants.
     """
@@ -103,9 +103,10 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
             learn_names(access, key),
         )
     by_member = dict(zip(members, terms, strict=True))
-    cores = sum(each.capacity for each in terms if not isinstance(each, str))
     offers = dict(zip(members, answers, strict=True))
     old = tuple(miner for miner in members if offers[miner] == TOO_OLD)
+    sizes = [each.cores for each in answers if isinstance(each, NativeOffer)]
+    cores = sum(sizes) + max(sizes, default=0) * (len(old) + answers.count(SILENT))
     willing = []
     problems = {}
     for miner in asked:
@@ -118,7 +119,7 @@ async def choose_host(access: ChainAccess, key: PrivateKey, on: str | None, need
         elif lack := lack_of(offer, needs):
             problems[miner] = lack
         elif offer.scripts is not None:
-            willing.append(ChosenHost(miner, offer, offer.scripts, own.price, max(cores, offer.cores), old))
+            willing.append(ChosenHost(miner, offer, offer.scripts, own.price, cores, old))
     if not willing:
         raise NoHost(_refusal(problems))
     return max(willing, key=lambda host: steadiness(host.scripts))

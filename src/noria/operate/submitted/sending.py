@@ -18,6 +18,7 @@ from noria.bindings.market.job_on_chain import read_same_job
 from noria.bindings.market.job_search import search_job
 from noria.client.job.settings import amount_of
 from noria.client.job.setup import GAS_WEI, fund_account
+from noria.client.machines.known import NAMES_VARIABLE, export_names
 from noria.client.providers.network_access import RequesterAccess
 from noria.client.providers.saved_network import load_network
 from noria.client.stored_jobs.store import opened_journal
@@ -201,7 +202,11 @@ class Submission:
             time_limit=seconds + SLACK_SECONDS,
             detach=min(seconds + terms.OUTER_GRACE_SECONDS, terms.LIMIT_SECONDS_MAX),
             resume=records.folder_of(record.name) / terms.OUTER,
-            env={terms.GRANT_VARIABLE: terms.encode_grant(record.grant), **terms.FIXED_VARIABLES},
+            env={
+                terms.GRANT_VARIABLE: terms.encode_grant(record.grant),
+                NAMES_VARIABLE: export_names(record.genesis),
+                **terms.FIXED_VARIABLES,
+            },
             secrets={terms.KEY_VARIABLE: key.secret.hex()},
             title=record.title,
             wallet=wallet,

@@ -20,6 +20,7 @@ from noria.bindings.market.views import read_eligible_price
 from noria.bindings.sending import TransactionReverted
 from noria.market.messages import NativeOffer
 from noria.market.requester.errors import JobError, JobStalled
+from noria.market.requester.inside import deadline_within_grant
 from noria.market.requester.job_config import JobConfig
 from noria.market.requester.job_contract import OpenedJob
 from noria.market.requester.journal import DETACHED
@@ -274,7 +275,8 @@ class DetachedOpener:
         now = max(time.time(), (await self.context.chain.head()).timestamp)
         # Money in a cap cannot move, so each cap starts empty, and follows the dealing.
         config = directed_config(self.config, tuple(offers), Wei(0))
-        plan = replace(config.plan, budget=Wei(locked), deadline=int(now + self.seconds) + 1)
+        deadline = deadline_within_grant(int(now + self.seconds) + 1)
+        plan = replace(config.plan, budget=Wei(locked), deadline=deadline)
         parked = ParkedJob((self.session_key or PrivateKey.generate()).secret, 0, 0, plan)
         record = JobRecord(
             parked=parked,
