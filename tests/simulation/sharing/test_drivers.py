@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from noria.market.messages import Grant, OnBehalf, encode_message
+from noria.market.messages import AskActivity, Grant, OnBehalf, activity_digest, encode_message
 from noria.market.miner import grants
 from noria.market.miner.admission import Declined
 from noria.native.miner import kept
@@ -142,7 +142,7 @@ async def test_drivers_share_their_owner_s_limit_of_cores_also_after_a_restart()
 
 
 @virtual
-async def test_a_driver_comes_first_on_its_owner_s_machine():
+async def test_a_driver_comes_first_on_its_owner_s_machine_and_is_listed_under_its_owner():
     async with driver_lab() as (lab, drivers):
         machine = await lab.machine(4, owner="ada")
         lab.job("ben").sweep(20, 30)
@@ -150,6 +150,9 @@ async def test_a_driver_comes_first_on_its_owner_s_machine():
         (await drivers.submit("ada", "script")).sweep(8, 300)
         await asyncio.sleep(60)
         assert cores_of(machine, "script") == 4
+        ask = AskActivity(machine.key.sign(activity_digest(ROOT, "peer")))
+        listed = (await machine.service.activity.answer(ask, "peer")).jobs
+        assert {each.account for each in listed} == {key_of("ada").address, key_of("ben").address}
 
 
 @pytest.mark.parametrize("has_orphans", [False, True], ids=["calls", "orphans"])

@@ -133,7 +133,7 @@ class ActivityServer:
         running = defaultdict[tuple[int, bytes, bool], list[tuple[int, float]]](list)
         waiting = defaultdict[tuple[int, bytes, bool], list[tuple[int, float]]](list)
         for assignment in assignments:
-            key = assignment.record.job, assignment.job.requester, assignment.is_native
+            key = assignment.record.job, assignment.principal, assignment.is_native
             for unit in assignment.units.values():
                 # A started unit may still wait, for a worker or for a machine of the cluster.
                 if unit.state is UnitStage.RUNNING and unit.spent_seconds:
@@ -141,8 +141,12 @@ class ActivityServer:
                 elif unit.state in (UnitStage.QUEUED, UnitStage.RUNNING):
                     waiting[key].append((unit.cores, now - unit.ordered_seconds))
         if self._context.native is not None:
+            grants = self._context.grants
             for call in self._context.native.orphans():
-                running[call.job, call.requester, True].append((call.cores, now - call.begun_seconds))
+                owner = None if grants is None else grants.principal(call.requester)
+                running[call.job, owner or call.requester, True].append(
+                    (call.cores, now - call.begun_seconds)
+                )
         keys = {*running, *waiting}
         return [JobActivity(*key, _tally(running[key]), _tally(waiting[key])) for key in sorted(keys)]
 
