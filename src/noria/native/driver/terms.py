@@ -7,14 +7,15 @@ from typing import Final
 import msgspec
 
 from noria.market.messages import Grant, Hash, Miner, ScriptState
+from noria.market.requester.inside import GRANT_VARIABLE as GRANT_VARIABLE
+from noria.market.requester.inside import decode_grant as decode_grant
+from noria.market.requester.inside import encode_grant as encode_grant
 
 MODULE: Final = "noria.native.driver.inside"
 COMMAND: Final = ("python3", "-m", MODULE, "run")
 """A driver's order has this before the script's whole command. The host chooses the interpreter."""
 KEY_VARIABLE: Final = "NORIA_DRIVER_KEY"
 """Holds the driver's secret key in hex. The wrapper removes it before the script starts."""
-GRANT_VARIABLE: Final = "NORIA_DRIVER_GRANT"
-"""Holds the result of `encode_grant`. A process that has it runs inside a driver."""
 
 JAIL_FOLDER: Final = "/.driver"
 JAIL_KEPT: Final = f"{JAIL_FOLDER}/kept"
@@ -119,16 +120,3 @@ class Record(msgspec.Struct, kw_only=True):
 def driver_name(session: bytes) -> str:
     """Return the name of the driver whose outer job has a session key with this address."""
     return session[:8].hex()
-
-
-def encode_grant(grant: Grant) -> str:
-    """Return the value of `GRANT_VARIABLE`."""
-    return msgspec.msgpack.encode(grant).hex()
-
-
-def decode_grant(text: str) -> Grant:
-    """Read the value of `GRANT_VARIABLE`; raise `ValueError` if it is invalid. Signatures are not checked."""
-    try:
-        return msgspec.msgpack.decode(bytes.fromhex(text), type=Grant)
-    except (msgspec.MsgspecError, RecursionError) as error:
-        raise ValueError(f"{GRANT_VARIABLE} holds no grant: {error}") from error
