@@ -26,6 +26,7 @@ def sent(packed):
         ("site/**/b.*", "d/e/b.log"),
         ("site/d/**", "d/a.log d/e/b.log"),
         ("#x\n\\#x  \r\n", "#x"),
+        ("a.log\\\n!\n[z-a]\nb.log", "d/e/b.log"),
         ("site/\nsite/*\nsite/**\n*", ""),
     ],
 )

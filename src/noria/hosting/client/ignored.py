@@ -4,72 +4,82 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
 
+from pathspec import GitIgnoreSpec
 
-@dataclass(frozen=True, slots=True)
-class _IgnoreRule:
-    """One line of the ``.gitignore`` in `folder`, as gitignore(5) defines it."""
+from noria.primitives.errors import BadArgument
 
-    folder: Path
-    parts: tuple[str, ...]
-    is_negated: bool
-    is_for_folders: bool
 
-    def matches(self, path: Path, *, is_folder: bool) -> bool:
-        names = path.parts[len(self.folder.parts) :]
-        return (is_folder or not self.is_for_folders) and _matches(self.parts, names)
+class IgnoredPaths:
+    """The rules of the folder `base`, of the folders below it, and of the repository around it.
+
+    As in git, a deeper file overrides a higher one. The user has chosen the folder, so an outer rule that
+    lists it whole, such as ``dist/*``, does not count. With `is_output`, neither does one of its own.
+    """
+
+    def __init__(self, base: Path, *, is_output: bool = False) -> None:
+        self._base = base
+        self._is_output = is_output
+        self._top = next((each for each in (base, *base.parents) if os.path.lexists(each / ".git")), base)
+        self._rules: dict[Path, GitIgnoreSpec] = {}
+
+    def lists(self, path: Path, *, is_folder: bool) -> bool:
+        """Return whether a path in an unlisted folder is ignored. Unreadable rules raise `BadArgument`."""
+        slash = "/" if is_folder else ""
+        for folder in path.parents:
+            verdict = self._rules_of(folder).check_file(f"{path.relative_to(folder)}{slash}").include
+            if verdict is not None or folder == self._top:
+                return bool(verdict)
+        return False
+
+    def _rules_of(self, folder: Path) -> GitIgnoreSpec:
+        if folder not in self._rules:
+            rules = _read_rules(folder)
+            if folder in self._base.parents or (self._is_output and folder == self._base):
+                inside = str(self._base.relative_to(folder) / "any name")
+                rules = GitIgnoreSpec([rule for rule in rules.patterns if rule.match_file(inside) is None])
+            self._rules[folder] = rules
+        return self._rules[folder]
 
 
 def ignored_files(folder: Path, names: Iterable[str]) -> list[str]:
-    """Return those of a folder's files that its own rules list, or those of the repository around it.
-
-    The owner has named the folder, so a rule that lists it whole, such as ``dist/*``, does not count.
-    """
+    """Return those of a folder's files that deserve a warning, because the rules list them."""
     folder = folder.resolve()
-    top = next((each for each in (folder, *folder.parents) if os.path.lexists(each / ".git")), folder)
-
-    @cache
-    def rules_for(parent: Path) -> list[_IgnoreRule]:
-        rules = _read_rules(parent) if parent == top else rules_for(parent.parent) + _read_rules(parent)
-        if parent == folder:
-            return [rule for rule in rules if not rule.matches(folder / "any name", is_folder=False)]
-        return rules
+    rules = IgnoredPaths(folder, is_output=True)
 
     @cache
     def is_ignored(path: Path, is_folder: bool) -> bool:
         if path.parent != folder and is_ignored(path.parent, True):
             return True
-        matching = [rule for rule in rules_for(path.parent) if rule.matches(path, is_folder=is_folder)]
-        return bool(matching) and not matching[-1].is_negated
+        # The files are sent in any case, so unreadable rules must not stop a deployment.
+        with suppress(BadArgument):
+            return rules.lists(path, is_folder=is_folder)
+        return False
 
     return sorted(name for name in names if not name.endswith("/") and is_ignored(folder / name, False))
 
 
-def _read_rules(folder: Path) -> list[_IgnoreRule]:
+def _read_rules(folder: Path) -> GitIgnoreSpec:
     lines = []
-    with suppress(OSError):
-        lines = (folder / ".gitignore").read_text("utf-8-sig", "replace").splitlines()
-    rules = []
-    for line in map(str.rstrip, lines):
-        if not line or line.startswith("#"):
+    # The later line wins, and git ranks the repository's private list lower.
+    for path in folder / ".git/info/exclude", folder / ".gitignore":
+        try:
+            lines += path.read_text("utf-8-sig", "replace").splitlines()
+        except (FileNotFoundError, NotADirectoryError):
             continue
-        pattern = line.removeprefix("!").rstrip("/").replace("[^", "[!")
-        # `fnmatch` escapes with brackets instead of a backslash.
-        pattern = re.sub(r"\\(.)", lambda found: f"[{found[1]}]" if found[1] in "*?[" else found[1], pattern)
-        parts = pattern.lstrip("/").split("/") if "/" in pattern else ["**", pattern]
-        rules.append(_IgnoreRule(folder, tuple(parts), line.startswith("!"), line.endswith("/")))
-    return rules
+        except OSError as error:
+            raise BadArgument(f"cannot read {path} ({error.strerror}): repair it") from error
+    return GitIgnoreSpec.from_lines(filter(_is_valid, lines))
 
 
-def _matches(parts: Sequence[str], names: Sequence[str]) -> bool:
-    if not parts or not names:
-        return not parts and not names
-    if parts[0] == "**":
-        return len(parts) == 1 or any(_matches(parts[1:], names[at:]) for at in range(len(names)))
-    return fnmatchcase(names[0], parts[0]) and _matches(parts[1:], names[1:])
+def _is_valid(line: str) -> bool:
+    """Return whether a line can be parsed. For git, any other line matches nothing."""
+    try:
+        GitIgnoreSpec.from_lines([line])
+    except (ValueError, re.error):
+        return False
+    return True

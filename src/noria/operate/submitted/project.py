@@ -18,12 +18,12 @@ from noria.client.files.protected import is_environment
 from noria.client.files.snapshot import RESERVED, hash_trees, source_of
 from noria.client.files.spellings import real_path
 from noria.client.files.trees import Tree, amount_of, scan
+from noria.hosting.client.ignored import IgnoredPaths
 from noria.hosting.services.client.packages import choose_packages
 from noria.hosting.services.client.programs import ServiceCommandReader, own_path
 from noria.hosting.version import CannotHost
 from noria.native.calls import FOLDER_BYTES_MAX
 from noria.native.client.mirror import mirrored_folder
-from noria.operate.submitted.ignored import IgnoredPaths
 from noria.primitives.errors import BadArgument, InvalidOption, bad_argument
 from noria.work.files.manifest import CHUNK_BYTES, Entry, Folder, InvalidFolder
 from noria.work.files.source import FolderSource
@@ -154,7 +154,8 @@ def _list(base: Path, files: Sequence[str]) -> tuple[Tree, list[str]]:
             return True
         if any(map(path.is_relative_to, wanted)) or base not in path.parents:
             return False
-        if not (path.parent in entered or rules.lists(path) or is_environment(path)):
+        is_folder = path.is_dir() and not path.is_symlink()
+        if not (path.parent in entered or rules.lists(path, is_folder=is_folder) or is_environment(path)):
             return False
         if any(path in each.parents for each in wanted):
             entered.add(path)
