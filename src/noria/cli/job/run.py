@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Annotated, Final
 
 import typer
@@ -126,22 +129,9 @@ def run(
     if local:
         run_here(files, options, input_format, halt=halt, for_programs=for_programs, as_json=json_output)
         return
-    try:
-        run_job(
-            files,
-            wei,
-            options,
-            input_format,
-            developer,
-            halt=halt,
-            for_programs=for_programs,
-            as_json=json_output,
-        )
-    except TopUpRefused:
-        raise
-    except BudgetSpent:
-        advice = _after_spent_budget(has_output=files.output is not None, for_programs=for_programs)
-        raise OperationError(f"the budget of {budget or BUDGET} is used up: {advice}") from None
+    run_on_miners = partial(run_job, files, wei, options, input_format, developer)
+    with _explaining_budget(budget, has_output=files.output is not None, for_programs=for_programs):
+        run_on_miners(halt=halt, for_programs=for_programs, as_json=json_output)
 
 
 def _sandbox_options(
@@ -159,6 +149,17 @@ def _sandbox_options(
         "text": formats.text,
         "decimal": formats.decimal,
     }
+
+
+@contextmanager
+def _explaining_budget(budget: str | None, *, has_output: bool, for_programs: bool) -> Iterator[None]:
+    try:
+        yield
+    except TopUpRefused:
+        raise
+    except BudgetSpent as error:
+        advice = _after_spent_budget(has_output=has_output, for_programs=for_programs)
+        raise OperationError(f"the budget of {budget or BUDGET} is used up: {advice}") from error
 
 
 def _after_spent_budget(*, has_output: bool, for_programs: bool) -> str:

@@ -33,10 +33,11 @@ from noria.cli.shared.quantities import parse_value
 from noria.oracle.client.feeds import open_feed, post_value, source_for_panel
 from noria.oracle.client.names import find_feed
 from noria.oracle.sources.checks import stale_pages
+from noria.oracle.sources.document import SourceDocument
 from noria.oracle.sources.doubts import Concern
 from noria.oracle.sources.staleness import PANEL_FRESHNESS, with_age_limits
 from noria.oracle.sources.values import show_number
-from noria.oracle.terms import FeedDefinition
+from noria.oracle.terms import FeedDefinition, FeedTerms
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import BadArgument
 from noria.primitives.types import ZERO_HASH, Address
@@ -105,18 +106,7 @@ async def feed(
     terms = feed_terms(decimals, timing, spread, panel=panel)
     key = await keys.key(create=True)
     definition = FeedDefinition(name, label, terms, _signers(signer or (), key.address))
-    limits_age = panel and Concern.STALE not in (checks.accept or ())
-    keeps_old_pages = not limits_age
-    if source is not None:
-        purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
-        # The trial shows whether the websites take the header with the limit.
-        tried = with_age_limits(source) if limits_age else source
-        reading = await check_source(tried, args, checks, purpose, expect=expect, spread=terms.spread)
-        now = int(time.time())
-        keeps_old_pages |= checks.force and bool(stale_pages(source, reading, now))
-        # The panel does not know --accept, and the feed's money is never returned.
-        if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, now):
-            await announce_step(PANEL_DROPS_STALE, yes=checks.force)
+    keeps_old_pages = source is None or await _try_source(source, args, checks, expect, terms, panel=panel)
     async with paying_account(key, node) as account:
         if source is not None and panel:
             source = await source_for_panel(account, definition, source, keeps_old_pages=keeps_old_pages)
@@ -125,6 +115,28 @@ async def feed(
             definition = replace(definition, source=source.name)
         await open_feed(account, definition, source, money)
     return CliOutput(checksum_address(definition.address), {"feed": definition.address})
+
+
+async def _try_source(
+    source: SourceDocument,
+    args: bytes,
+    checks: CheckOptions,
+    expect: str | None,
+    terms: FeedTerms,
+    *,
+    panel: bool,
+) -> bool:
+    """Read the source once, and return whether the feed must do without a limit on its pages' age."""
+    limits_age = panel and Concern.STALE not in (checks.accept or ())
+    purpose = SourceUse.PUBLISH if panel else SourceUse.KEEP
+    # The trial shows whether the websites take the header with the limit.
+    tried = with_age_limits(source) if limits_age else source
+    reading = await check_source(tried, args, checks, purpose, expect=expect, spread=terms.spread)
+    now = int(time.time())
+    # The panel does not know --accept, and the feed's money is never returned.
+    if panel and PANEL_FRESHNESS.stale_pages(source, reading.pages, now):
+        await announce_step(PANEL_DROPS_STALE, yes=checks.force)
+    return not limits_age or (checks.force and bool(stale_pages(source, reading, now)))
 
 
 def _check_options(subject: str, signer: list[str] | None, panel: bool, fund: str | None) -> None:
