@@ -35,6 +35,7 @@ async def start_chain(world: World, miners: int, **options) -> Chain:
     native.Machine = Jails
     native.Packages = lambda *_: None
     native.find_gpus = lambda _: ()
+    native.start_scripts = lambda *_: asyncio.sleep(0)
     # These two read the blocks of consensus, which is a model.
     market.follow_blocks = lambda *_: asyncio.sleep(0)
     market.batches_in_window = lambda *_: None
