@@ -26,6 +26,7 @@ from noria.market.miner.admission import Declined
 from noria.market.miner.storage import journal, orders, uploads
 from noria.native.connections.destinations import AllowList
 from noria.native.connections.repeats import with_repeat
+from noria.native.jail.process import JailInterrupted
 from noria.work.blobs import files, store
 from noria.work.files.manifest import Entry, Folder
 from noria.work.files.source import FolderSource
@@ -196,6 +197,68 @@ async def test_a_call_that_a_shutdown_breaks_runs_again(world):
     assert await declined(boss.collect(0)) == "not-mining"
     await world.miner.restart()
     await world.run(1)
+
+
+async def overstay(world):
+    """Let the second run be in a gap for too long, and return the run for which it is stopped."""
+    await world.run(1)
+    promises = world.miner.service._assignments.scheduler._queue._gaps._promises
+    promises.update({key: replace(each, ends_at=0) for key, each in promises.items()})
+    world.runs[0].end()
+    return await world.run(2)
+
+
+async def test_a_call_that_overstays_in_a_gap_runs_again_without_its_requester(world):
+    boss = await detached(world)
+    await boss.order(call(boss, 0, seconds=600), call(boss, 1, cores=2), call(boss, 2), voucher=RICH)
+    large = await overstay(world)
+    await world.miner.journal.write()
+    assert (large.call.nonce, stored(world)) == (b"1", [1, 2])
+    large.end()
+    (await world.run(3)).end()
+    await boss.collect_all(3)
+    assert (boss.failures, side(world).record.fuel) == ({}, 4 * SECOND)
+
+
+async def test_a_call_that_has_overstayed_gets_no_second_gap(world):
+    """Its client would give it up after a few stops."""
+    boss = await world.hire()
+    await boss.order(call(boss, 0, seconds=600), call(boss, 1, cores=2), call(boss, 2), voucher=RICH)
+    await overstay(world)
+    await boss.order(call(boss, 3, seconds=600), call(boss, 4, cores=2), call(boss, 5, name=2), call(boss, 6))
+    (await world.run(2)).end()
+    await world.run(4)
+    assert [run.call.nonce for run in world.runs[3:]] == [b"3", b"6"]
+
+
+async def test_a_call_whose_jail_the_system_ends_runs_again_a_few_times(world):
+    boss = await detached(world)
+    await boss.order(call(boss, 0), voucher=RICH)
+    for index in range(orders.INTERRUPTIONS_MAX + 1):
+        (await world.run(index)).settle(JailInterrupted("the machine lacks memory"))
+    await world.until(lambda: side(world).failures)
+    (failure,) = (await boss.collect()).failures
+    assert (failure.reason, stored(world), side(world).running) == ("cancelled", [], 0)
+
+
+async def test_an_interrupted_call_with_destinations_gets_the_note_and_counts_as_no_crash(world, monkeypatch):
+    monkeypatch.setattr(replay, "CRASHES_MAX", 1)
+    connect = ("db.noria.test:443",)
+    world.allowed = AllowList.parse(connect)
+    await world.miner.restart()
+    boss = await detached(world)
+    await boss.order(call(boss, 0, connect=connect), voucher=RICH)
+    (await world.run(0)).settle(JailInterrupted("the machine lacks memory"))
+    (await world.run(1)).end()
+    await boss.collect_all(1)
+    assert boss.results[0].log == with_repeat(b"log")
+
+    await boss.order(call(boss, 1))
+    (await world.run(2)).settle(JailInterrupted("the machine lacks memory"))
+    await world.run(3)
+    await stop(world)
+    await world.miner.start()
+    await world.run(0)
 
 
 @pytest.mark.parametrize("cause", ["owner", "expulsion", "closing", "pause"])

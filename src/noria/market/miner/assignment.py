@@ -513,6 +513,17 @@ class Assignment:
         if self.orders is not None and not self.orders.is_stopping:
             self.orders.delete(unit.number)
 
+    def interrupt(self, unit: OrderedUnit) -> None:
+        """Record that a native call needs a new order. A stored one has no requester to give it that."""
+        if self.units.get(unit.number) is not unit or not (self.orders and self.orders.on_interrupted(unit)):
+            self.fail(unit, "cancelled", "")
+            return
+        self._mark_stopped(unit)
+        self.logs.pop(unit.number, None)
+        unit.state = UnitStage.QUEUED
+        # The first place may be that of the call for which this one was stopped.
+        self._queue.append(unit)
+
     def put_back(self, unit: OrderedUnit) -> None:
         """Undo `begin` for a unit that no worker has started, unless it was cancelled meanwhile."""
         if self._mark_stopped(unit):

@@ -621,8 +621,10 @@ class UnitScheduler:
         try:
             finished: FinishedUnit = future.result()
         except CancelledError:
-            # `_check_burst` has taken the unit back before it started.
-            if unit.future is None and unit.native is None:
+            if unit.native is not None:
+                assignment.interrupt(unit)
+            elif unit.future is None:
+                # `_check_burst` has taken the unit back before it started.
                 assignment.put_back(unit)
             else:
                 assignment.fail(unit, "cancelled", "")

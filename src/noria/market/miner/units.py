@@ -95,7 +95,9 @@ class OrderedUnit:
     """False once `parts` is dropped. The unit then has no weight, even if its job's rules change."""
     native: NativeOrder | None = None
     starts: int = 0
-    """How often the call of a stored order has begun before the miner's latest start."""
+    """How often the call of a stored order has begun before its present run."""
+    interruptions: int = 0
+    """How many of these runs have been interrupted since the miner's latest start."""
     start_written: asyncio.Future[None] | None = None
     """Completes when the journal has counted the present start of a stored order."""
     ordered_seconds: float = field(default_factory=time.monotonic)

@@ -165,6 +165,8 @@ class CallOrder:
 
     def start(self, unit: OrderedUnit) -> Future[FinishedUnit]:
         """Start the call, attach to it, or take its kept result."""
+        if self.future.cancelled():
+            self.future = Future()  # A stored order starts again after an interruption.
         self.runs.start(self, unit)
         return self.future
 

@@ -6,7 +6,8 @@ EASY backfilling (Lifka, "The ANL/IBM SP scheduling system", 1995).
 
 A time limit leaves out the installation of packages, the copying of files, and restarts. A call that passes
 therefore *promises* to leave by a fixed time. If it has not, and a call that it has passed could start
-without it, it is stopped at no cost, and its client orders it again. So a false limit delays nobody.
+without it, it is stopped at no cost, and is ordered again. So a false limit delays nobody. The call makes
+no second promise, because it would probably break that too, and a client gives it up after a few stops.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -26,6 +28,8 @@ from noria.market.room import NOTHING, common, fits, together, without
 
 STOP_SECONDS: Final = 10
 """An announced start allows this long for the end of a call that has broken its promise."""
+STOPPED_MAX: Final = 256
+"""How many of these calls are remembered."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +56,7 @@ class GapKeeper:
         self._host = host
         self._on_change = on_change
         self._promises: dict[Hashable, _Promise] = {}
+        self._stopped = deque[Hashable](maxlen=STOPPED_MAX)
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -87,6 +92,10 @@ class GapKeeper:
             beside = common(beside, spare)
         return Gap(free, int(until), beside)
 
+    def may_promise(self, call: NativeOrder) -> bool:
+        """Return whether a call may use room that it might have to give up."""
+        return call.may_be_evicted and call.key not in self._stopped
+
     def promise(self, call: NativeOrder, claims: Sequence[RoomClaim]) -> None:
         """Record that a call starts now in the room that earlier ones will need."""
         passed = tuple(each.unit for each in claims)
@@ -108,6 +117,7 @@ class GapKeeper:
             promises = self._promises.items()
             overdue = [key for key, each in promises if each.ends_at <= now and claim.unit in each.passed]
             for key in _in_the_way(claim.shape, free, {key: stays[key].shape for key in overdue}):
+                self._stopped.append(key)
                 self._host.evict(key)
         if due := [each.ends_at for each in self._promises.values() if each.ends_at > now]:
             self._timer = asyncio.get_running_loop().call_later(min(due) - now, self._on_change)

@@ -205,9 +205,8 @@ class CallQueue:
                 call = unit.native
                 if call is None or call.cores > gap.room.cores or call.is_known:
                     continue
-                if not fits(
-                    call.shape, room_in(gap, now + call.stay_seconds if call.may_be_evicted else math.inf)
-                ):
+                ends_at = now + call.stay_seconds if self._gaps.may_promise(call) else math.inf
+                if not fits(call.shape, room_in(gap, ends_at)):
                     continue
                 cores = call.cores + sum(each.unit.cores for each in own)
                 if not (self._is_within_quota(assignment, cores) and machine.has_room(call, self._host)):

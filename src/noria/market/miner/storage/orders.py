@@ -36,6 +36,8 @@ WRITE_SECONDS: Final = 15.0
 """Longest wait of an answer for the journal. It is half of the time that a requester waits."""
 ERASE_SECONDS: Final = 10.0
 """The deletions of this long are erased together, because each erasure costs two syncs."""
+INTERRUPTIONS_MAX: Final = 3
+"""A call may be the cause of its interruptions, so it gets only as many further runs as from a client."""
 
 
 class StoredOrders:
@@ -147,6 +149,17 @@ class DurableOrders:
         unit.start_written = self._journal.write_soon(statement)
         if not is_stopping:
             self._begun.add(unit.number)
+
+    def on_interrupted(self, unit: OrderedUnit) -> bool:
+        """Record that a call has been stopped at no cost. Return whether it must be queued again."""
+        if self.is_stopping or unit.number not in self._orders or unit.interruptions >= INTERRUPTIONS_MAX:
+            return False
+        unit.interruptions += 1
+        unit.starts += 1
+        if unit.number in self._begun:
+            self._begun.remove(unit.number)
+            self._journal.write_soon(order_records.take_back_crash(self._id, unit.number))
+        return True
 
     def on_stop(self) -> None:
         """Record that the begun calls end with a clean stop."""
