@@ -57,3 +57,10 @@ async def test_a_hired_miner_that_does_not_answer_agrees_to_nothing_new(search_o
 
     stored = replace(MACHINE, connect=("a.hub.noria.test:443",))
     assert await search_of(answer, HUB).renew(bytes(20), stored) == stored
+
+
+async def test_a_hired_miner_is_asked_again_for_its_labels(search_of):
+    search = search_of(lambda _: replace(MACHINE, labels=("ssd",)), ())
+    stored = replace(MACHINE, labels=("data",))
+    assert await search.renew(bytes(20), stored) == stored
+    assert (await search.renew(bytes(20), stored, needs_labels=True)).labels == ("ssd",)

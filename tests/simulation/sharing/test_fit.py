@@ -7,11 +7,13 @@ import pytest
 
 from noria.market.requester import machine_names
 from noria.market.requester.errors import JobClosed, NoMachine
+from noria.market.requester.machine_wish import MachineWish
 from noria.native.client import opening_wait, remembered, software
 from noria.native.client.job import recruiting
 from noria.native.client.search import NativeSearch
 from tests.native.fake_miners import now
 from tests.native.virtual_jobs import virtual
+from tests.simulation.sharing.chain import answering
 from tests.simulation.sharing.lab import BRISK, DAY, HOUR, QUICK, shared_lab
 from tests.simulation.sharing.machines import key_of
 
@@ -69,6 +71,29 @@ async def test_the_first_command_does_not_decide_the_machines():
         assert (solver.miner, blender.miner) == (small.key.address, large.key.address)
         assert (small.free_cores, large.free_cores) == (0, 0)
         assert all(f"{name} lacks the command 'slover'" in str(typo.error) for name in ("ws1", "ws2"))
+
+
+@virtual
+async def test_an_idle_job_learns_that_a_machine_has_lost_a_label(monkeypatch):
+    monkeypatch.setattr("noria.native.client.search.knows_labels", answering(True))
+    async with shared_lab(BRISK, 600) as lab:
+        machine = await lab.machine(1, labels=("data",))
+        job = lab.job("ada")
+
+        def add(unit, *_, **__) -> None:
+            unit.wish = MachineWish(labels=frozenset(["data"]))
+            job._add(unit)
+
+        job._thread.add = add
+        await (before := job.submit(1)).ended.wait()
+        await machine.stop()
+        machine._options["labels"] = ()
+        await machine.start()
+        await asyncio.sleep(60)
+        await (after := job.submit(1)).ended.wait()
+
+        assert before.error is None
+        assert "ws1 lacks the label data" in str(after.error)
 
 
 @virtual

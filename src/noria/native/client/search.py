@@ -232,12 +232,12 @@ class NativeSearch:
                 reasons.add(answer.reason)
         return NOT_NATIVE in reasons
 
-    async def renew(self, miner: Address, machine: NativeOffer) -> NativeOffer:
-        """Return a hired miner's stored offer, or a new one if the stored one does not allow the list.
+    async def renew(self, miner: Address, machine: NativeOffer, *, needs_labels: bool = False) -> NativeOffer:
+        """Return a hired miner's stored offer, or a new one if that lacks consent or the job `needs_labels`.
 
         A miner that gives no offer keeps its stored one, so it gets no call with the new destinations.
         """
-        if not consent_lack(machine, self._connect):
+        if not (needs_labels or consent_lack(machine, self._connect)):
             return machine
         renewed = await self.offer_of(miner, "")
         if isinstance(renewed, NoNativeOffer):

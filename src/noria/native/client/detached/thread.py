@@ -137,6 +137,7 @@ class DetachedThread(NativeJobThread):
         record = self.book.job()
         if record is not None and not record.is_over and time.time() < record.parked.plan.deadline:
             self._machines = record.machines
+        search = NativeSearch(connected.access, self._transport, self.wallet.key, self._connect)
         opener = DetachedOpener(
             context=context,
             config=config,
@@ -146,7 +147,7 @@ class DetachedThread(NativeJobThread):
             fund=self._fund,
             locks_budget=self._locks_budget,
             left_out=lambda: self._left_out,
-            renew=NativeSearch(connected.access, self._transport, self.wallet.key, self._connect).renew,
+            renew=partial(search.renew, needs_labels=bool(self.settings.labels)),
         )
         opener = self._adjusted(opener)
         self._detached = DetachedRunner(opener, partial(guarded, self.wallet, journal=self._journal))
