@@ -13,9 +13,10 @@ from noria.native.calls import FUEL_PER_CORE_SECOND
 from noria.native.driver import purse
 from noria.native.driver.account import driver_key
 from noria.native.driver.purse import PurseError, Settled, default_purse, fill_purse, lost_records, settle
+from noria.node.group.issued import NATIVE_ALLOWANCE
 from noria.primitives.types import NOR
 from tests.contracts.market import PRICE, SESSION, made
-from tests.native.driver.group_chain import BUDGET, HOST, OTHER, WALLET, Crash, GroupChain, Submitted
+from tests.native.driver.group_chain import BUDGET, DAY, HOST, OTHER, WALLET, Crash, GroupChain, Submitted
 
 
 @pytest.fixture
@@ -57,7 +58,11 @@ async def test_the_default_covers_twice_the_work_but_never_more_than_half_of_the
     assert await default_purse(chain, WALLET, 8, 100) == 2 * 8 * 100 * FUEL_PER_CORE_SECOND * floor
     half = (await chain.balance(WALLET.address) + 10 * NOR) // 2
     assert await default_purse(chain, WALLET, 10**12, 10**12, 10 * NOR) == half
-    assert await default_purse(chain, WALLET, 10**12, 10**12, None) > half
+
+
+async def test_a_host_that_claims_many_cores_does_not_get_a_founder_s_fund(chain) -> None:
+    half = (await chain.balance(WALLET.address) + NATIVE_ALLOWANCE) // 2
+    assert await default_purse(chain, WALLET, 2**53, DAY, None) == half
 
 
 async def test_the_wallet_ends_with_all_but_the_work_and_the_fees(chain) -> None:

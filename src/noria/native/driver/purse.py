@@ -38,10 +38,13 @@ from noria.native.driver.terms import OUTER_GRACE_SECONDS, Record, driver_name
 from noria.primitives.addresses import checksum_address
 from noria.primitives.errors import Error
 from noria.primitives.keys import PrivateKey
-from noria.primitives.types import Address
+from noria.primitives.types import NOR, Address
 
 SPARE_FACTOR: Final = 2
 """A purse covers this many times its work, because a cap cannot move from an idle miner to a busy one."""
+OWN_ALLOWANCE: Final = 25 * 10**6 * NOR
+"""A member that pays for itself counts as having a usual invitation. Otherwise a host could claim enough
+cores to get that member's whole fund as its purse."""
 SEARCH_SECONDS: Final = 60.0
 """Time for reading the chain's jobs. The next search continues where this one stops."""
 ENDINGS_MAX: Final = 16
@@ -93,9 +96,8 @@ async def default_purse(
     # By default, no job hires a dearer miner.
     price = max([floor, *(ask for ask in asks if ask is not None and ask <= PRICE_FACTOR * floor)])
     wanted = SPARE_FACTOR * cores * seconds * FUEL_PER_CORE_SECOND * price
-    if allowance is None:
-        return wanted
-    return min(wanted, (await access.balance(wallet.address) + allowance) // 2)
+    obtainable = OWN_ALLOWANCE if allowance is None else allowance
+    return min(wanted, (await access.balance(wallet.address) + obtainable) // 2)
 
 
 async def fill_purse(access: AccountAccess, wallet: PrivateKey, record: Record, save: Save) -> None:
