@@ -11,7 +11,7 @@ from noria.bindings.access import ChainAccessError
 from noria.bindings.members import is_member
 from noria.market.miner import grants as rules
 from noria.market.miner.admission import Declined
-from noria.market.miner.grants import LIFE_SECONDS_MAX, REMEMBERED_SECONDS, Grants
+from noria.market.miner.grants import LIFE_SECONDS_MAX, MISSING_SECONDS, REMEMBERED_SECONDS, Grants
 from noria.market.miner.storage.journal import open_journal
 from noria.native.driver.account import make_grant
 from noria.primitives.keys import PrivateKey
@@ -76,6 +76,33 @@ async def test_a_grant_lives_while_the_chain_lacks_its_job(miner: Miner) -> None
     assert await miner.serves(script)
     await miner.chain.close(WALLET, await script.open())
     assert not await miner.serves(script)
+
+
+async def test_a_grant_whose_job_stays_missing_is_dead_until_that_returns(miner: Miner) -> None:
+    script = Submitted(miner.chain)
+    await miner.grants.accept(script.grant)
+    miner.ahead = MISSING_SECONDS
+    await miner.chain.pay(OTHER, OTHER.address, 1)
+    assert "lost its job" in await miner.grants.problem(script.key.address)
+    await script.open()
+    assert await miner.serves(script)
+
+
+async def test_a_miner_with_a_list_of_accounts_serves_no_driver_on_a_host_outside_it(miner: Miner) -> None:
+    listed = {WALLET.address}
+
+    async def is_listed(account) -> bool:
+        return account in listed
+
+    def grants_of(own: PrivateKey) -> Grants:
+        return Grants(miner.chain, miner.journal, is_listed, miner.chain.now, own=own.address)
+
+    grant = Submitted(miner.chain).grant
+    with pytest.raises(Declined, match="is not in --native-for"):
+        await grants_of(OTHER).accept(grant)
+    await grants_of(HOST).accept(grant)
+    listed.add(HOST.address)
+    await grants_of(OTHER).accept(grant)
 
 
 @pytest.mark.parametrize("end", ["cancel", "limit", "owner", "host"])

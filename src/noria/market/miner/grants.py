@@ -1,10 +1,12 @@
 """The grants that a miner knows, with which a driver's account counts as its owner.
 
-A grant is *live* before its end, while the miner serves the owner directly, the host is a member, and the
-outer job has not been seen closed. An account with a grant has exactly the rights of that grant, even if it
-is a member itself, so they end with the owner's revocation, the host's expulsion or a cancellation.
+A grant is *live* before its end, while the miner serves both the owner and the host directly, the host is a
+member, and the outer job has not been seen closed. The host counts because it has the driver's key. An
+account with a grant has exactly the rights of that grant, even if it is a member itself, so they end with the
+owner's revocation, the host's expulsion or a cancellation.
 
-A job that the chain lacks is not closed: its branch may be lost, and its opening be replayed later.
+A job that the chain lacks is not closed: its branch may be lost, and its opening be replayed later. But
+nobody can cancel such a job, so its grant is live only for `MISSING_SECONDS`, and again once the job returns.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from noria.market.messages import NOT_MEMBER, Grant
 from noria.market.miner.admission import Declined
 from noria.market.miner.storage.journal import MinerJournal
 from noria.market.miner.storage.journal_records import Statement
+from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 GRANTS_MAX: Final = 64
@@ -34,6 +37,8 @@ LIFE_SECONDS_MAX: Final = 15 * 86_400
 REMEMBERED_SECONDS: Final = 14 * 86_400
 """How long a grant stays after its end. An account that was admitted for older miners is a member until its
 issuer is on again, and must not gain rights when the miner forgets its grant."""
+MISSING_SECONDS: Final = 3_600
+"""How long the chain may lack the outer job. A driver waits as long for its purse."""
 EXPIRY_SECONDS: Final = 10.0
 """Time between two looks at the clock. An idle chain has no block for minutes, and a timer misses sleep."""
 
@@ -55,12 +60,18 @@ class GrantWatch:
     stored: StoredGrant
     problem: str | None = None
     _head: Head | None = None
+    _missing_since: float | None = None
     _ruled_out: RuledOut = field(default_factory=RuledOut)
 
     @property
     def owner(self) -> Address:
         """The account as which the driver counts."""
         return Address(self.stored.grant.owner)
+
+    @property
+    def host(self) -> Address:
+        """The account of the member that runs the driver."""
+        return Address(self.stored.grant.host)
 
     def is_over(self, now: float) -> bool:
         """Return whether the grant can never be live again."""
@@ -74,7 +85,7 @@ class GrantWatch:
         if not self.is_over(now):
             try:
                 if (head := await access.head()) != self._head:
-                    self.problem = await self._read(access, serves)
+                    self.problem = await self._read(access, serves, now)
                     self._head = head
             except ChainAccessError:
                 if self.problem is None:
@@ -83,12 +94,14 @@ class GrantWatch:
             self.problem = "its job is closed" if self.stored.is_closed else "its time limit has passed"
         return self.problem or ""
 
-    async def _read(self, access: HistoryAccess, serves: AccountTest) -> str:
+    async def _read(self, access: HistoryAccess, serves: AccountTest, now: float) -> str:
         grant = self.stored.grant
         if not await serves(self.owner):
             return "its owner is not served here"
-        if not await is_member(access, Address(grant.host)):
+        if not await is_member(access, self.host):
             return "the machine that runs it is no member"
+        if not await serves(self.host):
+            return f"the machine that runs it, {checksum_address(self.host)}, is not in --native-for here"
         job = await search_job(
             access,
             self.owner,
@@ -97,9 +110,12 @@ class GrantWatch:
             block=grant.since_block,
             ruled_out=self._ruled_out,
         )
-        if job is not None:
-            self.stored.job = job.number
-            self.stored.is_closed |= job.state in (JobState.CLOSING, JobState.ENDED)
+        if job is None:
+            self._missing_since = self._missing_since or now
+            return "the chain has lost its job" if now >= self._missing_since + MISSING_SECONDS else ""
+        self._missing_since = None
+        self.stored.job = job.number
+        self.stored.is_closed |= job.state in (JobState.CLOSING, JobState.ENDED)
         return ""
 
 
@@ -110,6 +126,8 @@ class Grants:
     ----------
     serves
         Says whether the miner would serve an account that has no grant, or raises `ChainAccessError`.
+    own
+        The miner's account, which needs no permission to be a host.
     """
 
     def __init__(
@@ -118,7 +136,10 @@ class Grants:
         journal: MinerJournal,
         serves: AccountTest,
         clock: Callable[[], float] = time.time,
+        *,
+        own: Address | None = None,
     ) -> None:
+        self._own = own
         self._access = access
         self._journal = journal
         self._serves = serves
@@ -193,7 +214,7 @@ class Grants:
         return problem
 
     async def _serves_directly(self, account: Address) -> bool:
-        return account not in self._watches and await self._serves(account)
+        return account not in self._watches and (account == self._own or await self._serves(account))
 
     async def _make_room(self, owner: Address) -> None:
         self._forget_old()

@@ -159,7 +159,7 @@ async def start_market(
         await node.fleet.start()
     grants = None
     if not node.spec.is_public:
-        grants = Grants(access, journal, partial(gets_logs, node))
+        grants = Grants(access, journal, partial(gets_logs, node), own=key.address)
         await grants.open()
     native = None
     if config.native:
