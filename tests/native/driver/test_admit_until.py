@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from noria.bindings.members import is_member
 from noria.client import sponsors
 from noria.market.sponsorship import Admit, AdmitUntil, Pay, Pending, Sponsor
-from noria.native.driver.account import admit_for_old
+from noria.native.driver.account import admit_for_old, make_grant
+from noria.node.group import driver_admissions, payer
 from noria.node.group import issued as store
-from noria.node.group import payer
 from noria.node.group.issued import IssuedInvitations, id_of
 from noria.node.group.payer import Payer
-from tests.native.driver.group_chain import DAY, FOUNDER, OTHER, WALLET, GroupChain, Submitted
+from tests.native.driver.group_chain import DAY, FOUNDER, HOST, OTHER, WALLET, GroupChain, Submitted
 
 KEY = b"k" * 32
 SPONSOR = Sponsor(("http://127.0.0.1:1",), KEY)
@@ -87,6 +87,39 @@ async def test_the_account_is_expelled_when_its_grant_dies_and_never_returns(
         assert "refuses" in await issuer.admit(script)
     # The wallet's admission, the driver's admission and its expulsion.
     assert await chain.nonce(FOUNDER.address) == 3 + (end == "owner")
+
+
+async def test_an_owner_who_is_missing_without_a_vote_costs_the_account_only_after_a_while(
+    issuer: Issuer, monkeypatch
+) -> None:
+    chain = issuer.chain
+    script = Submitted(chain)
+    await script.open()
+    await issuer.admit(script)
+
+    async def survives(*, has_owner: bool) -> bool:
+        async def on_this_branch(access, account) -> bool:
+            return (has_owner or account != WALLET.address) and await is_member(access, account)
+
+        monkeypatch.setattr(driver_admissions, "is_member", on_this_branch)
+        await chain.pay(OTHER, OTHER.address, 1)
+        await issuer.payer.drivers.expel_due()
+        issuer.ahead += driver_admissions.DOUBT_SECONDS
+        return await is_member(chain, script.key.address)
+
+    assert [await survives(has_owner=each) for each in (False, True, False, False)] == [True] * 3 + [False]
+
+
+async def test_scripts_that_end_at_once_cost_the_issuer_only_so_many_votes_a_day(issuer, monkeypatch) -> None:
+    monkeypatch.setattr(driver_admissions, "DAILY_MAX", 1)
+    first, second = (Submitted(issuer.chain, name) for name in ("first", "second"))
+    assert await issuer.admit(first) is await issuer.admit(first) is None
+    assert "within a day" in await issuer.admit(second)
+    issuer.ahead = DAY
+    second.grant = make_grant(
+        WALLET, issuer.chain.genesis_root, HOST.address, second.session, 0, 2 * DAY + int(issuer.chain.now())
+    )
+    assert await issuer.admit(second) is None
 
 
 async def test_an_old_issuer_or_no_founder_admits_nobody_for_good(issuer: Issuer, monkeypatch) -> None:

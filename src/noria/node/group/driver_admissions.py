@@ -1,6 +1,8 @@
 """A founder's votes on the accounts of drivers, which miners of release 0.7.0 serve only as members.
 
 Such an account is a member while its grant lives and its invitation exists. Then the founder expels it.
+Nothing undoes that, so a grant that only seems dead, as on a branch that has lost its owner's admission, gets
+`DOUBT_SECONDS` to recover.
 """
 
 from __future__ import annotations
@@ -27,17 +29,26 @@ from noria.primitives.addresses import checksum_address
 from noria.primitives.types import Address
 
 POLL_SECONDS: Final = 5.0
+DOUBT_SECONDS: Final = 600.0
+"""Far longer than the replay of a lost branch's transactions."""
+DAILY_MAX: Final = 256
+"""The accounts that one invitation admits in a day. Each costs two votes, which no allowance covers."""
+DAY_SECONDS: Final = 86_400
 
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
 class _AdmittedDriver:
-    """An account whose expulsion is not final yet. `expulsion` exists once that is due."""
+    """An account whose expulsion is not final yet. `expulsion` exists once that is due.
+
+    `doubted_since` is the time since which its grant has seemed dead.
+    """
 
     invitation: str
     watch: GrantWatch
     expulsion: FinalityWatch | None = None
+    doubted_since: float | None = None
 
 
 class DriverAdmissions:
@@ -56,6 +67,7 @@ class DriverAdmissions:
         self._clock = clock
         self._drivers: dict[Address, _AdmittedDriver] | None = None
         self._loading = asyncio.Lock()
+        self._admitted_at: dict[str, list[float]] = {}
 
     async def admit(self, issued: Issued, request: AdmitUntil) -> Admitted | Declined:
         """Make the account of a live grant a member."""
@@ -94,8 +106,16 @@ class DriverAdmissions:
             # The grant's end would expel it.
             if await is_member(self._access, account):
                 raise GroupError("the account is a member already")
+            self._count_admission(issued)
             await asyncio.to_thread(self._issued.add_driver, issued, grant)
             drivers[account] = driver
+
+    def _count_admission(self, issued: Issued) -> None:
+        now = self._clock()
+        times = [each for each in self._admitted_at.get(issued.id, ()) if each > now - DAY_SECONDS]
+        if len(times) >= DAILY_MAX:
+            raise GroupError(f"the invitation has had {DAILY_MAX} scripts within a day: try again later")
+        self._admitted_at[issued.id] = [*times, now]
 
     async def keep_expelling(self) -> None:
         """Expel the accounts whose grants have died, also while the node was off."""
@@ -125,8 +145,7 @@ class DriverAdmissions:
     async def _follow(self, account: Address, driver: _AdmittedDriver, invitations: set[str]) -> None:
         access = self._access
         if driver.expulsion is None:
-            is_revoked = driver.invitation not in invitations
-            if not (is_revoked or await driver.watch.check(access, self._is_direct_member, self._clock())):
+            if driver.invitation in invitations and not await self._is_dead(driver):
                 return
             driver.expulsion = FinalityWatch(access)
         before = await access.head()
@@ -136,6 +155,18 @@ class DriverAdmissions:
         elif await driver.expulsion.is_final(before):
             await asyncio.to_thread(self._issued.forget_driver, account)
             del (await self._loaded())[account]
+
+    async def _is_dead(self, driver: _AdmittedDriver) -> bool:
+        """Return whether a grant has ended, has lost a party by a vote, or has long seemed dead."""
+        watch = driver.watch
+        now = self._clock()
+        if not await watch.check(self._access, self._is_direct_member, now):
+            driver.doubted_since = None
+            return False
+        driver.doubted_since = driver.doubted_since or now
+        if watch.is_over(now) or now >= driver.doubted_since + DOUBT_SECONDS:
+            return True
+        return any([await read_objectors(self._access, each) for each in (watch.owner, watch.host)])
 
     async def _is_direct_member(self, account: Address) -> bool:
         return account not in await self._loaded() and await is_member(self._access, account)
