@@ -8,7 +8,7 @@ import pytest
 
 from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, ScriptAnswer, decode_answer, encode_message
 from noria.native.driver import collection
-from noria.native.driver.collection import list_changes, read_piece
+from noria.native.driver.collection import list_changes, read_piece, read_written
 from noria.native.driver.store import content_hash
 from noria.native.driver.uptime import Uptime
 from noria.work.units.ids import blob_id
@@ -22,11 +22,12 @@ def project(tmp_path):
     (tmp_path / "private").mkdir()
     (tmp_path / "private" / "file").write_text("not the script's")
     (tmp_path / "project").mkdir()
+    (tmp_path / "home").mkdir()
     return tmp_path / "project"
 
 
 def listed(project, sent=(), bytes_max=1 << 30):
-    listing = list_changes(project, dict.fromkeys(sent, SENT), bytes_max, lambda: None)
+    listing = list_changes(project.parent, dict.fromkeys(sent, SENT), bytes_max, lambda: None)
     decode_answer(encode_message(ScriptAnswer(files=tuple(listing.files), omitted=tuple(listing.omitted))))
     return [(one.path, one.is_deleted) for one in listing.files], listing.omitted
 
@@ -76,6 +77,16 @@ def test_a_folder_that_keeps_turning_into_a_link_shows_nothing_outside(project):
         is_over.set()
         thread.join()
     assert set(read) == {b"own"}
+
+
+def test_the_visible_files_of_the_home_folder_return_under_a_name_of_their_own(project):
+    for path in "home/out/.meta", "home/.local/wallet", "project/.noria-home/out":
+        (project.parent / path).parent.mkdir()
+        (project.parent / path).write_text(path)
+    files, omitted = listed(project)
+    assert files == [(".noria-home/out/.meta", False)]
+    assert omitted == ["'.noria-home' cannot return: its name is reserved"]
+    assert read_written(project.parent, files[0][0], 0) == (b"home/out/.meta", False)
 
 
 def test_a_listing_is_bounded_in_bytes_depth_and_entries(project, monkeypatch):

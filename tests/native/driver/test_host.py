@@ -1,6 +1,7 @@
 """A consenting miner runs a submitted script beside its calls, restarts it, and ends it."""
 
 import errno
+import json
 import os
 import signal
 import sys
@@ -9,8 +10,10 @@ import pytest
 
 from noria.market.messages import AskDetails, Drain, EndJob, activity_digest
 from noria.market.miner.payment import settlement
+from noria.native import machine
 from noria.native.driver import hosting, supervisor, terms
 from noria.native.driver.account import make_grant
+from noria.native.jail.watch import Watch
 from noria.primitives.hashes import keccak256
 from noria.primitives.keys import PrivateKey
 from noria.work.units.receipts import Status
@@ -24,8 +27,13 @@ from tests.native.miner_world import GIB, RICH, SECOND, call
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="jails need Linux")
 
 FOR_EVER = "echo ready; sleep 1000"
+UNTIL_GO = "echo ready; until [ -e go ]; do sleep 0.05; done"
 OTHER_SESSION = PrivateKey(keccak256(b"other session"))
 OWNERS = MINER.sign(activity_digest(ROOT, "owner"))
+
+
+def lack_room(*_):
+    raise OSError(errno.ENOSPC, "No space left on device")
 
 
 async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
@@ -47,7 +55,7 @@ async def test_a_script_has_its_project_and_noria_and_its_changes_return(world):
         ("gone", 0, True),
     ]
     assert (await world.script("read", "new")).data == b"old"
-    [result] = (await boss.collect()).results
+    [result] = (await world.eventually(boss.collect, lambda got: got.results)).results
     assert (result.status, result.fuel) == (Status.FAILED, result.milliseconds * SECOND // 1000)
     assert b"5ec2e7" not in (world.folder / terms.STATE_FILE).read_bytes()
 
@@ -103,6 +111,8 @@ async def test_a_script_starts_again_with_its_files_but_only_three_times(world):
 
 
 async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypatch):
+    jails = []
+    monkeypatch.setattr(machine, "Watch", lambda jail, *rest: jails.append(jail) or Watch(jail, *rest))
     monkeypatch.setattr(settlement, "GROUP_RUN_SECONDS", 0)
     monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
     await world.order(FOR_EVER)
@@ -110,9 +120,7 @@ async def test_a_script_outlives_a_lost_branch_and_a_killed_jail(world, monkeypa
     world.miner.chain.revert(1)
     world.miner.chain.state.jobs.clear()
     await world.until(lambda: not world.miner.service.status().running)
-    await world.until(lambda: world.machine.storage.used)
-    [jail] = world.machine.storage.used
-    os.kill(jail._process.pid, signal.SIGKILL)
+    os.kill(jails[0]._process.pid, signal.SIGKILL)
     await world.printed("ready", 2)
     monkeypatch.setattr(supervisor, "ORDER_SECONDS", 0)
     await world.miner.restart()
@@ -151,13 +159,10 @@ async def test_a_script_that_exceeds_its_storage_keeps_its_files_and_ends_no_oth
     world.storage_bytes, world.places = 16 << 20, 2
     await world.miner.restart()
     await world.order(FOR_EVER, job=2, session=OTHER_SESSION)
-    await world.order(f"until [ -e go ]; do sleep 0.05; done; head -c 9000000 /dev/zero > large; {FOR_EVER}")
-    await world.until(lambda: len(world.machine.storage.used) == 2)
+    await world.order(f"{UNTIL_GO}; head -c 9000000 /dev/zero > large; {FOR_EVER}")
+    await world.printed("ready")
 
-    def fail(*_):
-        raise OSError(errno.ENOSPC, "No space left on device")
-
-    monkeypatch.setattr(supervisor.DriverFolder, "save", fail)
+    monkeypatch.setattr(supervisor.DriverFolder, "save", lack_room)
     (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
     assert "wrote more than the 4 MiB" in (await world.ended()).reason
     assert (await world.script("files")).files[-1].size > 4 << 20
@@ -175,6 +180,48 @@ async def test_a_script_waits_while_the_disk_is_full(world, monkeypatch):
         await world.eventually(world.state, lambda state: "until the machine's disk has room" in state.reason)
     await world.printed("ready", 2)
     assert (await world.script("read", "count")).data == b"x\nx\n"
+
+
+async def test_a_script_that_fails_on_a_full_disk_starts_again(world, monkeypatch):
+    monkeypatch.setattr(supervisor, "RESTART_SECONDS", 0)
+    await world.order(f"{UNTIL_GO}; rm go; exit 1")
+    await world.printed("ready")
+    with monkeypatch.context() as patch:
+        patch.setattr(Watch, "check", lambda *_: None)
+        patch.setattr(world.machine.storage, "free_bytes", lambda: -1)
+        (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
+        state = await world.eventually(world.state, lambda state: state.phase != "running")
+        assert state.phase == "stored"
+    await world.printed("ready", 2)
+
+
+async def test_an_end_that_a_full_disk_has_refused_is_stored_later(world, monkeypatch):
+    monkeypatch.setattr(hosting, "MARK_SECONDS", 0)
+    await world.order(UNTIL_GO)
+    await world.printed("ready")
+    with monkeypatch.context() as patch:
+        patch.setattr(supervisor.DriverFolder, "save", lack_room)
+        (world.folder / terms.KEPT / terms.PROJECT / "go").touch()
+        await world.ended()
+    await world.until(lambda: json.loads((world.folder / terms.STATE_FILE).read_text())["ended_at"])
+    await world.miner.restart()
+    assert (await world.ended()).starts == 1
+
+
+async def test_calls_that_use_up_the_storage_do_not_end_a_script(world, monkeypatch):
+    monkeypatch.setattr(world.machine.storage, "room", lambda **_: -1)
+    await world.order("sleep 1")
+    state = await world.ended()
+    assert (state.exit_code, state.starts) == (0, 1)
+
+
+@pytest.mark.parametrize("folder", [PLACE, "/tmp/study/project"])
+async def test_a_write_beside_the_project_fails_and_one_at_home_returns(world, folder):
+    await world.order("echo kept > ~/result; echo lost > ../result", folder=folder)
+    assert (await world.ended()).exit_code
+    assert "Read-only file system" in await world.log()
+    [listed] = (await world.script("files")).files
+    assert (await world.script("read", listed.path)).data == b"kept\n"
 
 
 async def test_orders_beyond_the_consent_are_refused(world):

@@ -18,13 +18,13 @@ from noria.client.providers.network_access import open_requester_access
 from noria.client.wallet import PASSWORD_VARIABLE, WALLET_VARIABLE, import_wallet, wallet_folder
 from noria.client.wallet_jobs import find_jobs
 from noria.market.messages import Grant
-from noria.market.requester.inside import current_grant as current_grant
+from noria.market.requester.inside import current_grant
 from noria.market.requester.job_contract import JobContract
 from noria.market.requester.journal import DETACHED, LIVE_STATES, JobJournal
 from noria.market.requester.lifecycle.ending import end_job
 from noria.native.driver.terms import KEY_VARIABLE
 from noria.primitives.errors import Error
-from noria.primitives.keys import PrivateKey
+from noria.primitives.keys import InvalidKey, PrivateKey
 from noria.primitives.times import format_duration
 from noria.primitives.types import Address
 
@@ -52,7 +52,7 @@ def enter() -> None:
     """
     grant = current_grant()
     key = None
-    with suppress(ValueError):
+    with suppress(ValueError, InvalidKey):
         key = PrivateKey(bytes.fromhex(os.environ.get(KEY_VARIABLE, "")))
     if grant is None or key is None or key.address != grant.account:
         raise DriverNotReady("it lacks its grant or that grant's key: start it with `noria job submit`")

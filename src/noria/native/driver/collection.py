@@ -18,12 +18,16 @@ from pathlib import Path
 from typing import Final
 
 from noria.market.messages import OMITTED_MAX, PIECE_BYTES_MAX, SCRIPT_PATH_MAX, ScriptFile
+from noria.native.driver import terms
 from noria.native.driver.store import file_hash
 from noria.native.jail.usage import DEPTH_MAX, INODES_MAX
 from noria.primitives.system.storage import O_PATH
 
 ENTRIES_MAX: Final = 2 * INODES_MAX
 """A script is stopped at half of this, but can create more files before it is measured again."""
+HOME_PREFIX: Final = ".noria-home/"
+"""The files in the script's home folder return below this name, except its hidden ones: those are its wallet
+and the caches of libraries. The name is hidden itself, so that they stay out of the owner's project."""
 _SHOWN_CHARACTERS: Final = 200
 
 
@@ -33,6 +37,12 @@ class Listing:
 
     files: list[ScriptFile] = field(default_factory=list)
     omitted: list[str] = field(default_factory=list)
+
+
+def read_written(kept: Path, path: str, offset: int) -> tuple[bytes, bool]:
+    """Like `read_piece`, for a path of a `Listing`."""
+    folder = terms.HOME if path.startswith(HOME_PREFIX) else terms.PROJECT
+    return read_piece(kept / folder, path.removeprefix(HOME_PREFIX), offset)
 
 
 def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:
@@ -50,16 +60,15 @@ def read_piece(folder: Path, path: str, offset: int) -> tuple[bytes, bool]:
         return data, bool(data) and offset + len(data) < size
 
 
-def list_changes(
-    project: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]
-) -> Listing:
-    """Compare a project with the hashes of its sent files, or raise `OSError`.
+def list_changes(kept: Path, sent: Mapping[str, bytes], bytes_max: int, check: Callable[[], None]) -> Listing:
+    """Compare a script's project and home with the hashes of its sent files, or raise `OSError`.
 
     At most `bytes_max` are read, since a sparse file can have any size. `check` may raise to end the work.
     """
     walk = _Walk(sent, bytes_max, check)
-    with _opened(str(project), None, stat.S_IFDIR) as top:
-        walk.visit(top, "")
+    for folder, prefix in (terms.PROJECT, ""), (terms.HOME, HOME_PREFIX):
+        with _opened(str(kept / folder), None, stat.S_IFDIR) as top:
+            walk.visit(top, prefix)
     return walk.finish()
 
 
@@ -108,6 +117,8 @@ class _Walk:
         self._entries_left -= len(names)
         for name, is_folder in names:
             self._check()
+            if prefix == HOME_PREFIX and name.startswith("."):
+                continue
             try:
                 self._add(folder, name, prefix + name, is_folder=is_folder)
             except FileNotFoundError:  # A running script has removed it.
@@ -119,6 +130,8 @@ class _Walk:
         # A name that is not UTF-8 has surrogates, which no message can carry.
         if any("\ud800" <= character <= "\udfff" for character in name):
             raise OSError(errno.EINVAL, "its name is not UTF-8")
+        if f"{path}/" == HOME_PREFIX:
+            raise OSError(errno.EINVAL, "its name is reserved")
         if len(path.encode()) > SCRIPT_PATH_MAX or path.count("/") >= DEPTH_MAX:
             raise OSError(errno.ENAMETOOLONG, "its path is too long")
         with _opened(name, folder, stat.S_IFDIR if is_folder else stat.S_IFREG) as descriptor:

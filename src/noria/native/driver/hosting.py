@@ -100,7 +100,7 @@ class Drivers:
         self._uptime = Uptime(host.folder / "uptime.json")
         self._version = ""
         self._tasks = BackgroundTasks("drivers")
-        machine.storage.lasting_bytes = self._unwatched_bytes
+        machine.storage.lasting_bytes = self._lasting_bytes
 
     async def open(self) -> None:
         """Load the stored drivers, and start those that have not ended. May raise `OSError`."""
@@ -112,7 +112,6 @@ class Drivers:
 
     def _load(self) -> list[StoredDriver]:
         self._host.folder.mkdir(0o700, parents=True, exist_ok=True)
-        self._uptime.mark(self._clock())
         if self._host.places:
             self._version = version("noria")
             own_entries()
@@ -156,9 +155,9 @@ class Drivers:
         left = self._machine.settings.storage_bytes // SHARE - taken
         return max(0, left) // max(1, self._free_places)
 
-    def _unwatched_bytes(self) -> int:
-        """Return the size of the folders that no jail has. The jails' threads call this."""
-        drivers = (each for each in self._drivers.copy().values() if not each.is_in_jail)
+    def _lasting_bytes(self) -> int:
+        """Return the size of all drivers' files. The jails' threads call this."""
+        drivers = self._drivers.copy().values()
         # A script can exceed its share before it is stopped. That must not keep all calls away for weeks.
         return min(sum(each.stored.size for each in drivers), self._machine.settings.storage_bytes // SHARE)
 
@@ -269,22 +268,26 @@ class Drivers:
     # ------------------------------------------------------------ upkeep
 
     async def _keep_up(self) -> None:
-        marked_at = self._clock()
+        marked_at = 0.0
         while True:
             for driver in self._living():
                 await self._read_chain(driver)
             if abs(self._clock() - marked_at) >= MARK_SECONDS:
                 marked_at = self._clock()
                 await asyncio.to_thread(self._uptime.mark, marked_at)
-                await self._expire()
+                await self._tend_ended()
             await asyncio.sleep(LOOK_SECONDS if self._host.places else MARK_SECONDS)
 
-    async def _expire(self) -> None:
+    async def _tend_ended(self) -> None:
+        """Delete the old folders, and store the ends for which the disk had no room."""
         for key, driver in list(self._drivers.items()):
-            ended_at = driver.stored.ended_at
-            if driver.has_ended and ended_at is not None and self._clock() >= ended_at + terms.KEPT_SECONDS:
+            if not driver.has_ended or (ended_at := driver.stored.ended_at) is None:
+                continue
+            if self._clock() >= ended_at + terms.KEPT_SECONDS:
                 _log.info("script_expired", name=driver.name)
                 await self._requests.delete(key)
+            elif key in self._drivers:
+                await driver.store_end()
 
     async def _read_chain(self, driver: Driver) -> None:
         """End a driver whose owner is expelled or whose job is closed. A missing job is not closed."""

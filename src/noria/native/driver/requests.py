@@ -19,7 +19,7 @@ import structlog
 from noria.market.messages import SCRIPT_FILES_MAX, SCRIPTS_MAX, Script, ScriptAnswer
 from noria.market.miner.admission import Declined
 from noria.native.driver import terms
-from noria.native.driver.collection import Listing, list_changes, read_piece
+from noria.native.driver.collection import Listing, list_changes, read_piece, read_written
 from noria.native.driver.supervisor import Driver
 from noria.primitives.concurrency.background import BackgroundTasks
 
@@ -50,7 +50,7 @@ class _Snapshot:
     def make(self, bytes_max: int) -> Listing:
         """List the project. This blocks."""
         folder = self.driver.folder
-        return list_changes(folder.kept / terms.PROJECT, folder.sent(), bytes_max, self._check)
+        return list_changes(folder.kept, folder.sent(), bytes_max, self._check)
 
     def _check(self) -> None:
         if self.is_dropped.is_set():
@@ -125,8 +125,10 @@ class ScriptRequests:
         # The state comes first. If it says that the script has ended, the data after it is complete.
         state = driver.state()
         kept = driver.folder.kept
-        place = (kept, terms.LOG) if request.action == "log" else (kept / terms.PROJECT, request.path)
-        data, has_more = await asyncio.to_thread(read_piece, *place, request.offset)
+        if request.action == "log":
+            data, has_more = await asyncio.to_thread(read_piece, kept, terms.LOG, request.offset)
+        else:
+            data, has_more = await asyncio.to_thread(read_written, kept, request.path, request.offset)
         return ScriptAnswer((state,), data=data, next_offset=request.offset + len(data) if has_more else None)
 
     async def _files(self, key: Key, driver: Driver, offset: int) -> ScriptAnswer:

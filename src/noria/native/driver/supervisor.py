@@ -76,8 +76,6 @@ class Driver:
     ----------
     is_funded
         Whether the node has seen the outer job, its cap and the purse.
-    is_in_jail
-        Whether the watch of a jail measures the folder at present.
     orders
         What to call at the end, for each order that waits for it.
     """
@@ -87,8 +85,8 @@ class Driver:
         self.folder = folder
         self.stored = stored
         self.has_ended = stored.ended_at is not None
+        self._is_end_stored = self.has_ended
         self.is_funded = False
-        self.is_in_jail = False
         self.orders: dict[object, Callable[[], None]] = {}
         self._files: FolderSource | None = None
         self._run: Run | None = None
@@ -224,7 +222,6 @@ class Driver:
             raise
         finally:
             self._run = None
-            self.is_in_jail = False
         try:
             self._record(run.result())
         except CancelledError:
@@ -277,7 +274,6 @@ class Driver:
 
     def _on_size(self, size: int) -> None:
         """Note the jail's bytes on the disk, and end it if they are too many. Runs in the jail's thread."""
-        self.is_in_jail = True
         self.stored.size = size
         if size > self.stored.size_max:
             raise LimitReached(Status.OUTPUT_LIMIT, f"it wrote more than {self._share()}")
@@ -308,6 +304,9 @@ class Driver:
         stored.milliseconds = max(1, ended.milliseconds)
         if ended.status is Status.OK:
             stored.exit_code = 0
+        elif self._site.machine.storage.free_bytes() < 0 and ended.status is Status.FAILED:
+            # A disk can fill up between two looks of the watch, and then fails the script's own writes.
+            raise NodeFault("the miner's disk is full")
         elif found := _EXIT_CODE.fullmatch(ended.output):
             stored.exit_code = min(int(found[1]), 255)
         elif ended.output.startswith(b"signal "):
@@ -316,22 +315,30 @@ class Driver:
             self.end(ended.output.decode(errors="replace"), may_clean_up=False)
 
     async def _finish(self) -> None:
-        """Record the end. If the disk fails, the owner can still collect the files from this process."""
+        """Record the end. While the disk fails, the owner can still collect the files from this process."""
         stored = self.stored
         stored.ended_at = int(self._site.clock())
         stored.call = msgspec.structs.replace(stored.call, env=())
         self._files = None
         size = await asyncio.to_thread(disk_bytes, [self.folder.kept])
         stored.size = stored.size_max if size >= TOO_MUCH else size
-        try:
-            if stored.is_unpacked:
-                await asyncio.to_thread(self.folder.sync)
-            await self._save()
-        except OSError as error:
-            _log.error("script_end_not_stored", name=self.name, reason=str(error))
+        await self.store_end()
         self.has_ended = True
         _log.info("script_ended", name=self.name, exit_code=stored.exit_code, reason=stored.reason)
         for on_end in list(self.orders.values()):
             on_end()
         self.orders.clear()
         self._site.on_end()
+
+    async def store_end(self) -> None:
+        """Write the end to the disk, unless it is there. Without it, the next start of the node reruns it."""
+        if self._is_end_stored:
+            return
+        try:
+            if self.stored.is_unpacked:
+                await asyncio.to_thread(self.folder.sync)
+            await self._save()
+        except OSError as error:
+            _log.error("script_end_not_stored", name=self.name, reason=str(error))
+        else:
+            self._is_end_stored = True

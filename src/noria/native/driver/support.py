@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 from packaging.requirements import Requirement
-from packaging.utils import canonicalize_name
 
 import noria
 from noria.native.calls import Call, stated_packages
@@ -19,7 +18,8 @@ from noria.native.connections.policy import ConnectionPolicy
 from noria.native.driver import terms
 from noria.native.driver.store import DriverFolder
 from noria.native.jail.venv import VenvLayout, site_line, venv_layout
-from noria.native.jail.view import Python, View
+from noria.native.jail.view import JailMount, Python, View
+from noria.work.distributions import declared_by, normalised, required
 
 _COMMAND: Final = b"""#!/packages/0/bin/python3
 import sys
@@ -60,17 +60,17 @@ class DriverJail:
     network: DriverNetwork
     on_size: Callable[[int], None]
 
-    def mounts(self) -> list[object]:
-        """Return the options of bubblewrap."""
+    def mounts(self) -> list[JailMount]:
+        """Return what the jail sees beyond a call's."""
         kept = self.folder.kept
-        words: list[object] = ["--bind", kept / terms.PROJECT, self.place]
-        for name in terms.HOME, terms.LOG:
-            words += "--bind", kept / name, f"{terms.JAIL_KEPT}/{name}"
-        words += "--ro-bind", self.folder.signals, terms.JAIL_SIGNALS
-        words += "--ro-bind", self.network.folder, terms.JAIL_NETWORK
-        for name, source in own_entries().items():
-            words += "--ro-bind", source, f"{terms.JAIL_PACKAGES}/{name}"
-        return words
+        return [
+            JailMount(kept / terms.PROJECT, self.place, is_writable=True),
+            JailMount(kept / terms.HOME, f"{terms.JAIL_KEPT}/{terms.HOME}", is_writable=True),
+            JailMount(kept / terms.LOG, f"{terms.JAIL_KEPT}/{terms.LOG}", is_writable=True),
+            JailMount(self.folder.signals, terms.JAIL_SIGNALS),
+            JailMount(self.network.folder, terms.JAIL_NETWORK),
+            *(JailMount(source, f"{terms.JAIL_PACKAGES}/{name}") for name, source in own_entries().items()),
+        ]
 
     def create_venv(self, folder: Path, packages: Sequence[Path]) -> list[Path]:
         """Return the jail's folders of packages: a new virtual environment, and the script's own.
@@ -122,16 +122,11 @@ def own_entries() -> Mapping[str, Path]:
 def _requirements() -> Mapping[str, Distribution]:
     """Return the distributions that Noria needs here, directly or not."""
     found: dict[str, Distribution] = {}
-    seen = set()
-    pending = [("noria", "")]
-    while pending:
-        name, extra = wanted = pending.pop()
-        if wanted in seen:
-            continue
-        seen.add(wanted)
-        found[name] = distribution(name)
-        for each in map(Requirement, found[name].requires or ()):
-            if each.marker is None or each.marker.evaluate({"extra": extra}):
-                pending += [(canonicalize_name(each.name), one) for one in ("", *each.extras)]
+
+    def visit(requirement: Requirement) -> list[Requirement]:
+        one = found[normalised(requirement.name)] = distribution(requirement.name)
+        return declared_by(one)
+
+    required([Requirement("noria")], visit, platforms=[{}])
     del found["noria"]
     return found
