@@ -1,14 +1,14 @@
 """A laptop submits a script to a group with a member behind a router, is cut off, and collects later."""
 
 import json
-from shutil import which
 
 import pytest
 
 from tests.lab.group import FOLDER, allow_jails, start_founding
-from tests.lab.machines import NORIA, Command, Machine, wait_for
+from tests.lab.machines import Machine, wait_for
 from tests.lab.native_calls import calls
 from tests.lab.scenario_lab import lab as lab
+from tests.lab.submitting import in_project
 from tests.lab.wiring import Lab, Router
 from tests.native.jails import require_jail
 
@@ -53,10 +53,6 @@ EXPECTED = {
     "command": ["made"],
     "reaches the listener": False,
 }
-
-
-def in_project(laptop: Machine, words: str) -> Command:
-    return laptop.start(f"noria {words}", str(which("env")), "-C", "project", *NORIA, *words.split())
 
 
 def scripts_log(host: Machine) -> str:
